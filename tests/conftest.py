@@ -5,8 +5,14 @@ from __future__ import annotations
 import gc
 import os
 import signal
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
+import pytest
 from hypothesis import HealthCheck, settings
+
+if TYPE_CHECKING:
+    from umbel_cluster.api import Api
 
 # Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
 gc.disable()
@@ -26,6 +32,16 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
 )
 settings.load_profile("umbel")
+
+
+@pytest.fixture(scope="session")
+def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+    """One API server for each worker and the whole session. Every test makes its own namespaces."""
+    from umbel_cluster.api import serving  # Only the folders that need it know where it is.
+
+    with serving(tmp_path_factory.mktemp("api")) as started:
+        yield started
+
 
 # A shell that starts the tests in the background has them ignore Ctrl-C, and every program inherits that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

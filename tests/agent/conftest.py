@@ -11,14 +11,7 @@ import pytest
 for folder in ("hack/cluster", "hack/slurm"):
     sys.path.append(str(Path(__file__).parents[2] / folder))
 
-from umbel_cluster import api as _api  # noqa: E402
 from umbel_slurm import site as _site  # noqa: E402
-
-
-@pytest.fixture(scope="session")
-def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_api.Api]:
-    with _api.serving(tmp_path_factory.mktemp("api")) as serving:
-        yield serving
 
 
 @pytest.fixture(scope="session")

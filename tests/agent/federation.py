@@ -18,7 +18,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import yaml
+from api.hub import install
 from cluster.federation import TROUBLED, unasked
+from commands import umbel
 from umbel_cluster.api import Api
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
@@ -46,7 +48,7 @@ def until(true: Callable[[], T | None], what: str, told: Callable[[], str] = lam
     end = time.monotonic() + PATIENCE
     while not (found := true()):
         assert time.monotonic() < end, f"{what}: not within {PATIENCE:.0f} s\n{told()}"
-        time.sleep(0.1)
+        time.sleep(0.25)
     return found
 
 
@@ -187,9 +189,7 @@ class Federation:
         """Registers a silo at the hub, writes its FederatedClient, and starts its agent."""
         folder = self.folder / silo
         folder.mkdir()
-        command = [UMBEL, "silo", "add", silo, "--kubeconfig", self.api.kubeconfig]
-        given = subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
-        (folder / "hub.kubeconfig").write_bytes(given)
+        (folder / "hub.kubeconfig").write_text(umbel("silo", "add", silo, "--kubeconfig", self.api.kubeconfig))
         (folder / "hub.kubeconfig").chmod(0o600)
         self.ask(silo)
         whole = {"silo": silo, "policy": unasked("registry.example.org/acme/*"), **site}
@@ -314,7 +314,7 @@ def federation(
     api: Api, folder: Path, silos: list[str], *, example: Path = DIGITS, **spec: Any
 ) -> Iterator[Federation]:
     """Ends everything of the job afterwards."""
-    api.kubectl("apply", "--server-side", "-f", str(ROOT / "crds"))
+    install(api, [])
     found = Federation(api, folder, silos, example=example, **spec)
     try:
         found.serve()

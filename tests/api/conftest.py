@@ -10,22 +10,16 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "hack/cluster"))
 
-from umbel_cluster import api as _api
+from umbel_cluster.api import Api
+from umbel_cluster.rest import UMBEL
 
 from .hub import Operator, install
 from .joining import Agent, Hub
 from .proxy import Proxy, between, kubeconfig_for
 
 
-@pytest.fixture(scope="session")
-def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_api.Api]:
-    """One API server for each worker and the whole session. Every test makes its own namespaces."""
-    with _api.serving(tmp_path_factory.mktemp("api")) as serving:
-        yield serving
-
-
 @pytest.fixture
-def proxy(api: _api.Api) -> Iterator[Proxy]:
+def proxy(api: Api) -> Iterator[Proxy]:
     with between(api.kubeconfig) as made:
         yield made
 
@@ -39,7 +33,7 @@ def operator(proxy: Proxy, tmp_path: Path) -> Iterator[Operator]:
 
 
 @pytest.fixture(scope="module")
-def hub(api: _api.Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hub]:
+def hub(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hub]:
     install(api, [])
     made = Hub(api, tmp_path_factory.mktemp("hub"))
     try:
@@ -54,7 +48,7 @@ def silo(request: pytest.FixtureRequest, hub: Hub) -> Iterator[str]:
     """A unique name for each test. Everything of the silo is removed afterwards."""
     name = request.node.name.replace("_", "-").removeprefix("test-").split("[")[0][:45].strip("-")
     yield name
-    if hub.api.kubectl("get", "silo", name, "--ignore-not-found"):
+    if hub.api.client.find(f"{UMBEL}/silos/{name}"):
         hub.umbel("silo", "remove", name)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 import time
 from pathlib import Path
@@ -19,7 +20,9 @@ SORTS = ("Invalid value", "Forbidden", "Required value", "Unsupported value")
 OLDER = r'(?<=: )"(object|array|string)": |map\[string\]interface {}'  # older versions insert the types of values too
 
 
+@functools.cache
 def applied(api: Api) -> Api:
+    """Once for each API server: no test changes them."""
     api.kubectl("apply", "--server-side", "--force-conflicts", "-f", str(CRDS))
     api.kubectl("wait", ESTABLISHED, "--timeout=30s", "-f", str(CRDS))
     for seconds_left in range(30, -1, -1):  # names and documentation are there a little later

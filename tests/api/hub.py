@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from commands import umbel
 from umbel_cluster import charts, rest, tools
 from umbel_cluster.api import Api
 
@@ -72,14 +74,19 @@ def manifest(name: str, silos: list[str], namespace: str = "default", **spec: An
 
 def install(api: Api, silos: list[str]) -> None:
     """Keeps what exists."""
+    _install_hub(api)
+    for silo in silos:
+        if not api.client.find(f"{rest.UMBEL}/silos/{silo}"):
+            umbel("silo", "add", silo, "--kubeconfig", api.kubeconfig)
+
+
+@functools.cache
+def _install_hub(api: Api) -> None:
+    """Once for each API server: no test takes the kinds or the operator's account away again."""
     api.kubectl("apply", "--server-side", "-f", str(ROOT / "crds"))
     api.kubectl("apply", "--server-side", "-f", "-", input=charts.account(charts.HUB, "umbel-system"))
-    for silo in silos:
-        if api.client.find(f"{rest.UMBEL}/silos/{silo}"):
-            continue
-        subprocess.run(
-            [UMBEL, "silo", "add", silo, "--kubeconfig", api.kubeconfig], check=True, stdout=subprocess.DEVNULL
-        )
+    for kind in ("federatedjobs", "federatedclients", "silos"):
+        until(lambda kind=kind: api.client.status("GET", f"{rest.UMBEL}/{kind}") == 200, f"{kind} are served")
 
 
 def gateways(api: Api) -> None:
@@ -99,7 +106,7 @@ def until(
     what: str,
     seconds: float = PATIENCE,
     told: Callable[[], str] = lambda: "",
-    every: float = 0.1,
+    every: float = 0.25,
     anew: Callable[[], object] = lambda: None,
 ) -> Any:
     """Waits for a condition. A look may start a program, so at most half of the time is spent on looks. The time begins
@@ -112,6 +119,13 @@ def until(
             end, before = time.monotonic() + seconds, now
         time.sleep(max(every, time.monotonic() - looked))
     raise AssertionError(f"{what}: not within {seconds:.0f} s\n{told()}")
+
+
+def beat(client: rest.Client, lease: dict[str, Any]) -> None:
+    """Writes the heartbeat of a silo's agent. It is no matter if one is not heard."""
+    leases = f"/apis/coordination.k8s.io/v1/namespaces/{lease['metadata']['namespace']}/leases"
+    if client.status("PATCH", f"{leases}/{lease['metadata']['name']}", lease) == 404:
+        client.status("POST", leases, lease)
 
 
 def made(api: Api, job: str) -> dict[str, Any]:

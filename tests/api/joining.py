@@ -17,8 +17,10 @@ from typing import Any
 import yaml
 from agent.ordinary import ORDINARY
 from cluster.federation import unasked
+from commands import umbel
 from umbel_cluster.api import Api
 from umbel_cluster.processes import free_port
+from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel_operator import joining
 from umbel_operator.agent.join import client, decisions
@@ -49,8 +51,7 @@ class Hub:
         until(lambda: self._tells(), "the operator tells where to join", told=self.log)
 
     def _tells(self) -> bool:
-        told = self.api.kubectl("get", "cm", "umbel-join", "-n", "umbel-system", "--ignore-not-found", "-o", "yaml")
-        return self.join_url in told
+        return self.join_url in str(self.api.client.find("/api/v1/namespaces/umbel-system/configmaps/umbel-join"))
 
     def stop(self) -> None:
         if self._process is not None:
@@ -63,10 +64,7 @@ class Hub:
 
     def umbel(self, *words: Any, fails: bool = False) -> str:
         """Runs a command of the hub's administrator and returns its output, or with ``fails`` its error."""
-        command = [UMBEL, *map(str, words), "--kubeconfig", str(self.api.kubeconfig)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=300)
-        assert (done.returncode != 0) == fails, done.stdout + done.stderr
-        return done.stderr if fails else done.stdout
+        return umbel(*words, "--kubeconfig", self.api.kubeconfig, fails=fails)
 
     def invite(self, silo: str, *words: str) -> Path:
         path = self.folder / f"{silo}.bundle.yaml"
@@ -74,7 +72,9 @@ class Hub:
         return path
 
     def silo(self, name: str) -> dict[str, Any]:
-        return dict(json.loads(self.api.kubectl("get", "silo", name, "-o", "json")))
+        found = self.api.client.find(f"{UMBEL_API}/silos/{name}")
+        assert found is not None, f"there is no silo {name}"
+        return found
 
     def condition(self, silo: str, type_: str) -> dict[str, Any]:
         conditions = (self.silo(silo).get("status") or {}).get("conditions") or ()
@@ -95,6 +95,7 @@ class Agent:
         self.folder = folder / f"agent-{silo}"
         self.folder.mkdir(exist_ok=True)
         self.state = self.folder / "state"
+        self.python = str(ROOT / ".venv/bin/python")  # of its clients
         self.process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -117,7 +118,7 @@ class Agent:
         return path
 
     def start(self, *words: Any) -> None:
-        process = {"python": str(ROOT / ".venv/bin/python")}
+        process = {"python": self.python}
         self._run(
             {"datasets": {"digits": {"path": str(ROOT)}}, "process": process},
             "process",

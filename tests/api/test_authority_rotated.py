@@ -17,8 +17,9 @@ from umbel_operator import joining
 from umbel_operator.agent.join.decisions import HubMembership, JoinError
 from umbel_operator.hub import rotation
 
-from .hub import manifest, until
+from .hub import clients, manifest, until
 from .joining import IMAGE, Agent, Hub, renewed, running
+from .played import DEFAULT
 
 pytestmark = pytest.mark.api
 OVERLAP_SECONDS = 45.0  # hours in earnest; what has to be in time here is a pass of the operator
@@ -26,9 +27,9 @@ JOB, SILO = "rotated", "rotated-1"
 
 
 def authority(hub: Hub) -> rotation.Keys:
-    return rotation.keys_of(
-        json.loads(hub.api.kubectl("get", "secret", "umbel-ca", "-n", "umbel-system", "-o", "json"))
-    )
+    secret = hub.api.client.find("/api/v1/namespaces/umbel-system/secrets/umbel-ca")
+    assert secret is not None
+    return rotation.keys_of(secret)
 
 
 def issuer(pem: str) -> str:
@@ -37,6 +38,7 @@ def issuer(pem: str) -> str:
 
 def test_certificates_are_trusted_throughout_a_rotation(hub: Hub, tmp_path: Path) -> None:
     agent = Agent(SILO, tmp_path)
+    agent.python = "/bin/false"  # There is no server: a real client would be started again and again to find that out.
     agent.join(hub.invite(SILO))
     before = HubMembership(**agent.membership)
     old = authority(hub).authority().certificate.subject.rfc4514_string()
@@ -64,10 +66,9 @@ def test_certificates_are_trusted_throughout_a_rotation(hub: Hub, tmp_path: Path
 def pair(hub: Hub) -> tuple[str, str] | None:
     """Returns the certificates of the job's server and of its client once they exist. Fails if one is not trusted by
     the other's bundle."""
-    get = hub.api.kubectl
-    clients = json.loads(get("get", "fc", "-A", "-l", f"umbel.dev/job={JOB}", "-o", "json"))["items"]
-    secret = json.loads(get("get", "secret", f"{JOB}-server-tls", "--ignore-not-found", "-o", "json") or "{}")
-    specs = [item["spec"] for item in clients if item["spec"]["silo"] == SILO and item["spec"].get("certificate")]
+    found = [item["spec"] for item in clients(hub.api, JOB)]
+    secret = hub.api.client.find(f"{DEFAULT}/secrets/{JOB}-server-tls")
+    specs = [spec for spec in found if spec["silo"] == SILO and spec.get("certificate")]
     if not secret or not specs:
         return None
     server, bundle = (b64decode(secret["data"][name]).decode() for name in ("tls.crt", "ca.crt"))

@@ -32,14 +32,15 @@ def test_sixty_jobs_at_once(api: Api, tmp_path: Path) -> None:
     try:
         listed = {"apiVersion": "v1", "kind": "List", "items": [namespace, *jobs]}
         api.kubectl("apply", "--server-side", "-f", "-", input=json.dumps(listed))
-        until(lambda: _count(api, "sts", "many") == JOBS, "a server for each", PATIENCE, every=LOOK)
-        until(lambda: _count(api, "fc", None) >= JOBS * len(SILOS), "clients for each", PATIENCE, every=LOOK)
+        made = lambda path: _count(api, path, "umbel.dev/job-namespace=many")  # noqa: E731
+        until(lambda: made("/apis/apps/v1/statefulsets") == JOBS, "a server for each", PATIENCE, every=LOOK)
+        until(lambda: made(f"{UMBEL}/federatedclients") >= JOBS * len(SILOS), "clients for each", PATIENCE, every=LOOK)
         seen = [-1]
         rest = lambda: _same_as_last(seen, _written(api))  # noqa: E731
         until(rest, "rest: nothing written for five seconds", 240, every=5.0)
         for job in jobs:  # kubectl deletes no more than a few a second, or all in one call that may time out
             assert api.client.status("DELETE", f"{UMBEL}/namespaces/many/federatedjobs/{_name(job)}") == 200
-        until(lambda: _count(api, "fj", "many") == 0, "all deleted", PATIENCE, every=LOOK)
+        until(lambda: _count(api, f"{UMBEL}/namespaces/many/federatedjobs") == 0, "all deleted", PATIENCE, every=LOOK)
         assert operator.runs, operator.log()
     finally:
         operator.kill()
@@ -49,10 +50,8 @@ def _name(job: dict[str, Any]) -> str:
     return str(job["metadata"]["name"])
 
 
-def _count(api: Api, kind: str, namespace: str | None) -> int:
-    where = ["-n", namespace] if namespace else ["-A"]
-    labelled = ["-l", "umbel.dev/job-namespace=many"] if kind != "fj" else []
-    return len(api.kubectl("get", kind, *where, *labelled, "-o", "name").split())
+def _count(api: Api, path: str, selector: str = "") -> int:
+    return len(api.client.listed(path, selector))
 
 
 def _written(api: Api) -> int:

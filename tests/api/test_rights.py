@@ -11,21 +11,31 @@ from typing import Any
 
 import pytest
 import yaml
+from commands import umbel
 from umbel_cluster import charts
 from umbel_cluster.api import Api
 from umbel_cluster.processes import free_port
+from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel_operator import access, names, silo_access
 from umbel_operator.agent.credentials import HubCredentials, RenewedToken
 
 from . import rights
-from .hub import UMBEL, Operator, gateways, install, manifest, until
+from .hub import UMBEL, Operator, clients, gateways, install, made, manifest, until
+from .played import DEFAULT
 
 pytestmark = pytest.mark.api
 
 OPERATOR = "system:serviceaccount:umbel-system:umbel-operator"
 SILOS = ["rights-1", "rights-2", "rights-3", "rights-4"]
 PINNED = "registry.local/umbel-digits@sha256:" + "0" * 64
+SETS = "/apis/apps/v1/namespaces/default/statefulsets"
+DEPLOYMENTS = "/apis/apps/v1/namespaces/umbel/deployments"
+OF_A_CLIENT = (
+    DEPLOYMENTS,
+    "/apis/networking.k8s.io/v1/namespaces/umbel/networkpolicies",
+    *(f"/api/v1/namespaces/umbel/{kind}" for kind in ("persistentvolumeclaims", "secrets")),
+)
 SITE = (f"--set=site.silo={SILOS[0]}", "--set=hub.existingSecret=any")
 
 
@@ -39,8 +49,8 @@ def operator(api: Api, tmp_path: Path) -> Iterator[Operator]:
     join = f"127.0.0.1:{free_port()}"
     started = Operator(api.kubeconfig_for("umbel-system", "umbel-operator"), tmp_path, "--join", join)
     started.start()
-    told = ("get", "cm", "umbel-join", "-n", "umbel-system", "--ignore-not-found", "-o", "yaml")
-    until(lambda: join in api.kubectl(*told), "joining told", told=started.log)  # not what an operator before said
+    told = "/api/v1/namespaces/umbel-system/configmaps/umbel-join"  # not what an operator before said
+    until(lambda: join in str(api.client.find(told)), "joining told", told=started.log)
     yield started
     started.kill()
 
@@ -93,16 +103,16 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
         _apply(api, manifest("agents", SILOS, app={"image": PINNED, "client": "client:app"}))
         where = ["--site", tmp_path / "site.yaml", "--kubeconfig", api.kubeconfig, "--namespace", "umbel"]
         (name,) = until(lambda: _waiting(where), "a request")
-        assert not api.kubectl("get", "deploy,secret", "-n", "umbel", "-l", "umbel.dev/job=agents", "-o", "name")
-        subprocess.run([UMBEL, "agent", "approve", name, *where], check=True, stdout=subprocess.DEVNULL)
-        until(lambda: name in api.kubectl("get", "deploy", "-n", "umbel", "-o", "name"), "its Deployment")
-        subprocess.run([UMBEL, "agent", "deny", name, *where], check=True, stdout=subprocess.DEVNULL)
-        until(lambda: name not in api.kubectl("get", "deploy", "-n", "umbel", "-o", "name"), "its Deployment gone")
-        subprocess.run([UMBEL, "agent", "approve", name, *where], check=True, stdout=subprocess.DEVNULL)
-        until(lambda: name in api.kubectl("get", "deploy", "-n", "umbel", "-o", "name"), "its Deployment again")
+        deployment = f"{DEPLOYMENTS}/{name}"
+        left = lambda: [item for kind in OF_A_CLIENT for item in api.client.listed(kind, "umbel.dev/job=agents")]  # noqa: E731
+        assert not left()
+        umbel("agent", "approve", name, *where)
+        until(lambda: api.client.find(deployment), "its Deployment")
+        umbel("agent", "deny", name, *where)
+        until(lambda: not api.client.find(deployment), "its Deployment gone")
+        umbel("agent", "approve", name, *where)
+        until(lambda: api.client.find(deployment), "its Deployment again")
         api.kubectl("delete", "fj", "agents", "--wait=false")
-        kinds = "deploy,netpol,pvc,secret"
-        left = lambda: api.kubectl("get", kinds, "-n", "umbel", "-l", "umbel.dev/job=agents", "-o", "name")  # noqa: E731
         until(lambda: not left(), "nothing left")
         asyncio.run(_renewed(hub))
     finally:
@@ -152,11 +162,12 @@ def _joined(api: Api, folder: Path) -> None:
 
 def _deleted_with_its_model(api: Api) -> None:
     _apply(api, manifest("gone", SILOS, model={"retain": False}))
-    until(lambda: _there(api, "sts", "gone-server") and len(_clients(api, "gone")) == len(SILOS), "made")
+    until(lambda: _there(api, f"{SETS}/gone-server") and len(_clients(api, "gone")) == len(SILOS), "made")
     api.kubectl("patch", "fj", "gone", "--type=merge", "-p", json.dumps({"spec": {"silos": _listed(SILOS[:3])}}))
     until(lambda: _clients(api, "gone") == set(SILOS[:3]), "a silo taken out")
     api.kubectl("delete", "fj", "gone", "--timeout=60s")
-    until(lambda: not api.kubectl("get", "pvc", "-l", "umbel.dev/job=gone", "-o", "name"), "its model deleted")
+    volumes = f"{DEFAULT}/persistentvolumeclaims"
+    until(lambda: not api.client.listed(volumes, "umbel.dev/job=gone"), "its model deleted")
 
 
 def _behind_a_gateway(api: Api) -> None:
@@ -168,7 +179,7 @@ def _behind_a_gateway(api: Api) -> None:
 
 def _lost_with_its_node(api: Api) -> None:
     _apply(api, manifest("lost", SILOS, server={"expose": {"type": "NodePort"}}))
-    until(lambda: _there(api, "pod", "lost-server-0"), "its pod")
+    until(lambda: _there(api, f"{DEFAULT}/pods/lost-server-0"), "its pod")
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "silent"}}
     _apply(api, node)
     past = "2026-01-01T00:00:00Z"
@@ -176,17 +187,13 @@ def _lost_with_its_node(api: Api) -> None:
     conditions = [{**ready, "lastTransitionTime": past, "lastHeartbeatTime": past}]
     body = json.dumps({"status": {"conditions": conditions}})
     api.kubectl("patch", "node", "silent", "--subresource=status", "--type=merge", "-p", body)
-    uid = api.kubectl("get", "pod", "lost-server-0", "-o", "jsonpath={.metadata.uid}")
+    pod = f"{DEFAULT}/pods/lost-server-0"
+    uid = _uid(api, pod)
     target = {"apiVersion": "v1", "kind": "Node", "name": "silent"}
     binding = {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": "lost-server-0"}, "target": target}
-    path = "/api/v1/namespaces/default/pods/lost-server-0/binding"
-    api.kubectl("create", "--raw", path, "-f", "-", input=json.dumps(binding))
-    same = ["get", "pod", "lost-server-0", "--ignore-not-found", "-o", "jsonpath={.metadata.uid}"]
-    until(
-        lambda: api.kubectl(*same) != uid,
-        "its pod deleted by force",
-        told=lambda: api.kubectl("describe", "fj", "lost"),
-    )
+    api.kubectl("create", "--raw", f"{pod}/binding", "-f", "-", input=json.dumps(binding))
+    told = lambda: api.kubectl("describe", "fj", "lost")  # noqa: E731
+    until(lambda: _uid(api, pod) != uid, "its pod deleted by force", told=told)
     api.kubectl("delete", "fj", "lost", "--timeout=60s")
     api.kubectl("delete", "node", "silent")
 
@@ -199,22 +206,24 @@ def _after_a_job_of_the_same_name(api: Api) -> None:
     metadata = {"name": "later-server", "labels": labels}
     _apply(api, {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec})
     _apply(api, manifest("later", SILOS))
-    own = ["sts", "-l", f"{names.JOB}=later,{names.JOB_UID}!=earlier", "-o", "name"]
-    until(lambda: api.kubectl("get", *own), "its own StatefulSet")
+    own = f"{names.JOB}=later,{names.JOB_UID}!=earlier"
+    until(lambda: api.client.listed(SETS, own), "its own StatefulSet")
     api.kubectl("delete", "fj", "later", "--timeout=60s")
 
 
 def _unstamped_while_nobody_looked(api: Api, operator: Operator) -> None:
     """Objects without their digest are written again, each by its uid."""
     _apply(api, manifest("unstamped", SILOS))
-    until(lambda: _there(api, "sts", "unstamped-server"), "made")
+    until(lambda: _there(api, f"{SETS}/unstamped-server"), "made")
     operator.kill()
     kinds, ours = "svc,cm,sa,secret,netpol,pvc", ("-l", "umbel.dev/job=unstamped")
     api.kubectl("annotate", kinds, *ours, f"{names.DIGEST}-")
     operator.start()
 
     def stamped() -> bool:
-        found = json.loads(api.kubectl("get", kinds, *ours, "-o", "json"))["items"]
+        found = [
+            obj for obj in made(api, "unstamped").values() if obj["kind"] not in ("FederatedClient", "StatefulSet")
+        ]
         return all(names.DIGEST in item["metadata"].get("annotations", {}) for item in found)
 
     until(stamped, "written again", told=operator.log)
@@ -226,15 +235,14 @@ def _expired(api: Api) -> None:
         "expired", SILOS, ttlSecondsAfterFinished=1, app={"image": "x:y", "client": "a:b", "config": {"": 1}}
     )
     _apply(api, body)
-    until(lambda: not api.kubectl("get", "fj", "expired", "--ignore-not-found"), "deleted after its time")
+    until(lambda: not _there(api, f"{UMBEL_API}/namespaces/default/federatedjobs/expired"), "deleted after its time")
 
 
 # ---- pieces
 
 
 def _waiting(where: list[Any]) -> list[str]:
-    told = subprocess.run([UMBEL, "agent", "pending", *where], check=True, capture_output=True, text=True).stdout
-    return [line.split()[0] for line in told.splitlines()[1:]]
+    return [line.split()[0] for line in umbel("agent", "pending", *where).splitlines()[1:]]
 
 
 def _listed(silos: list[str]) -> list[dict[str, str]]:
@@ -245,13 +253,16 @@ def _apply(api: Api, body: dict[str, Any]) -> None:
     api.kubectl("apply", "-f", "-", input=json.dumps(body))
 
 
-def _there(api: Api, kind: str, name: str) -> bool:
-    return bool(api.kubectl("get", kind, name, "--ignore-not-found", "-o", "name"))
+def _there(api: Api, path: str) -> bool:
+    return api.client.find(path) is not None
+
+
+def _uid(api: Api, path: str) -> str:
+    return str((api.client.find(path) or {"metadata": {"uid": ""}})["metadata"]["uid"])
 
 
 def _clients(api: Api, job: str) -> set[str]:
-    found = json.loads(api.kubectl("get", "fc", "-A", "-l", f"umbel.dev/job={job}", "-o", "json"))["items"]
-    return {item["spec"]["silo"] for item in found}
+    return {item["spec"]["silo"] for item in clients(api, job)}
 
 
 def _roles(chart: Path, *values: str) -> list[dict[str, Any]]:

@@ -58,14 +58,9 @@ def gone(api: Api, job: str) -> bool:
     return api.client.find(f"{JOBS}/{job}") is None
 
 
-def installed(api: Api) -> None:
-    install(api, [])
-    api.kubectl("wait", "--for=condition=Established", "--timeout=30s", "crd/silos.umbel.dev")
-
-
 def test_the_clients_of_selected_silos_are_deleted_with_the_job(api: Api, proxy: Proxy, operator: Operator) -> None:
     """The job is deleted while no operator runs, and before the next one's watch has reported its clients."""
-    installed(api)
+    install(api, [])
     elsewhere = silo("lung-elsewhere", LUNG, allowedNamespaces=["elsewhere"])
     silos = [*silo("lung-1", LUNG), *silo("lung-2", LUNG), *silo("lung-3", LUNG), *silo("lung-no-scans", LUNG)]
     apply(api, *silos, *silo("heart", {"study": "heart"}), *elsewhere)
@@ -93,7 +88,7 @@ def test_the_clients_of_selected_silos_are_deleted_with_the_job(api: Api, proxy:
 
 def test_a_silo_that_refuses_the_namespace_does_not_take_part(api: Api, operator: Operator) -> None:
     """The risks of the job's settings are reported once, in an Event."""
-    installed(api)
+    install(api, [])
     admitted = ["admits-1", "admits-2", "admits-3"]
     strict = silo("admits-not", allowedNamespaces=["elsewhere"])
     apply(api, *(obj for name in admitted for obj in silo(name)), *strict)
@@ -116,7 +111,7 @@ def test_a_silo_that_refuses_the_namespace_does_not_take_part(api: Api, operator
 
 def test_a_silo_with_an_older_agent_takes_part(api: Api, operator: Operator) -> None:
     """Its Lease has no report, and its FederatedClient only a request and one condition."""
-    installed(api)
+    install(api, [])
     apply(api, *(obj for name in ("older", "newer", "absent") for obj in silo(name)))
     beats, newer = report("older"), report("newer", "digits")
     del beats["metadata"]["annotations"]
@@ -146,7 +141,7 @@ def test_a_silo_with_an_older_agent_takes_part(api: Api, operator: Operator) -> 
 
 def test_orphaned_clients_are_deleted(api: Api, operator: Operator) -> None:
     """While no hub ran, one job was deleted and its finalizer removed, and a silo was removed from another job."""
-    installed(api)
+    install(api, [])
     silos = ["swept-1", "swept-2", "swept-3", "swept-4"]
     apply(api, *(obj for name in silos for obj in silo(name)))
     operator.start()
@@ -167,7 +162,7 @@ def test_orphaned_clients_are_deleted(api: Api, operator: Operator) -> None:
 
 def test_the_deadline_starts_anew_after_a_suspension(api: Api, operator: Operator, tmp_path: Path) -> None:
     """The server cannot be reached, so the operator ends the job after it has been silent for long enough."""
-    installed(api)
+    install(api, [])
     clock = Clock(tmp_path / "clock")
     operator.environment = clock.environment
     apply(api, *(obj for name in ("late-1", "late-2", "late-3") for obj in silo(name)))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 
 import pytest
@@ -12,7 +11,7 @@ from umbel_cluster.rest import UMBEL
 from umbel_operator import names
 from umbel_operator.agent import heartbeat
 
-from .hub import Operator, install, until
+from .hub import Operator, beat, install, until
 
 pytestmark = pytest.mark.api
 SILO = "slow"
@@ -27,7 +26,7 @@ def test_an_agent_with_a_slow_clock_is_alive(api: Api, operator: Operator) -> No
         """Beats once more before it looks."""
         now = time.time() - SLOW_SECONDS
         lease = heartbeat.lease(names.silo_namespace(SILO), "agent", "0.1.0", "process", ["digits"], now)
-        api.kubectl("apply", "--server-side", "--force-conflicts", "-f", "-", input=json.dumps(lease))
+        beat(api.client, lease)
         found = api.client.find(f"{UMBEL}/silos/{SILO}") or {}
         conditions = (found.get("status") or {}).get("conditions") or ()
         return any((entry["type"], entry["reason"]) == ("Ready", "AgentAlive") for entry in conditions)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import yaml
 from numpy.typing import NDArray
 from safetensors.numpy import load_file
 
@@ -50,6 +51,15 @@ class Run:
         """The final model that each silo stored, private part included."""
         folders = sorted((self.path / "silos").iterdir())
         return {folder.name: load_file(folder / "state/model.safetensors") for folder in folders}
+
+
+def with_silos(job: Path, *datasets: str) -> None:
+    """Give the manifest one silo for each of these datasets. Fewer than three are allowed, too."""
+    written = yaml.safe_load(job.read_text())
+    written["spec"]["silos"] = [{"name": f"silo-{n}", "dataset": name} for n, name in enumerate(datasets, 1)]
+    if len(datasets) < 3:
+        written["spec"]["privacy"] = {"minCohort": len(datasets), "allowSmallCohort": True}
+    job.write_text(yaml.safe_dump(written))
 
 
 def umbel(*arguments: str | Path, cwd: Path = ROOT) -> tuple[int, str]:

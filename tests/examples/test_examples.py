@@ -9,12 +9,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-import yaml
 from safetensors.numpy import load_file
 
 from umbel.job import load, resolve
 
-from .running import EXAMPLES, complete, umbel
+from .running import EXAMPLES, complete, umbel, with_silos
 
 pytestmark = pytest.mark.process
 
@@ -42,9 +41,12 @@ def test_penguins_are_told_apart_though_no_island_has_them_all(tmp_path: Path) -
 
 @pytest.mark.frameworks
 def test_heads_stay_at_home(tmp_path: Path) -> None:
-    run = complete(EXAMPLES / "private-head/job.yaml", tmp_path / "run")
+    """In two of the silos: importing torch takes longer than the training."""
+    job = shutil.copytree(EXAMPLES / "private-head", tmp_path / "job") / "job.yaml"
+    with_silos(job, "digits-1-of-4", "digits-2-of-4")
+    run = complete(job, tmp_path / "run")
     shared, silos = run.model, run.silos
-    assert len(silos) == 4
+    assert len(silos) == 2
     assert shared
     assert not [name for name in shared if name.startswith("head.")]
     for silo in silos.values():
@@ -57,12 +59,12 @@ def test_heads_stay_at_home(tmp_path: Path) -> None:
 
 @pytest.mark.frameworks
 def test_each_silo_counts_its_own_privacy_budget(tmp_path: Path) -> None:
-    """Three of the silos and of the rounds: importing the libraries takes longer than the training."""
+    """Two of the silos and three of the rounds: importing the libraries takes longer than the training."""
     job = shutil.copytree(EXAMPLES / "opacus", tmp_path / "job") / "job.yaml"
-    fewer = job.read_text().replace("    - {name: silo-4, dataset: digits-4-of-4}\n", "")
-    job.write_text(fewer.replace("total: 15", "total: 3"))
+    job.write_text(job.read_text().replace("total: 15", "total: 3"))
+    with_silos(job, "digits-1-of-4", "digits-2-of-4")
     run = complete(job, tmp_path / "run")
-    assert len(run.silos) == 3
+    assert len(run.silos) == 2
     assert run.accuracy[-1] > run.accuracy[0]
     for silo in run.silos:
         said = (tmp_path / "run/silos" / silo / "client.log").read_text()
@@ -107,12 +109,9 @@ def test_virtual_clients_train_the_model_that_real_ones_do(tmp_path: Path) -> No
 
 @pytest.mark.frameworks
 def test_mnist_reaches_ninety_per_cent_in_ten_rounds(tmp_path: Path) -> None:
-    """With four silos instead of ten, since each spends more time on the import of torch than on its training."""
-    shutil.copytree(EXAMPLES / "mnist-torch", tmp_path / "job")
-    job = tmp_path / "job/job.yaml"
-    written = yaml.safe_load(job.read_text())
-    written["spec"]["silos"] = [{"name": f"silo-{n}", "dataset": f"mnist-{n}-of-4"} for n in range(1, 5)]
-    job.write_text(yaml.safe_dump(written))
+    """With three silos instead of ten, since each spends more time on the import of torch than on its training."""
+    job = shutil.copytree(EXAMPLES / "mnist-torch", tmp_path / "job") / "job.yaml"
+    with_silos(job, *(f"mnist-{n}-of-3" for n in range(1, 4)))
     run = complete(job, tmp_path / "run")
     assert len(run.committed) == 10
     assert run.accuracy[-1] >= 0.9

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import difflib
+import shutil
 import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
-from .running import EXAMPLES, complete, execute
+from .running import EXAMPLES, complete, execute, with_silos
 
 pytestmark = pytest.mark.process
 
@@ -42,8 +44,19 @@ def test_the_script_before_runs(framework: str, tmp_path: Path) -> None:
     assert said.splitlines()[-1].startswith("10 "), "ten epochs, each with what it measured"
 
 
+def test_the_jobs_differ_only_in_their_names() -> None:
+    jobs = {name: yaml.safe_load((FOLDER / name / "job.yaml").read_text()) for name in (*PLAIN, *HEAVY)}
+    assert [job.pop("metadata") for job in jobs.values()] == [{"name": f"digits-{name}"} for name in jobs]
+    assert all(job == jobs["numpy"] for job in jobs.values())
+
+
 @frameworks
 def test_the_script_after_runs_to_complete(framework: str, tmp_path: Path) -> None:
-    run = complete(FOLDER / framework / "job.yaml", tmp_path / "run")
+    """Only NumPy's job has its three silos, since each silo spends more time on the import of its framework than on its
+    training. The server makes the first model in another process, so two have to agree on the names in it."""
+    job = shutil.copytree(FOLDER / framework, tmp_path / "job") / "job.yaml"
+    if framework != "numpy":
+        with_silos(job, "digits-1-of-3")
+    run = complete(job, tmp_path / "run")
     assert len(run.committed) == 5
     assert run.accuracy[-1] > max(0.6, run.accuracy[0])

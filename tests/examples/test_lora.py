@@ -1,17 +1,20 @@
-"""A language model is fine-tuned over silos: its adapters travel alone, and peft loads them. No hub is asked."""
+"""A language model is fine-tuned in a silo: its adapters travel alone, and peft loads them. No hub is asked."""
 
 from __future__ import annotations
 
+import ast
 import re
 import shutil
 import sys
 from pathlib import Path
+from pydoc_data.topics import topics
 
 import pytest
+import yaml
 
-from .running import EXAMPLES, complete, execute
+from .running import EXAMPLES, complete, execute, with_silos
 
-pytestmark = [pytest.mark.process, pytest.mark.frameworks]
+FOLDER = EXAMPLES / "lora"
 
 # Runs a script as Python does, and fails if a library tried to reach a hub, also if it did without an answer.
 WATCHED = """
@@ -27,11 +30,24 @@ assert not asked, asked
 """
 
 
+def test_python_has_the_chapters_of_every_silo() -> None:
+    written = re.search(r"^CHAPTERS = (\{.*?^\})", (FOLDER / "client.py").read_text(), re.MULTILINE | re.DOTALL)
+    assert written is not None
+    chapters = ast.literal_eval(written[1])
+    silos = yaml.safe_load((FOLDER / "job.yaml").read_text())["spec"]["silos"]
+    assert len(silos) == 3
+    assert all(topics[chapter] for silo in silos for chapter in chapters[silo["dataset"]])
+
+
+@pytest.mark.process
+@pytest.mark.frameworks
 def test_adapters_travel_and_peft_loads_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With one silo, which spends more time on the import of the libraries than on its training. The server makes the
+    frozen base model in another process, and the silo has to make the same."""
     monkeypatch.setenv("HF_HUB_OFFLINE", "1")
-    shutil.copytree(EXAMPLES / "lora", tmp_path / "lora")
-    job = tmp_path / "lora/job.yaml"
+    job = shutil.copytree(FOLDER, tmp_path / "lora") / "job.yaml"
     job.write_text(re.sub(r"total: \d+", "total: 2", job.read_text()))
+    with_silos(job, "statements")
     run = complete(job, tmp_path / "run")
     first, second = (record["evaluate"]["loss"] for record in run.committed)
     assert second < first - 0.1

@@ -18,11 +18,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from api.hub import PATIENCE, UMBEL, install, until
+from api.hub import PATIENCE, UMBEL, beat, install, until
 from process.harness import APP, Control, Processes
 from umbel_cluster.plane import ControlPlane, Ports, kubectl
 from umbel_cluster.processes import Components, free_port, stopping
-from umbel_cluster.tools import ClusterError
+from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel.wire import pki
 from umbel_operator import names
@@ -31,6 +31,16 @@ from umbel_operator.agent.heartbeat import lease
 SERVICES = "127.96.0.0/16"
 BEAT_SECONDS = 5.0
 LONG = 3 * PATIENCE
+CORE = "/api/v1"
+GROUPS = {
+    "federatedjobs": UMBEL_API,
+    "federatedclients": UMBEL_API,
+    "statefulsets": "/apis/apps/v1",
+}
+
+
+def path(kind: str, namespace: str, name: str) -> str:
+    return f"{GROUPS.get(kind, CORE)}/namespaces/{namespace}/{kind}/{name}"
 
 
 class Hub:
@@ -54,12 +64,12 @@ class Hub:
         return kubectl(self.kubeconfig, *args, input=input)
 
     def get(self, kind: str, name: str, namespace: str = "default") -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.kubectl("get", kind, name, "-n", namespace, "-o", "json"))
+        found = self.client.find(path(kind, namespace, name))
+        assert found is not None, f"there is no {name} among the {kind} of {namespace}"
         return found
 
-    def listed(self, kinds: str, job: str) -> list[dict[str, Any]]:
-        found = json.loads(self.kubectl("get", kinds, "-A", "-l", f"{names.JOB}={job}", "-o", "json"))
-        return list(found["items"])
+    def listed(self, kind: str, job: str) -> list[dict[str, Any]]:
+        return self.client.listed(f"{GROUPS.get(kind, CORE)}/{kind}", f"{names.JOB}={job}")
 
     def start_operator(self) -> subprocess.Popen[str]:
         """Returns once it has its own numbers."""
@@ -88,9 +98,7 @@ class Hub:
     def _beat(self) -> None:
         while not self._stop.wait(BEAT_SECONDS):
             for silo in sorted(self._beating):
-                said = lease(names.silo_namespace(silo), "test", "1", "kubernetes", ["any"], time.time())
-                with contextlib.suppress(ClusterError):  # one beat is no matter
-                    self.kubectl("apply", "--server-side", "-f", "-", input=json.dumps(said))
+                beat(self.client, lease(names.silo_namespace(silo), "test", "1", "kubernetes", ["any"], time.time()))
 
     def close(self) -> None:
         self._stop.set()
@@ -108,24 +116,26 @@ class Job:
         self._folder = folder
         self._clients: dict[str, tuple[list[Any], subprocess.Popen[str]]] = {}
         hub.apply(manifest)
-        self.uid = hub.get("federatedjob", self.name)["metadata"]["uid"]
+        self.uid = hub.get("federatedjobs", self.name)["metadata"]["uid"]
 
     @property
     def status(self) -> dict[str, Any]:
-        return self._hub.get("federatedjob", self.name).get("status") or {}
+        return self._hub.get("federatedjobs", self.name).get("status") or {}
 
     # ---- what a node does
 
     def start_server(self) -> subprocess.Popen[str]:
         hub, name = self._hub, self.name
-        until(lambda: len(hub.listed("sts,cm,svc,pod", name)) >= 5, "the server's objects", LONG)
+        kinds = ("statefulsets", "configmaps", "services", "pods")
+        until(lambda: sum(len(hub.listed(kind, name)) for kind in kinds) >= 5, "the server's objects", LONG)
         tls, state = self._folder / "server-tls", self._folder / "state"
         tls.mkdir(exist_ok=True)
-        for file, text in hub.get("secret", names.server_tls(name))["data"].items():
+        for file, text in hub.get("secrets", names.server_tls(name))["data"].items():
             (tls / file).write_bytes(b64decode(text))
         job = self._folder / "job.json"
-        job.write_text(hub.get("configmap", names.server(name))["data"]["job.json"])
-        federation, admin = (hub.get("svc", s)["spec"]["clusterIP"] for s in (names.server(name), names.admin(name)))
+        job.write_text(hub.get("configmaps", names.server(name))["data"]["job.json"])
+        services = (hub.get("services", found) for found in (names.server(name), names.admin(name)))
+        federation, admin = (service["spec"]["clusterIP"] for service in services)
         self.metrics = f"{admin}:9090"
         arguments = [
             *("server", "--job", job, "--state", state, "--uid", self.uid, "--tls", tls),
@@ -145,32 +155,30 @@ class Job:
         restarts = itertools.count(1)
 
         def failed() -> bool:
-            if self._hub.listed("pod", self.name):  # it is removed before the job's status says Failed
+            if self._hub.listed("pods", self.name):  # it is removed before the job's status says Failed
                 self._container(ended, next(restarts), last=ended)
-            job = json.loads(self._hub.kubectl("get", "fj", self.name, "-o", "json"))
-            conditions = job.get("status", {}).get("conditions", [])
+            conditions = self.status.get("conditions", [])
             return any(condition["type"] == "Failed" and condition["status"] == "True" for condition in conditions)
 
         until(failed, "the job to be failed", LONG)
 
     def _container(self, state: dict[str, Any], restarts: int, last: dict[str, Any] | None = None) -> None:
-        (pod,) = self._hub.listed("pod", self.name)
+        (pod,) = self._hub.listed("pods", self.name)
         container = {"state": state, "name": "server", "image": "-", "imageID": "-", "ready": "running" in state}
         if last is not None:
             container["lastState"] = last
-        self._patch("pod", pod, {"status": {"containerStatuses": [{**container, "restartCount": restarts}]}})
+        self._patch("pods", pod, {"status": {"containerStatuses": [{**container, "restartCount": restarts}]}})
 
     def _patch(self, kind: str, obj: dict[str, Any], body: dict[str, Any]) -> None:
         meta = obj["metadata"]
-        where = (meta["name"], "-n", meta["namespace"])
-        self._hub.kubectl("patch", kind, *where, "--subresource=status", "--type=merge", "-p", json.dumps(body))
+        assert self._hub.client.status("PATCH", f"{path(kind, meta['namespace'], meta['name'])}/status", body) == 200
 
     # ---- what an agent does
 
     def start_clients(self, silos: list[str]) -> None:
         hub = self._hub
-        until(lambda: len(hub.listed("fc", self.name)) >= len(silos), "the FederatedClients", LONG)
-        for client in hub.listed("fc", self.name):
+        until(lambda: len(hub.listed("federatedclients", self.name)) >= len(silos), "the FederatedClients", LONG)
+        for client in hub.listed("federatedclients", self.name):
             if client["spec"]["silo"] in silos:
                 self._start_client(client)
 
@@ -181,10 +189,12 @@ class Job:
         request, key = pki.new_request()
         condition = {"reason": "Running", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}
         conditions = [{"type": type_, "status": "True", **condition} for type_ in ("Accepted", "Ready")]
-        self._patch("fc", client, {"status": {"certificateRequest": request.decode(), "conditions": conditions}})
+        self._patch(
+            "federatedclients", client, {"status": {"certificateRequest": request.decode(), "conditions": conditions}}
+        )
 
         def signed() -> dict[str, Any] | None:
-            spec: dict[str, Any] = self._hub.get("fc", meta["name"], meta["namespace"])["spec"]
+            spec: dict[str, Any] = self._hub.get("federatedclients", meta["name"], meta["namespace"])["spec"]
             return spec if spec.get("certificate") and (spec.get("server") or {}).get("url") else None
 
         spec = until(signed, f"a certificate for {silo}", LONG)
@@ -219,7 +229,8 @@ def running(folder: Path, processes: Processes, silos: list[str]) -> Iterator[Hu
         control.start("controller-manager")
         hub = Hub(control, processes, silos)
         try:
-            yield hub
+            with control.client.keeping_connections():
+                yield hub
         finally:
             hub.close()
             processes.end()  # before the API server that they talk to

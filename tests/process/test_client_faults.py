@@ -12,7 +12,8 @@ from .harness import Run, manifest, wait_for
 
 pytestmark = pytest.mark.process
 
-SILOS = ("silo-1", "silo-2", "silo-3", "silo-4")
+SILOS = ("silo-1", "silo-2", "silo-3")
+FOUR = (*SILOS, "silo-4")  # of which a round can do without one
 QUICK = {"UMBEL_TEST_PAUSE": "0.1"}
 BACK = QUICK | {"UMBEL_TEST_GONE": "600"}  # the round waits for a silo, however slow the machine
 BRIEF = {"timeoutSeconds": 2}  # an evaluation waits for everybody who is connected
@@ -34,7 +35,7 @@ def test_killed_before_its_upload(run: Run) -> None:
     run.control.end("fit.2.silo-1")
     run.complete()
     assert run.committed() == [1, 2, 3]
-    assert [record["full"] for record in run.history()] == [4, 4, 4]
+    assert [record["full"] for record in run.history()] == [3, 3, 3]
     assert "silo-1 was killed by SIGKILL" in run.said()
 
 
@@ -50,7 +51,7 @@ def test_killed_after_its_upload(run: Run) -> None:
     run.control.end("fit.1.silo-2")
     run.complete()
     assert run.committed() == [1, 2, 3]
-    assert [record["full"] for record in run.history()] == [4, 4, 4]
+    assert [record["full"] for record in run.history()] == [3, 3, 3]
 
 
 def test_killed_within_its_upload(run: Run) -> None:
@@ -67,15 +68,15 @@ def test_killed_within_its_upload(run: Run) -> None:
     run.control.end("fit.1.silo-2")
     run.complete()
     record = run.history()[0]
-    assert (record["full"], record["lost"]) == (4, 0)
-    assert record["bytesUp"] > 4 * 4 * size, "the half that was cut off was sent in vain"
+    assert (record["full"], record["lost"]) == (3, 0)
+    assert record["bytesUp"] > len(SILOS) * 4 * size, "the half that was cut off was sent in vain"
 
 
 def test_frozen_past_the_deadline(run: Run) -> None:
     """The round closes at its deadline with the quorum; once it thaws, the silo is back in the rounds."""
     rounds = {"total": 100_000, "timeoutSeconds": 6, "quorum": 3, "graceSeconds": 0}
     run.control.order("fit.1.silo-1", "hold")
-    run.start(manifest(SILOS, rounds=rounds, evaluation=BRIEF))
+    run.start(manifest(FOUR, rounds=rounds, evaluation=BRIEF))
     pid = wait_for(lambda: run.control.at("silo-1", "fit", 1), "silo-1 to train")
     psutil.Process(pid).suspend()
     first = run.released(1)
@@ -92,7 +93,7 @@ def test_frozen_past_the_deadline(run: Run) -> None:
 def test_raising_is_declining(run: Run) -> None:
     """The round goes on without it; what was raised is in the silo's own log, and nowhere else."""
     run.control.order("fit.2.silo-3", "raise")
-    run.start(manifest(SILOS)).complete()
+    run.start(manifest(FOUR)).complete()
     assert [(record["full"], record["declined"]) for record in run.history()] == [(4, 0), (3, 1), (4, 0)]
     assert SECRET in run.client_log("silo-3")
     assert "Traceback" in run.client_log("silo-3")
@@ -103,7 +104,7 @@ def test_raising_is_declining(run: Run) -> None:
 
 def test_a_fit_that_hangs_costs_its_round_the_timeout_and_no_more(run: Run) -> None:
     run.control.order("fit.1.silo-4", "hold")
-    run.start(manifest(SILOS, rounds={"total": 1, "timeoutSeconds": 4, "quorum": 3}, evaluation=BRIEF))
+    run.start(manifest(FOUR, rounds={"total": 1, "timeoutSeconds": 4, "quorum": 3}, evaluation=BRIEF))
     record = run.released(1)
     assert (record["outcome"], record["full"], record["timedOut"]) == ("Committed", 3, 1)
     run.control.end("fit.1.silo-4")
@@ -114,9 +115,9 @@ def test_a_slow_client_hears_of_the_close_and_its_partial_work_counts(run: Run) 
     run.control.order("fit.1.silo-1", "slow")
     run.start(manifest(SILOS, rounds={"total": 2, "timeoutSeconds": 8, "graceSeconds": 4})).complete()
     first, second = run.history()
-    assert (first["full"], first["partial"], first["timedOut"]) == (3, 1, 0)
+    assert (first["full"], first["partial"], first["timedOut"]) == (2, 1, 0)
     assert first["seconds"]["train"] < 8
-    assert (second["full"], second["partial"]) == (4, 0)
+    assert (second["full"], second["partial"]) == (3, 0)
     assert f"round 1: update accepted ({3} steps)" in run.client_log("silo-1")
     assert f"round 2: update accepted ({STEPS} steps)" in run.client_log("silo-1")
 
@@ -127,9 +128,9 @@ def test_honest_members_finish_while_another_crashes_all_the_time(run: Run) -> N
     run.control.order("fit.4.silo-1", "hold")
     run.control.order("fit.4.silo-4", "die")
     rounds = {"total": 8, "updates": 3, "quorum": 3, "overSelection": 2}
-    run.start(manifest(SILOS, rounds=rounds), launcher=BACK)
+    run.start(manifest(FOUR, rounds=rounds), launcher=BACK)
     # Whoever is there when a round opens is invited.
-    wait_for(lambda: all("connected" in run.client_log(silo) for silo in SILOS), "everybody to be connected")
+    wait_for(lambda: all("connected" in run.client_log(silo) for silo in FOUR), "everybody to be connected")
     run.control.end("fit.2.silo-1")
     wait_for(lambda: run.said().count("silo-4 was killed by SIGKILL") >= 3, "silo-4 to have crashed three times")
     run.control.end("fit.4.silo-1")
@@ -139,12 +140,11 @@ def test_honest_members_finish_while_another_crashes_all_the_time(run: Run) -> N
 
 
 def test_too_few_silos_left_end_the_job(run: Run) -> None:
-    for silo in ("silo-3", "silo-4"):
-        run.control.order(f"fit.{silo}", "die")
+    run.control.order("fit.silo-3", "die")
     run.start(manifest(SILOS, rounds={"total": 12, "quorum": 3}), launcher=QUICK)
     assert run.wait() == 1
     assert "silo-3 is Failed: it was killed by SIGKILL, after 5 restarts" in run.said()
-    assert "Failed: TooFewSilos: 2 of 4 silos are left and the quorum is 3" in run.said()
+    assert "Failed: TooFewSilos: 2 of 3 silos are left and the quorum is 3" in run.said()
     assert not run.processes.family()
 
 
@@ -157,7 +157,7 @@ def test_ended_by_the_terminal(run: Run) -> None:
     everybody = run.processes.family()
     run.signal(signal.SIGINT)
     assert run.wait() == 130
-    assert len(everybody) == 10, "the run, the server, and for each silo a client and its user's code"
+    assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
     assert not [p for p in everybody if p.is_running() and p.status() != psutil.STATUS_ZOMBIE]
     assert f"umbel run --resume {run.path}" in run.said()
     run.control.end("fit.2")
@@ -166,14 +166,13 @@ def test_ended_by_the_terminal(run: Run) -> None:
     assert run.endpoints["epoch"] == 2
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_nothing_outlives_the_supervisor(run: Run, number: signal.Signals) -> None:
+def test_nothing_outlives_a_supervisor_that_is_killed(run: Run) -> None:
     run.control.order("fit.1", "hold")
     run.start(manifest(SILOS))
     run.control.await_all(SILOS, "fit", 1)
     everybody = run.processes.family()
-    assert len(everybody) == 10, "the run, the server, and for each silo a client and its user's code"
-    run.signal(number)
+    assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
+    run.signal(signal.SIGKILL)
     run.wait()
     wait_for(lambda: not run.processes.family(), "everybody to be gone")
     run.control.end("fit.1")

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from . import harness
 from .harness import Processes, Run, manifest
 
 pytestmark = pytest.mark.process
@@ -21,8 +23,22 @@ def digest(path: Path) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
-def test_a_small_job_runs_to_complete(run: Run) -> None:
-    run.start(manifest(SILOS)).complete()
+def started(processes: Processes, folder: Path, seed: int) -> Run:
+    folder.mkdir()
+    run = Run(processes, folder).start(manifest(SILOS, seed=seed))
+    run.complete()
+    return run
+
+
+@pytest.fixture(scope="module")
+def first(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
+    """A small job, run to its end."""
+    with harness.processes() as processes:
+        yield started(processes, tmp_path_factory.mktemp("first") / "job", seed=7)
+
+
+def test_a_small_job_runs_to_complete(first: Run) -> None:
+    run = first
     model = load_file(run.path / "model.safetensors")
     assert {name: array.shape for name, array in model.items()} == {
         "weight": (64,),
@@ -44,12 +60,9 @@ def test_a_small_job_runs_to_complete(run: Run) -> None:
     assert not run.processes.family()
 
 
-def test_one_seed_gives_one_model_to_the_last_bit(processes: Processes, tmp_path: Path) -> None:
+def test_one_seed_gives_one_model_to_the_last_bit(first: Run, processes: Processes, tmp_path: Path) -> None:
     """Everybody taking part; the order in which updates arrive is left to chance."""
-    runs = [Run(processes, tmp_path / name) for name in ("first", "second", "other")]
-    for run, seed in zip(runs, (7, 7, 8), strict=True):
-        run.job.parent.mkdir(exist_ok=True)
-        run.start(manifest(SILOS, seed=seed)).complete()
-    first, second, other = (digest(run.path / "model.safetensors") for run in runs)
-    assert first == second
-    assert first != other
+    second, other = (started(processes, tmp_path / str(seed), seed) for seed in (7, 8))
+    models = [digest(run.path / "model.safetensors") for run in (first, second, other)]
+    assert models[0] == models[1]
+    assert models[0] != models[2]

@@ -6,8 +6,11 @@ import json
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+import yaml
 from process.harness import Processes
+from safetensors.numpy import load_file
 from umbel_slurm.processes import PATH
 from unit.operator.agent.silo import client, site_file
 
@@ -16,13 +19,23 @@ from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.federatedclient import ServerAddress
 
 from .apptainer import shim
+from .conftest import ROOT
 from .desk import Desk
-from .federation import DOMAIN, SILO, Federation
-from .test_ranks import EXAMPLE, LOOPBACK, completed, job
+from .federation import ALONE, DOMAIN, SILO, Federation
+from .test_ranks import LOOPBACK, completed
 
 pytestmark = [pytest.mark.slurm, pytest.mark.frameworks]
+EXAMPLE = ROOT / "examples/mnist-torch"
 DATASET = "mnist-1-of-10"
 TOKEN = "attempt-1"
+
+
+def federation_of(processes: Processes, folder: Path) -> Federation:
+    """Its client's ranks train a network of torch together."""
+    folder.mkdir()
+    job = yaml.safe_load((EXAMPLE / "parallel.yaml").read_text())
+    job["spec"] |= {"silos": [{"name": SILO, "dataset": DATASET}], **ALONE, "rounds": {"total": 2}}
+    return Federation(processes, folder, job, EXAMPLE)
 
 
 def request(federation: Federation, folder: Path, **resources: Any) -> SlurmJob:
@@ -51,18 +64,20 @@ def request(federation: Federation, folder: Path, **resources: Any) -> SlurmJob:
     )
 
 
-async def test_two_ranks_in_containers_train_as_one_client(
+async def test_two_ranks_in_containers_train_as_one_client_does_alone(
     large_desk: Desk, processes: Processes, tmp_path: Path
 ) -> None:
-    federation = Federation(processes, tmp_path, job(rounds={"total": 2}), EXAMPLE)
-    made = request(federation, tmp_path, **{"umbel.dev/tasks": "2", "umbel.dev/nodes": "2"})
+    """The same model, but for the order in which floating point numbers are added."""
+    folder = tmp_path / "together"
+    federation = federation_of(processes, folder)
+    made = request(federation, folder, **{"umbel.dev/tasks": "2", "umbel.dev/nodes": "2"})
     id = await large_desk.slurm.submit(made.script(TOKEN), made.options("umbel-site-attempt-1", "umbel silo=test"))
-    log = tmp_path / "client.log"
+    log = folder / "client.log"
     await completed(large_desk, id)
     assert large_desk.nodes(id) == 2, log.read_text()
     assert log.read_text().count("rank 1 of 2: ready") == 1
     assert [(record["outcome"], record["full"]) for record in federation.history()] == [("Committed", 1)] * 2
-    notes = [json.loads(line) for line in (tmp_path / "apptainer.notes").read_text().splitlines()]
+    notes = [json.loads(line) for line in (folder / "apptainer.notes").read_text().splitlines()]
     assert sorted(inside["SLURM_PROCID"] for _, inside in notes) == ["0", "1"]
     for words, inside in notes:
         assert words[-1] == "/images/mnist.sif"
@@ -70,3 +85,9 @@ async def test_two_ranks_in_containers_train_as_one_client(
         assert inside["OMP_NUM_THREADS"] == "1"
         assert "/nowhere" not in inside["PATH"]
         assert "SLURM_JOB_NAME" not in inside, "nothing but what the ranks need"
+
+    alone = federation_of(processes, tmp_path / "alone")
+    await completed(large_desk, await large_desk.submit(alone.client("--rank-host", "127.0.0.1", **LOOPBACK)))
+    models = [load_file(each.folder / "state/model.safetensors") for each in (federation, alone)]
+    for name, array in models[1].items():
+        np.testing.assert_allclose(models[0][name], array, atol=1e-3)

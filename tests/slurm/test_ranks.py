@@ -3,80 +3,60 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
-import numpy as np
 import pytest
-import yaml
-from process.harness import Processes
-from safetensors.numpy import load_file
+from process.harness import Processes, manifest
 from umbel_slurm.processes import is_alive
 
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
 
-from .conftest import ROOT
 from .desk import Desk
 from .federation import ALONE, SILO, Federation, worked
 
-pytestmark = [pytest.mark.slurm, pytest.mark.frameworks]
+pytestmark = pytest.mark.slurm
 
-EXAMPLE = ROOT / "examples/mnist-torch"
 LOOPBACK = {"GLOO_SOCKET_IFNAME": "lo"}
-WAITING = '''
+ADDING = '''
 import os, time
 from pathlib import Path
-import parallel
+import numpy as np
 import umbel
 
 HERE = Path(__file__).parent
-calls = 0
 
-def train(model, batches):
-    """Every rank says at which step it is; the first does not end its fifth until it is told to stop, or to go on."""
-    global calls
-    calls += 1
-    rank = int(os.environ["SLURM_PROCID"])
-    points = batches._progress.ask.__self__  # where this rank may stop
-    def seen():
-        for step, batch in enumerate(batches, 1):
-            (HERE / f"round-{calls}.rank-{rank}").write_text(str(step))
-            yield batch
-            while rank == 0 and step == 5 and not points.decided and not (HERE / "go").exists():
+class Adding(umbel.Client):
+    def initial(self, ctx):
+        return {"weight": np.zeros(4, np.float32)}
+
+    def num_examples(self, ctx):
+        return 100
+
+    def fit(self, parameters, ctx):
+        """Says at which step the rank is. The first does not end its fifth until it is told to stop or to go on."""
+        points = ctx._progress.ask.__self__  # where this rank may stop
+        for step in ctx.steps(range(1, 13)):
+            (HERE / f"round-{ctx.round}.rank-{ctx.rank}").write_text(str(step))
+            parameters["weight"] += self.sum_of_all(ctx, step)
+            while ctx.rank == 0 and step == 5 and not points.decided and not (HERE / "go").exists():
                 time.sleep(0.05)
-    return parallel.train(model, seen())
+        return umbel.Update(parameters)
 
-app = umbel.torch.federate(parallel.network, train, parallel.evaluate, parallel.examples)
+    def sum_of_all(self, ctx, step):
+        """Waits for every rank, for ever if one does not come."""
+        name = f"{os.environ['SLURM_JOB_ID']}.{ctx.round}.{step}"
+        (HERE / f"{name}.{ctx.rank}").touch()
+        ranks = [HERE / f"{name}.{rank}" for rank in range(ctx.world_size)]
+        while not all(path.exists() for path in ranks):
+            time.sleep(0.01)
+        return len(ranks)
+
+app = Adding()
 '''
-
-
-def job(client: str = "parallel:app", **spec: Any) -> dict[str, Any]:
-    made = yaml.safe_load((EXAMPLE / "parallel.yaml").read_text())
-    made["spec"] |= {"silos": [{"name": SILO, "dataset": "mnist-1-of-10"}], **ALONE, **spec}
-    made["spec"]["app"]["client"] = client
-    return made  # type: ignore[no-any-return]
 
 
 async def completed(desk: Desk, id: str) -> None:
     _, found = await desk.until_phase(id, JobPhase.ENDED)
     assert found.reason == "Completed", desk.said()
-
-
-async def test_two_nodes_train_as_one_client_does_alone(large_desk: Desk, processes: Processes, tmp_path: Path) -> None:
-    """The same model, but for the order in which floating point numbers are added."""
-    models = []
-    for tasks in (2, 1):
-        folder = tmp_path / str(tasks)
-        federation = Federation(processes, folder, job(rounds={"total": 2}), EXAMPLE)
-        command = federation.client("--rank-host", "127.0.0.1", **LOOPBACK)
-        id = await large_desk.submit(command, tasks=tasks, nodes=tasks)
-        await completed(large_desk, id)
-        assert large_desk.nodes(id) == tasks
-        assert len(federation.history()) == 2
-        models.append(load_file(folder / "state/model.safetensors"))
-    together, alone = models
-    assert large_desk.said().count("rank 1 of 2: ready") == 1
-    for name, array in alone.items():
-        np.testing.assert_allclose(together[name], array, atol=1e-3)
 
 
 def step(folder: Path, rank: int) -> int:
@@ -85,10 +65,13 @@ def step(folder: Path, rank: int) -> int:
     return int(path.read_text() or 0) if path.exists() else 0
 
 
-def waiting(processes: Processes, folder: Path, **rounds: int) -> Federation:
-    (folder / "waiting.py").write_text(WAITING.strip())
-    made = job("waiting:app", rounds={"timeoutSeconds": 600, **rounds}, evaluation={"everyRounds": 0})
-    return Federation(processes, folder, made, folder, EXAMPLE)
+def adding(processes: Processes, folder: Path, **rounds: int) -> Federation:
+    """Its client adds up numbers of all ranks at every step, as others do with gradients. It does without torch, whose
+    import takes longer than all else in these tests."""
+    (folder / "adding.py").write_text(ADDING.strip())
+    made = manifest([SILO], **ALONE, rounds={"timeoutSeconds": 600, **rounds}, evaluation={"everyRounds": 0})
+    made["spec"]["app"] = {"client": "adding:app"}
+    return Federation(processes, folder, made, folder)
 
 
 @pytest.mark.parametrize("how", ["TERM", "WrapUp"])
@@ -97,7 +80,7 @@ async def test_both_nodes_stop_at_the_same_step(
 ) -> None:
     """Without agreement the second rank, a step ahead, would wait for the first in a reduction for ever."""
     pace = {"timeoutSeconds": 120, "graceSeconds": 60} if how == "WrapUp" else {}
-    federation = waiting(processes, tmp_path, total=2, **pace)
+    federation = adding(processes, tmp_path, total=2, **pace)
     command = federation.client("--rank-host", "127.0.0.1", "--stop-seconds", "60", **LOOPBACK)
     id = await large_desk.submit(command, tasks=2, nodes=2)
     await large_desk.until(id, lambda *_: step(tmp_path, 1) == 6)
@@ -116,7 +99,7 @@ async def test_both_nodes_stop_at_the_same_step(
 
 async def test_a_node_that_is_lost_ends_all_ranks(large_desk: Desk, processes: Processes, tmp_path: Path) -> None:
     """Nobody waits in a reduction for one that is gone; the next attempt trains the round."""
-    federation = waiting(processes, tmp_path, total=1)
+    federation = adding(processes, tmp_path, total=1)
     command = federation.client("--rank-host", "127.0.0.1", **LOOPBACK)
     id = await large_desk.submit(command, tasks=2, nodes=2)
     await large_desk.until(id, lambda *_: step(tmp_path, 1) == 6)

@@ -72,4 +72,5 @@ def serving(folder: Path) -> Iterator[Api]:
         services = f"127.{64 + ports.api % 64}.0.0/16"
         control = ControlPlane(folder, components, "127.0.0.1", [], ports, services, audit=folder / "audit.log")
         control.start("controller-manager")
-        yield Api(control)
+        with control.client.keeping_connections():
+            yield Api(control)

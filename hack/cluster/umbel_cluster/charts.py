@@ -16,7 +16,7 @@ ACCOUNT = ("rbac.yaml", "serviceaccount.yaml")
 Object = dict[str, Any]
 
 
-class Strict(yaml.SafeLoader):
+class Strict(yaml.CSafeLoader):
     """Refuses a mapping with a key that stands twice, as kustomize does, and with it Flux."""
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:

@@ -11,7 +11,7 @@ import http.client
 import json
 import ssl
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -21,23 +21,55 @@ from .tools import ClusterError
 UMBEL = "/apis/umbel.dev/v1alpha1"
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Client:
     address: str
     port: int
     authority: Path
     certificate: Path
     key: Path
+    _keeps: bool = field(default=False, init=False, repr=False)
+    _kept: list[http.client.HTTPSConnection] = field(default_factory=list, init=False, repr=False)
+
+    @contextlib.contextmanager
+    def keeping_connections(self) -> Iterator[None]:
+        """In this block, a read uses the connection of an earlier request: making one costs more than most answers."""
+        self._keeps = True
+        try:
+            yield
+        finally:
+            self._keeps = False
+            while self._kept:
+                self._kept.pop().close()
 
     def request(self, method: str, path: str, body: Any = None, seconds: float = 10) -> tuple[int, Any]:
         """Status and content; status 0: no answer."""
-        with contextlib.suppress(OSError, http.client.HTTPException), self._connection(seconds) as connection:
+        if method == "GET":
+            # The server may have closed the connection, or be another by now. Then a read can be asked again.
+            with contextlib.suppress(IndexError, OSError, http.client.HTTPException):
+                return self._ask(self._kept.pop(), method, path, body, seconds)
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            return self._ask(self._connect(seconds), method, path, body, seconds)
+        return 0, None
+
+    def _ask(
+        self, connection: http.client.HTTPSConnection, method: str, path: str, body: Any, seconds: float
+    ) -> tuple[int, Any]:
+        whole = False
+        try:
+            if connection.sock is not None:
+                connection.sock.settimeout(seconds)
             patch = "application/merge-patch+json" if method == "PATCH" else "application/json"
             connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": patch})
             answer = connection.getresponse()
             content = answer.read()
+            whole = True
             return answer.status, json.loads(content) if content.startswith(b"{") else content
-        return 0, None
+        finally:
+            if whole and self._keeps and not self._kept:
+                self._kept.append(connection)
+            else:
+                connection.close()
 
     def status(self, method: str, path: str, body: Any = None) -> int:
         return self.request(method, path, body)[0]
@@ -72,7 +104,10 @@ class Client:
             return
         yield from content["items"]
         version = content["metadata"]["resourceVersion"]
-        with contextlib.suppress(OSError, http.client.HTTPException), self._connection(None) as connection:
+        with (
+            contextlib.suppress(OSError, http.client.HTTPException),
+            contextlib.closing(self._connect(None)) as connection,
+        ):
             connection.request("GET", f"{path}?watch=true&resourceVersion={version}")
             answer = connection.getresponse()
             while answer.status == 200 and (line := answer.readline()):
@@ -87,8 +122,5 @@ class Client:
         context.load_cert_chain(self.certificate, self.key)
         return context
 
-    @contextlib.contextmanager
-    def _connection(self, seconds: float | None) -> Iterator[http.client.HTTPSConnection]:
-        connection = http.client.HTTPSConnection(self.address, self.port, timeout=seconds, context=self._tls)
-        with contextlib.closing(connection):
-            yield connection
+    def _connect(self, seconds: float | None) -> http.client.HTTPSConnection:
+        return http.client.HTTPSConnection(self.address, self.port, timeout=seconds, context=self._tls)
