@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+import numpy as np
+
 from umbel.client import initial, notices, reported_metrics, seeding
 from umbel.client.api import Client, Evaluation, Unsupported, Update
 from umbel.client.context import Context, Dataset
@@ -41,6 +43,10 @@ class AppError(UmbelError):
 
 
 NOTHING = "the round closes before the first step was finished, so there is nothing to send"
+
+UNCHANGED = (
+    "the model came back from training unchanged; train the one that the client's code gets, or return the trained copy"
+)
 
 
 class Unfinished(ReturnError):
@@ -80,6 +86,7 @@ class CheckedClient:
         self._rendezvous = rendezvous
         self._notices = Notices(info.state)
         self._shown = Context()  # the one context that the user's code sees
+        self._learns = False  # a training has changed the model
         self.state = state
         begins = bool(job.local_parameters) and not state.has_private()
         if begins or job.model.frozen:
@@ -101,6 +108,8 @@ class CheckedClient:
         """Returns how many examples the silo has now. Raises AppError."""
         seeding.seed_globals(self._job.seed, 0, self._info.silo)
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self._context(0)))
+        if number == 0:
+            raise AppError("`num_examples` returned 0; correct this silo's data set, or take the silo out of the job")
         if (counted := reported_metrics.as_count(number) or 0) < 1:
             raise AppError(f"`num_examples` returned {number!r}; it must be a whole number, 1 or more")
         return counted
@@ -178,6 +187,10 @@ class CheckedClient:
             raise Unfinished(NOTHING)
         if progress.partial and not assignment.accepts_partial:
             raise Unfinished(f"{done} of {planned} steps were done, and the job takes no partial updates")
+        if not self._learns:  # one that has learnt everything may come back unchanged
+            self._learns = update.gradients or not self._working_copy.is_unchanged() or _differ(kept, private)
+            if not self._learns and self._notices.tell(notices.MODEL, UNCHANGED):
+                log.warning("round %d: %s", assignment.round, UNCHANGED)
         if not dropped():
             self.state.keep_private(assignment.round, kept)
         return Trained(min(done, planned) if planned else done, planned, update.gradients, scalars)
@@ -207,6 +220,8 @@ class CheckedClient:
 
     def _measured(self, method: str, returned: object) -> dict[str, float]:
         found, remarks = reported_metrics.valid_metrics(returned, self._job.ranges)
+        if method == "evaluate" and not (found or remarks):
+            remarks = [reported_metrics.NOTHING]
         for about, text in remarks:
             if self._notices.tell(notices.METRIC, f"`{method}`: {text}", f"{method} {about}"):
                 log.warning("`%s`: %s", method, text)
@@ -234,6 +249,10 @@ class CheckedClient:
     def _task_context(self, assignment: Assignment, progress: Progress) -> Context:
         parameters = dict(assignment.strategy_parameters)
         return self._context(assignment.round, assignment.strategy, strategy_parameters=parameters, _progress=progress)
+
+
+def _differ(kept: Mapping[str, Array], before: Mapping[str, Array]) -> bool:
+    return any(not np.array_equal(kept[name], array) for name, array in before.items())
 
 
 def _or_app_error(method: str, call: Callable[[], Value]) -> Value:

@@ -17,11 +17,15 @@ from umbel.client.steps import Batches, Progress
 
 Batch = TypeVar("Batch")
 
+SCALARS = frozenset({int, float, str, bool, type(None)})  # most settings are some, and need no closer look
+
 
 def copied(settings: Any) -> Any:
     """Returns a copy with its own lists and mappings. The user's code may change it without an effect on the next
     call."""
-    if isinstance(settings, Mapping):
+    if type(settings) in SCALARS:
+        return settings
+    if type(settings) is dict or isinstance(settings, Mapping):
         return {key: copied(value) for key, value in settings.items()}
     return [copied(value) for value in settings] if isinstance(settings, list) else settings
 
@@ -105,3 +109,15 @@ class Context:
     def progress(self, done: int, planned: int | None = None) -> None:
         """Reports the numbers of finished and planned steps, for a loop that does not use `steps`."""
         self._progress.report(done, planned)
+
+
+def changed(context: Context, **changes: Any) -> Context:
+    """Returns a context that differs from the given one in ``changes``. A simulation makes thousands in a second, and
+    the constructor of a frozen dataclass is slow."""
+    made = object.__new__(Context)
+    fields = vars(made)
+    fields.update(vars(context))
+    fields.pop("generator", None)
+    fields.update(changes)
+    fields["config"] = copied(fields["config"])
+    return made

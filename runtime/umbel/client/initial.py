@@ -71,7 +71,10 @@ def _array(name: Any, value: Any) -> Array:
     if isinstance(value, Mapping):
         inner = next(iter(value), "weight")
         raise InitialError(f"`initial` returned {name!r} as a mapping; use flat names, like {f'{name}.{inner}'!r}")
-    array = np.asarray(as_array(value.array if isinstance(value, Buffer | Frozen) else value), order="C")
+    try:
+        array = np.asarray(as_array(value.array if isinstance(value, Buffer | Frozen) else value), order="C")
+    except Exception as error:  # an array type of another library may raise anything
+        raise InitialError(f"`initial` returned {name!r}, which is no array: {error}") from error
     if array.dtype.name not in DTYPES:
         raise InitialError(f"`initial` returned {name!r} as {array.dtype}; use one of {', '.join(DTYPES)}")
     if is_float(array.dtype) and not np.isfinite(array).all():

@@ -113,6 +113,8 @@ def _explain_exit(error: SystemExit) -> str:
 
 
 def _explain_missing(reference: str, module: str, error: ModuleNotFoundError) -> str:
+    if module.endswith(".py"):
+        return f"spec.app.client: {reference}: name the module, not its file: {reference.replace('.py:', ':', 1)}"
     if error.name is not None and (module == error.name or module.startswith(f"{error.name}.")):
         return f"spec.app.client: {reference}: no module {error.name!r}; put it beside the manifest or install it"
     return f"spec.app.client: {reference}: it imports {error.name!r}, which is not installed"

@@ -22,10 +22,12 @@ LONGEST = 400  # characters
 
 CODE = "code"  # the user's code raised, or returned what cannot be sent
 METRIC = "metric"  # a metric does not count, or was clipped
+MODEL = "model"  # the training changed nothing
 ROUND = "round"  # the silo's work was lost, and a change of the manifest could prevent it
 DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 
 OWN = str(Path(umbel.__file__).parent)
+INSTALLED = ("site-packages", "dist-packages")  # a virtual environment has its own, apart from the standard library
 
 
 class Notice(NamedTuple):
@@ -81,15 +83,33 @@ def raised(error: BaseException) -> tuple[str, str]:
     (client.py, line 24, in fit)``.
     """
     name = type(error).__name__
-    said = f"the client's code raised {name}: {error}" if str(error) else f"the client's code raised {name}"
+    said = f"the client's code raised {described(error)}"
+    if error.__cause__ is not None:
+        said += f", because of {described(error.__cause__)}"
+    said = "; ".join((said, *getattr(error, "__notes__", ())))
     frames = traceback.extract_tb(error.__traceback__)
-    foreign = (OWN, os.path.dirname(os.__file__))  # the latter contains site-packages too
-    own = [frame for frame in frames if not frame.filename.startswith(foreign)] or frames
+    own = [frame for frame in frames if not _is_library(frame.filename)] or frames
     if not own:
         return said, name
     last = own[-1]
     place = f"{os.path.basename(last.filename)}, line {last.lineno}, in {last.name}"
     return f"{said} ({place})", f"{name} {place}"
+
+
+def described(error: BaseException) -> str:
+    """Returns the type and the text of an exception, whose own code may fail to make a text."""
+    name = type(error).__name__
+    try:
+        return f"{name}: {error}" if str(error) else name
+    except Exception:
+        return name
+
+
+def _is_library(file: str) -> bool:
+    """Whether a file is part of Umbel, of Python, or of an installed package."""
+    return file.startswith((OWN, os.path.dirname(os.__file__), "<frozen ")) or not {*Path(file).parts}.isdisjoint(
+        INSTALLED
+    )
 
 
 def read(state: Path, start: int = 0) -> tuple[list[Notice], int]:

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 
 from umbel.errors import UmbelError
 
+EXACT = 2**53  # whole numbers below it are the same as floats
+
 Ranges = Mapping[str, tuple[float, float]]  # (min, max) by name; infinite where none is declared
 
 
@@ -23,6 +25,9 @@ class Remark(NamedTuple):
 
     about: str
     text: str
+
+
+NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")
 
 
 class NotANumber(UmbelError, ValueError):
@@ -34,6 +39,8 @@ def as_float(value: Any) -> float:
 
     Accepts a NumPy scalar, an array or tensor of one element on any device, a list of one element, and a text.
     """
+    if type(value) is float:
+        return value
     kind = type(value).__name__
     try:
         if isinstance(value, list | tuple) and len(value) == 1:
@@ -55,6 +62,8 @@ def as_float(value: Any) -> float:
 
 def as_count(value: Any) -> int | None:
     """Returns a count in any wrapping as int, or None if it is not a whole number."""
+    if type(value) is int and -EXACT < value < EXACT:
+        return value
     if isinstance(value, bool | str):
         return None
     try:
@@ -70,7 +79,7 @@ def valid_metrics(returned: Any, ranges: Ranges) -> tuple[dict[str, float], list
     ``ranges`` has every name that the server uses; it is empty if the server did not tell them. A NaN is sent too: the
     server ignores and counts it.
     """
-    if returned is None:
+    if returned is None or (type(returned) is dict and not returned):
         return {}, []
     if not callable(getattr(returned, "items", None)):
         text = f"the metrics are of type {type(returned).__name__}, so none counts; return numbers by name, as a dict"
@@ -82,9 +91,10 @@ def valid_metrics(returned: Any, ranges: Ranges) -> tuple[dict[str, float], list
         try:
             found[name] = as_float(value)
         except NotANumber as error:
-            remarks.append(Remark(f"{name} dropped", f"metric {name} {error}, so it does not count"))
+            if not ranges or name in ranges:
+                remarks.append(Remark(f"{name} dropped", f"metric {name} {error}, so it does not count"))
     if ranges:
-        names = [str(key) for key in returned]
+        names = [str(key) for key, _ in returned.items()]
         if missing := tuple(name for name in names if name not in ranges):
             remarks.append(_undeclared(missing, tuple(name for name in ranges if name not in names)))
         remarks += (remark for name in found if name in ranges for remark in _beyond(name, found[name], ranges[name]))

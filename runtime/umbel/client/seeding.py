@@ -5,10 +5,20 @@ from __future__ import annotations
 import hashlib
 import random
 import sys
+from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
+
+WORD = 2**32
+FEW = 16  # for fewer silos, the vector operations of `seeds_of` would take longer than one sequence after the other
+
+# Constants of `SeedSequence`, which NumPy keeps as they are so that seeds give the same numbers in every version.
+MIX_LEFT, MIX_RIGHT, HALF = np.uint32(0xCA01F9DD), np.uint32(0x4973F715), np.uint32(16)
+
+Seeds = Sequence[int]  # for random, numpy and torch
 
 
 def sequence(seed: int, round_: int, silo: str) -> np.random.SeedSequence:
@@ -25,10 +35,51 @@ def sequence(seed: int, round_: int, silo: str) -> np.random.SeedSequence:
     return np.random.SeedSequence(np.array(words, np.uint32))
 
 
+def seeds_of(seed: int, round_: int, silos: Sequence[str]) -> list[Seeds]:
+    """Returns the seeds of the default generators for each silo: the first three words of its `sequence`.
+
+    Of many silos they are computed at once, by the steps of `SeedSequence`.
+    """
+    if len(silos) < FEW or seed >= WORD or round_ >= WORD:
+        return [sequence(seed, round_, silo).generate_state(3).tolist() for silo in silos]
+    names = b"".join([hashlib.sha256(silo.encode()).digest()[:8] for silo in silos])
+    pool = np.empty((4, len(silos)), np.uint32)
+    pool[0], pool[1], pool[2:] = seed, round_, np.frombuffer(names, "<u4").reshape(-1, 2).T
+    factors = _powers(0x43B0D7E5, 0x931E8875, 17)
+    pool = _hashed(pool, factors[:5])
+    for source in range(4):
+        others = [row for row in range(4) if row != source]
+        first = 4 + 3 * source
+        pool[others] = _mixed(pool[others], _hashed(pool[source], factors[first : first + 4]))
+    seeds: list[Seeds] = _hashed(pool[:3], _powers(0x8B51F9DD, 0x58F38DED, 4)).T.tolist()
+    return seeds
+
+
+@cache
+def _powers(first: int, factor: int, count: int) -> NDArray[np.uint32]:
+    """Returns ``first`` × ``factor`` to the power of 0, 1, 2 and so on, as a column."""
+    return np.array([[first * pow(factor, n, WORD) % WORD] for n in range(count)], np.uint32)
+
+
+def _hashed(words: NDArray[np.uint32], factors: NDArray[np.uint32]) -> NDArray[np.uint32]:
+    """Returns a row of hashes for each factor but the last."""
+    hashed: NDArray[np.uint32] = (words ^ factors[:-1]) * factors[1:]
+    return hashed ^ (hashed >> HALF)
+
+
+def _mixed(one: NDArray[np.uint32], other: NDArray[np.uint32]) -> NDArray[np.uint32]:
+    mixed: NDArray[np.uint32] = MIX_LEFT * one - MIX_RIGHT * other
+    return mixed ^ (mixed >> HALF)
+
+
 def seed_globals(seed: int, round_: int, silo: str) -> None:
     """Seeds the generators that the user's libraries use by default: random, numpy, and torch if it is imported. Keras
     takes its seeds from the first."""
-    first, second, third = sequence(seed, round_, silo).generate_state(3).tolist()
+    seed_each(*seeds_of(seed, round_, [silo])[0])
+
+
+def seed_each(first: int, second: int, third: int) -> None:
+    """Seeds the same generators, each with its own number."""
     random.seed(first)
     np.random.seed(second)
     if (torch := sys.modules.get("torch")) is not None:

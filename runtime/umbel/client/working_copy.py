@@ -61,6 +61,17 @@ class WorkingCopy:
             self._require_finite()
             return _merge(private, kept)
 
+    def is_unchanged(self) -> bool:
+        """Whether no trained value of the working copy differs from the received model. Of a trained model this reads
+        one block."""
+        trained = (region for region in self.down.regions if region.trained)
+        return all(self._is_equal(slice(region.start, region.stop)) for region in trained)
+
+    def _is_equal(self, place: slice) -> bool:
+        received, trained = self.model[place], self._working[place]
+        starts = range(0, len(received), BLOCK)
+        return all(np.array_equal(received[i : i + BLOCK], trained[i : i + BLOCK]) for i in starts)
+
     def _untrained(self) -> dict[str, Array]:
         views = self.down.views(self.model)
         return {t.name: views[t.name] for t in self.down.tensors if t.buffer or t.dtype not in FLOATS}
@@ -86,6 +97,8 @@ def returned_arrays(update: Update) -> dict[str, Array]:
 
 
 def _array(name: str, value: Any) -> Array:
+    if type(value) is np.ndarray:
+        return value
     try:
         return as_array(value)
     except Exception as error:  # an array type of another library may raise anything

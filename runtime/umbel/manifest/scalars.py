@@ -36,7 +36,10 @@ PATTERN_WORDS = {
     ),
     LABEL_KEY: ("is not a label's key", "write it like name or example.org/name"),
     BALANCER: ("is not a load balancer class", "write it like example.org/name"),
-    OBJECT: ("is not of the form module:object", "write it like my_package.client:app"),
+    OBJECT: (
+        "is not of the form module:object",
+        "write it like my_package.client:app; rename the file if its name has a '-'",
+    ),
     METRIC: ("is not a metric's name", "use letters, digits, '_', '-' and '.', beginning with a letter"),
     QUANTITY: ("is not a quantity", "write it like 500m, 2 or 10Gi"),
     IMAGE: ("is not an image reference", "write it like registry.example.org/team/app@sha256:<64 hex digits>"),

@@ -29,6 +29,8 @@ DTYPES = FLOATS + INTEGERS
 FILE_METADATA = {"format": "pt"}  # in every model file: transformers needs it, others ignore it
 WRAPPERS = re.compile(r"(?<![^.])(_orig_mod|module)\.")  # parts that torch's wrappers add to names
 
+SMALL = 16 * 1024  # bytes that are copied faster than it is found out that they need not be
+
 Array = NDArray[np.generic]
 
 
@@ -175,17 +177,20 @@ class Layout:
         """
         if arrays.keys() != self._places.keys():
             if missing := [name for name in self._places if name not in arrays]:
-                raise LayoutError(f"tensor {missing[0]!r} is missing")
+                surplus = sorted(arrays.keys() - self._places.keys())
+                beside = f"; {surplus[0]!r} is there, which is not in the model" if surplus else ""
+                raise LayoutError(f"tensor {missing[0]!r} is missing{beside}")
             raise LayoutError(f"tensor {min(arrays.keys() - self._places.keys())!r} is not in the model")
         for t, view in zip(self.tensors, self._iterate(into), strict=True):
             array = np.asarray(arrays[t.name])
             if array.shape != t.shape:
                 raise LayoutError(f"tensor {t.name!r} has shape {array.shape}; the model's is {t.shape}")
-            if array.dtype.kind not in "iub" and not (is_float(array.dtype) and is_float(view.dtype)):
-                raise LayoutError(f"tensor {t.name!r} is {array.dtype}; the model's is {t.dtype}")
-            same = array.dtype == view.dtype and array.ctypes.data == view.ctypes.data and array.flags.c_contiguous
-            if not same:
+            if array.dtype != view.dtype:
+                if array.dtype.kind not in "iub" and not (is_float(array.dtype) and is_float(view.dtype)):
+                    raise LayoutError(f"tensor {t.name!r} is {array.dtype}; the model's is {t.dtype}")
                 view[...] = array.astype(view.dtype, copy=False)
+            elif array.nbytes <= SMALL or array.ctypes.data != view.ctypes.data or not array.flags.c_contiguous:
+                view[...] = array
 
     def _iterate(self, buffer: NDArray[np.uint8]) -> Iterator[Array]:
         for place, dtype, shape in self._places.values():

@@ -31,6 +31,9 @@ bad = Bad()
 class Nested(App):
     def initial(self, ctx): return {"layer": {"w": np.zeros(1)}}
 nested = Nested()
+class Ragged(App):
+    def initial(self, ctx): return {"w": [[1, 2], [3]]}
+ragged = Ragged()
 class Raising(App):
     def initial(self, ctx): raise KeyError("size")
 raising = Raising()
@@ -123,6 +126,7 @@ def test_a_thread_that_never_ends_does_not_keep_the_process(folder):
     [
         ("their_client:bad", "umbel: `initial` returned 'w' as complex128; use one of"),
         ("their_client:nested", "umbel: `initial` returned 'layer' as a mapping; use flat names, like 'layer.w'"),
+        ("their_client:ragged", "umbel: `initial` returned 'w', which is no array: setting an array element with"),
         ("their_client:raising", "umbel: `initial` raised KeyError: 'size'"),
         ("their_client:empty", "umbel: `initial` returned dict; return a dict of arrays by name"),
         ("their_client:without", "umbel: this client has no `initial`"),
@@ -161,6 +165,7 @@ def test_local_parameters_that_fit_all_tensors_or_none_are_refused(folder, patte
         ("their_client", "is not module:object"),
         (":app", "is not module:object"),
         ("nowhere.at.all:app", "no module 'nowhere'; put it beside the manifest or install it"),
+        ("their_client.py:app", "name the module, not its file: their_client:app"),
         ("needs:app", "it imports 'a_package_nobody_has', which is not installed"),
         ("broken:app", "importing broken raised ZeroDivisionError: division by zero"),
         ("their_client:missing", "module their_client has no 'missing'"),

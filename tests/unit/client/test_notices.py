@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import numpy as np
+import pytest
+
 from umbel.client import notices
 from umbel.client.notices import CODE, METRIC, Notice, Notices
 
@@ -50,3 +53,20 @@ def test_an_exception_is_reported_with_its_place_in_the_users_code() -> None:
     assert told.endswith("in fit)")
     assert "(test_notices.py, line " in told
     assert about.startswith("JSONDecodeError test_notices.py, line ")
+
+
+class Mute(Exception):
+    def __str__(self) -> str:
+        raise ValueError
+
+
+def test_an_exception_is_reported_with_its_cause_even_if_it_has_no_text() -> None:
+    error = Mute()
+    error.__cause__ = KeyError("lr")
+    assert notices.raised(error)[0] == "the client's code raised Mute, because of KeyError: 'lr'"
+
+
+def test_the_place_is_not_in_an_installed_package() -> None:
+    with pytest.raises(np.linalg.LinAlgError) as caught:
+        np.linalg.inv(np.zeros((2, 2)))
+    assert "(test_notices.py, line " in notices.raised(caught.value)[0]

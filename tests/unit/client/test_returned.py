@@ -5,6 +5,8 @@ from __future__ import annotations
 import copy
 import itertools
 import os
+from collections import namedtuple
+from dataclasses import dataclass
 
 import numpy as np
 import pytest
@@ -26,6 +28,15 @@ torch, pandas = pytest.importorskip("torch"), pytest.importorskip("pandas")
 import umbel.torch  # noqa: E402
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
+
+Named = namedtuple("Named", "loss accuracy")
+
+
+@dataclass
+class Measured:
+    loss: float
+    accuracy: float
+
 
 BATCHES = [(torch.ones(2, 1), torch.zeros(2, 1))] * 2
 
@@ -56,6 +67,11 @@ def of_a_copy(module, batches):
     return own
 
 
+def checkpoint(module, batches):
+    module, optimizer = stepped(copy.deepcopy(module), batches)
+    return {"optimizer": optimizer.state_dict(), "model_state_dict": module.state_dict(), "loss": 0.5}
+
+
 @pytest.mark.parametrize(
     ("train", "metrics"),
     [
@@ -66,8 +82,18 @@ def of_a_copy(module, batches):
         (lambda module, batches: (of_a_copy(module, batches), 0.5), {"loss": 0.5}),
         (lambda module, batches: of_a_copy(module, batches).state_dict(), {}),
         (lambda module, batches: torch.compile(of_a_copy(module, batches)), {}),
+        (checkpoint, {"loss": 0.5}),
     ],
-    ids=["module", "module, optimiser, loss", "metrics, module", "copy", "copy, loss", "state_dict", "compiled copy"],
+    ids=[
+        "module",
+        "module, optimiser, loss",
+        "metrics, module",
+        "copy",
+        "copy, loss",
+        "state_dict",
+        "compiled copy",
+        "checkpoint",
+    ],
 )
 def test_a_torch_script_may_return_the_module_that_it_trained(train, metrics):
     update = trained(train)
@@ -80,8 +106,10 @@ def test_a_torch_script_may_return_the_module_that_it_trained(train, metrics):
         ((0.5, {"accuracy": 1.0}), {"loss": 0.5, "accuracy": 1.0}),
         ([{"loss": 0.5}], {"loss": 0.5}),
         ((12, 0.5, {"train_loss": 0.5}), {"train_loss": 0.5}),
+        (Measured(0.5, 1.0), {"loss": 0.5, "accuracy": 1.0}),
+        (Named(0.5, 1.0), {"loss": 0.5, "accuracy": 1.0}),
     ],
-    ids=["loss and others", "one loader", "Trainer.train"],
+    ids=["loss and others", "one loader", "Trainer.train", "dataclass", "named tuple"],
 )
 def test_metrics_by_name_may_stand_beside_numbers(returned, metrics):
     measure = lambda module, batches: returned  # noqa: E731
@@ -212,6 +240,12 @@ def test_all_examples_at_once_are_counted_and_are_one_step(name, held):
 @pytest.mark.parametrize("held", ALONE.values(), ids=ALONE)
 def test_inputs_without_targets_are_counted(held):
     assert umbel.torch.federate(line, stepped, stepped, lambda: (held, None)).num_examples(Context()) == 9
+
+
+def test_a_function_in_place_of_a_loader_is_refused():
+    app = umbel.torch.federate(line, stepped, lambda *_: {}, lambda ctx: (lambda: iter(BATCHES), None))
+    with pytest.raises(TypeError, match="`examples` returned a function, which has no batches"):
+        app.num_examples(Context())
 
 
 def test_a_stream_without_an_end_is_refused(monkeypatch):
@@ -351,6 +385,23 @@ def test_a_keras_script_may_return_what_keras_returned():
             after = app.evaluate(update.parameters, Context()).metrics
             assert after.keys() == {"loss", "mae"}
             assert after["loss"] < mse
+
+
+def test_a_keras_script_may_return_the_weights_of_a_copy():
+    import keras
+
+    import umbel.keras
+
+    def train(model, batches):
+        clone = keras.models.clone_model(model)
+        clone.set_weights([array + 2 for array in model.get_weights()])
+        return clone.get_weights(), len(batches), {"loss": 0.5}
+
+    network = keras.Sequential([keras.Input((4,)), keras.layers.Dense(1, name="line")])
+    app = umbel.keras.federate(network, train, lambda *_: {}, lambda ctx: (BATCHES, None))
+    first = {name: np.zeros_like(array) for name, array in app.initial(Context()).items()}
+    update = app.fit(first, Context(round=1))
+    assert (update.parameters["line.bias"].tolist(), update.metrics) == ([2], {"loss": 0.5})
 
 
 class Tensors(Client):

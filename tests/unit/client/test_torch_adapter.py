@@ -247,6 +247,16 @@ def test_a_function_that_cannot_be_called_is_refused_at_once(train):
         federate(train)
 
 
+async def slowly(module, batches):
+    pass
+
+
+@pytest.mark.parametrize("train", [slowly, partial(slowly), lambda module, batches: (yield)])
+def test_a_function_whose_call_does_nothing_is_refused_at_once(train):
+    with pytest.raises(TypeError, match="make it a plain function"):
+        federate(train)
+
+
 def test_a_context_that_was_kept_describes_the_current_round():
     kept, rounds = [], []
 
@@ -340,6 +350,25 @@ class Masked(torch.nn.Module):
         super().__init__()
         self.weight = torch.nn.Parameter(torch.ones(1))
         self.register_buffer("mask", torch.full((3, 3), -torch.inf).triu(1))
+
+
+def test_complex_numbers_are_sent_as_pairs_of_real_ones():
+    def source():
+        made = torch.nn.Module()
+        made.weight = torch.nn.Parameter(torch.tensor([1 + 2j]))
+        made.register_buffer("angles", torch.tensor([3j]))
+        return made
+
+    def train(module, batches):
+        stepper = torch.optim.SGD(module.parameters(), lr=1.0)
+        (module.weight.abs() ** 2).sum().backward()  # its gradient is twice the weight
+        stepper.step()
+        assert module.angles.item() == 3j
+
+    app = federate(train, source=source)
+    first = make(app, 0, {})
+    assert (first.arrays["weight"].tolist(), first.buffers) == ([[1, 2]], ["angles"])
+    assert app.fit(first.arrays, context()).parameters["weight"].tolist() == [[-1, -2]]
 
 
 def test_a_mask_of_infinities_stays_in_the_silo():

@@ -25,6 +25,8 @@ def with_context(function: Function, name: str) -> Function:
     and ``*args`` and ``**kwargs`` stay empty. Raises TypeError, with a text for the user, if the function needs further
     arguments.
     """
+    if _is_postponed(function):
+        raise TypeError(f"`{name}` is a generator or async, so that a call does nothing; make it a plain function")
     try:
         parameters = list(inspect.signature(function).parameters.values())
     except (TypeError, ValueError):  # functions written in C may have no signature
@@ -48,12 +50,21 @@ def with_context(function: Function, name: str) -> Function:
     return lambda first, second, ctx: function(first, second, **{wanted[0].name: ctx})
 
 
+def _is_postponed(function: Function) -> bool:
+    """Whether a call only returns an object that would do the work later."""
+    kinds = (inspect.isgeneratorfunction, inspect.iscoroutinefunction, inspect.isasyncgenfunction)
+    return any(is_kind(called) for is_kind in kinds for called in (function, type(function).__call__))
+
+
 def takes_context(factory: Function) -> bool:
     """Whether a model's factory gets the context, because it needs exactly one argument."""
-    needed = [
-        p for p in inspect.signature(factory).parameters.values() if p.default is p.empty and p.kind in POSITIONAL
-    ]
-    return len(needed) == 1
+    return len(_needed(factory)) == 1
+
+
+def _needed(function: Function) -> list[str]:
+    """Returns the names of the arguments without a default."""
+    parameters = inspect.signature(function).parameters.values()
+    return [p.name for p in parameters if p.default is p.empty and p.kind in POSITIONAL]
 
 
 def takes_positional(function: Function) -> bool:
@@ -67,4 +78,10 @@ def takes_positional(function: Function) -> bool:
 
 def build(factory: Function, ctx: Context) -> Any:
     """Calls a model's factory."""
-    return factory(ctx) if takes_context(factory) else factory()
+    try:
+        return factory(ctx) if takes_context(factory) else factory()
+    except TypeError as error:
+        if (needed := _needed(factory)) not in ([], [NAME]):
+            asked = ", ".join(needed)
+            error.add_note(f"the factory needs ({asked}), but gets {NAME} at most; write `lambda: Net(…)`")
+        raise

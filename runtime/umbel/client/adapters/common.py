@@ -6,6 +6,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Any, Self
 
+from umbel.client.adapters import remedies
 from umbel.client.adapters.arguments import with_context
 from umbel.client.adapters.examples import Examples, ExamplesOf, Loader
 from umbel.client.adapters.returned import by_name
@@ -58,14 +59,17 @@ class Adapter(Client):
         return self._examples.count(self._examples.train(self._same_context(ctx)))
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        return self._fit(parameters, self._same_context(ctx))
+        ctx = self._same_context(ctx)
+        with remedies.added():
+            return self._fit(parameters, ctx)
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         ctx = self._same_context(ctx)
         test = self._examples.test(ctx)
         if not (count := self._examples.count(test)):
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
-        return Evaluation(count, by_name(self._measure(parameters, test, ctx)))
+        with remedies.added():
+            return Evaluation(count, by_name(self._measure(parameters, test, ctx)))
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
         ctx = self._same_context(ctx)

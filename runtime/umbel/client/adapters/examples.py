@@ -58,7 +58,7 @@ class Examples:
             train, test = map(_as_whole, _pair(returned))
             if length_of(train) == 0:
                 log.warning("there is not one batch to train on; does the loader drop an incomplete last batch?")
-            if iter(train) is train or iter(test) is test:
+            if _is_iterator(train) or _is_iterator(test):
                 raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
             self._loaded = train, test
         return self._loaded
@@ -71,6 +71,14 @@ def _pair(returned: Any) -> tuple[Loader, Loader]:
         kinds = ", ".join(type(part).__name__ for part in parts)
         raise TypeError(f"`examples` returned ({kinds}); return two: (training batches, held-out batches or None)")
     return parts[0], [] if parts[1] is None else parts[1]
+
+
+def _is_iterator(loader: Loader) -> bool:
+    try:
+        return iter(loader) is loader
+    except TypeError:
+        kind = type(loader).__name__
+        raise TypeError(f"`examples` returned a {kind}, which has no batches; return a loader or a list") from None
 
 
 def _read_through(batches: Loader) -> int:

@@ -102,9 +102,10 @@ class KerasClient(Adapter):
             epoch.at_stop = lambda: setattr(model, "stop_training", True)  # `fit` checks this after each step
             model.reset_metrics()
             returned = self._train(model, epoch, ctx)
-            trained, metrics = split(_by_name(returned, model), lambda part: isinstance(part, keras.Model))
-            new = trained is not None and trained is not model
-            if new and _shapes(trained) == _shapes(model):  # others are parts of it, or wrap it
+            trained, metrics = split(_by_name(returned, model), lambda part: _is_model(part, model))
+            if isinstance(trained, list):
+                model.set_weights(trained)
+            elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
                 model.set_weights(trained.get_weights())
         return Update({name: _value(v) for name, v in _weights(model).items() if name in parameters}, metrics)
 
@@ -152,6 +153,13 @@ def _value(variable: Any) -> Any:
 
 def _shapes(model: Any) -> list[tuple[int, ...]]:
     return [tuple(variable.shape) for variable in model.weights]
+
+
+def _is_model(returned: Any, model: Any) -> bool:
+    """Whether a script has returned a model, or the weights that its `get_weights` gives."""
+    if isinstance(returned, list):
+        return [getattr(array, "shape", None) for array in returned] == _shapes(model)
+    return isinstance(returned, keras.Model)
 
 
 def _by_name(returned: Any, model: Any) -> Any:

@@ -64,6 +64,8 @@ class SklearnClient(Adapter):
         self._features = features
         self._dtype = dtype
         self._classes = None if classes is None else np.asarray(classes)
+        if self._classes is not None and self._classes.ndim != 1:
+            raise TypeError(f"classes={classes!r}: list the labels, as in classes=[0, 1]")
         self._targets = () if outputs in (None, 1) else (outputs,)
 
     def initial(self, ctx: Context) -> dict[str, Any]:

@@ -103,7 +103,10 @@ class TorchClient(Adapter):
         if not self._made:
             source = self._source
             seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
-            self._made.append(Module(source if isinstance(source, torch.nn.Module) else build(source, ctx)))
+            made = source if isinstance(source, torch.nn.Module) else build(source, ctx)
+            if not isinstance(made, torch.nn.Module):
+                raise TypeError(f"the model's factory returned a {type(made).__name__}; return the module alone")
+            self._made.append(Module(made))
             seed_globals(ctx.seed, ctx.round, ctx.silo)
         return self._made[0]
 
@@ -192,4 +195,4 @@ class OptimizerSteps:
 
     def _distance(self, parameters: list[torch.Tensor]) -> float:
         pulled = [p for p in parameters if p.grad is not None and p in self._received]
-        return sum(float(self._change(p).square().sum()) for p in pulled)
+        return sum(float(self._change(p).abs().square().sum()) for p in pulled)

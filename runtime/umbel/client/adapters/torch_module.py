@@ -73,7 +73,7 @@ class Module:
         with torch.no_grad():
             for name, tensor in self._tensors.items():
                 if (key := self._keys[name]) is not None:
-                    value = as_tensor(parameters[key])
+                    value = _as_received(parameters[key], tensor)
                     if value.shape != tensor.shape:
                         here, there = tuple(tensor.shape), tuple(value.shape)
                         raise ValueError(f"{name!r} has shape {there} in the job's model, but {here} in the module")
@@ -131,12 +131,12 @@ class Module:
     def by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
         """Returns arrays that are named like the received ones by the module's tensors."""
         keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
-        return {tensor: as_tensor(arrays[key]) for tensor, key in keys if key is not None and key in arrays}
+        return {t: _as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
 
     def all_arrays(self) -> dict[str, Any]:
         """Returns all values by name. They are views if the module is in main memory."""
         self._settle()
-        return {name: as_array(tensor) for name, tensor in self._tensors.items()}
+        return {name: _to_send(tensor) for name, tensor in self._tensors.items()}
 
     def arrays(self) -> dict[str, Any]:
         """Returns the values of the tensors that `load` has set, by name. Raises ValueError if the script changed
@@ -145,7 +145,7 @@ class Module:
         for name, key in self._keys.items():
             if key is None and self.frozen[name].changed(self._tensors[name]):
                 raise ValueError(f"{name!r} {CHANGED[isinstance(self._tensors[name], torch.nn.Parameter)]}")
-        return {key: as_array(self._tensors[name]) for name, key in self._keys.items() if key is not None}
+        return {key: _to_send(self._tensors[name]) for name, key in self._keys.items() if key is not None}
 
 
 class OriginalTensor:
@@ -210,6 +210,17 @@ def as_tensor(array: Any) -> torch.Tensor:
     if array.dtype.name == "bfloat16":
         return torch.from_numpy(array.view(np.uint16)).view(torch.bfloat16)
     return torch.from_numpy(array)
+
+
+def _to_send(tensor: torch.Tensor) -> Any:
+    """Converts a tensor of the module. Complex numbers are sent as pairs of real ones."""
+    return as_array(torch.view_as_real(tensor.detach().resolve_conj()) if tensor.is_complex() else tensor)
+
+
+def _as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
+    """Converts an array of the job's model for the module's ``own`` tensor."""
+    value = as_tensor(array)
+    return torch.view_as_complex(value) if own.is_complex() and value.shape[-1:] == (2,) else value
 
 
 def _tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:

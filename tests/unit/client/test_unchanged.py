@@ -1,0 +1,49 @@
+"""A silo's people learn that a training has changed nothing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from umbel import Client, Update
+from umbel.client import notices
+from umbel.client.checked_client import CheckedClient, SiloInfo
+from umbel.client.context import Dataset
+from umbel.client.state import SavedState
+from umbel.client.usercode.requests import Assignment, Job, Trained
+from umbel.client.working_copy import WorkingCopy
+from umbel.wire.layout import Layout
+
+MODEL = {"w": np.ones(40_000, np.float32), "head.w": np.ones(2, np.float32), "seen": np.zeros((), np.int64)}
+
+
+class Changing(Client):
+    """Adds 1 to one value of one tensor."""
+
+    def __init__(self, name):
+        self.name = name
+
+    def initial(self, ctx):
+        return MODEL
+
+    def num_examples(self, ctx):
+        return 1
+
+    def fit(self, parameters, ctx):
+        parameters[self.name].reshape(-1)[-1] += 1
+        return Update(parameters)
+
+
+@pytest.mark.parametrize(("changed", "told"), [("w", 0), ("head.w", 0), ("seen", 1)])
+def test_a_model_that_came_back_unchanged_is_told_once(tmp_path: Path, changed: str, told: int) -> None:
+    shared = Layout.of(MODEL).without(["head.*"])
+    copy = WorkingCopy(shared, ["head.*"], shared.empty(), shared.empty())
+    job = Job("uid", 0, {}, shared, ("head.*",))
+    client = CheckedClient(
+        Changing(changed), SiloInfo("a", Dataset("a"), tmp_path), job, copy, SavedState(tmp_path, "uid")
+    )
+    for round_ in (1, 2):
+        assert isinstance(client.perform(Assignment(train=True, round=round_)), Trained)
+    assert [notice.kind for notice in notices.read(tmp_path)[0]] == [notices.MODEL] * told
