@@ -3,8 +3,10 @@
     python benchmarks/overheads.py [--rounds N]
 
 First the time that engine, checks and sum need for a client whose training takes 0.1 ms. Then a client that computes
-for 5 ms, in one process, in two, and on a Dask cluster of two processes. The lines are measured in turns, a round each,
-and the numbers are medians.
+for 5 ms, in one process, in two, and on a Dask cluster of two processes. Bare processes do the same arithmetic and
+nothing else: no simulation is faster, and two of them are less than twice as fast as one if the processor's cores share
+their power. The lines are measured in turns, a round each. The numbers are medians, also those of the ratios, which are
+taken within each turn.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ import os
 import statistics
 import time
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from pathlib import Path
 
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
@@ -32,6 +36,10 @@ HERE = Path(__file__).parent
 SHORT, LONG = (50, 12), (200, 25)  # sizes and steps of about 0.1 and 5 ms
 COHORT = 200
 
+ENGINE, TRAINING = "0.1 ms, one process", "0.1 ms, only the training"
+ONE, TWO, DASK = "5 ms, one process", "5 ms, two processes", "5 ms, Dask"
+BARE_ONE, BARE_TWO = "5 ms, one bare process", "5 ms, two bare processes"
+
 
 def simulator(work: tuple[int, int], machines: Machines) -> Simulator:
     rounds = {"total": 100_000, "overSelection": 1}
@@ -43,9 +51,28 @@ def simulator(work: tuple[int, int], machines: Machines) -> Simulator:
     return made
 
 
-def all_trained() -> None:
-    for _ in range(COHORT):
-        train(*SHORT)
+def bare(work: tuple[int, int], clients: int = COHORT) -> None:
+    for _ in range(clients):
+        train(*work)
+
+
+def bare_in(processes: ProcessPoolExecutor, count: int) -> None:
+    for done in [processes.submit(bare, LONG, COHORT // count) for _ in range(count)]:
+        done.result()
+
+
+def report(taken: dict[str, list[float]]) -> None:
+    """``taken``: the seconds for a client in each turn, by line."""
+    for name, values in taken.items():
+        print(f"{name:28}{1e6 * statistics.median(values):8.0f} µs a client")
+
+    def ratio(over: str, under: str) -> float:
+        return statistics.median(a / b for a, b in zip(taken[over], taken[under], strict=True))
+
+    added = statistics.median(a - b for a, b in zip(taken[ENGINE], taken[TRAINING], strict=True))
+    print(f"the engine adds {1e6 * added:.0f} µs a client")
+    print(f"two processes are {ratio(ONE, TWO):.2f} times as fast as one; bare ones {ratio(BARE_ONE, BARE_TWO):.2f}")
+    print(f"Dask takes {ratio(DASK, TWO):.2f} times as long as two processes")
 
 
 def main() -> None:
@@ -53,27 +80,31 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=10)
     given = parser.parse_args()
     source = str(HERE)
-    with distributed.LocalCluster(
-        n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address="127.0.0.1:0", silence_logs=40
-    ) as cluster:
+    local = {"n_workers": 2, "threads_per_worker": 1, "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
+    with (
+        distributed.LocalCluster(**local, silence_logs=40) as cluster,
+        ProcessPoolExecutor(2, get_context("spawn")) as processes,
+    ):
         simulators = {
-            "0.1 ms, one process": simulator(SHORT, Machines(source=source)),
-            "5 ms, one process": simulator(LONG, Machines(source=source)),
-            "5 ms, two processes": simulator(LONG, Machines(2, source=source)),
-            "5 ms, Dask": simulator(LONG, Machines(dask=cluster.scheduler_address, source=source)),
+            ENGINE: simulator(SHORT, Machines(source=source)),
+            ONE: simulator(LONG, Machines(source=source)),
+            TWO: simulator(LONG, Machines(2, source=source)),
+            DASK: simulator(LONG, Machines(dask=cluster.scheduler_address, source=source)),
         }
         lines: dict[str, Callable[[], object]] = {name: made.run().__next__ for name, made in simulators.items()}
-        lines["0.1 ms, only the training"] = all_trained
-        taken: dict[str, list[float]] = {name: [] for name in lines}
-        for _ in range(given.rounds + 1):
+        lines[TRAINING] = lambda: bare(SHORT)
+        lines[BARE_ONE] = lambda: bare_in(processes, 1)
+        lines[BARE_TWO] = lambda: bare_in(processes, 2)
+        taken: dict[str, list[float]] = {name: [] for name in sorted(lines)}
+        for turn in range(given.rounds + 1):
             for name, once in lines.items():
                 began = time.perf_counter()
                 once()
-                taken[name].append((time.perf_counter() - began) / COHORT)
+                if turn:  # the first one also starts what is needed
+                    taken[name].append((time.perf_counter() - began) / COHORT)
         for made in simulators.values():
             made.clients.close()
-    for name, values in sorted(taken.items()):
-        print(f"{name:28}{1e6 * statistics.median(values[1:]):8.0f} µs a client")
+    report(taken)
 
 
 if __name__ == "__main__":

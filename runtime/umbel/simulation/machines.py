@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass
 
 from umbel.client.api import Client
 from umbel.simulation.clients import ClientError, Clients, Layouts, clients_of
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.performer import Setup
+from umbel.simulation.remote_clients import Division
 from umbel.simulation.settings import Plan
-
-PIECES = 32  # at least so many a round if several processes share the work, so that all end at about the same time
 
 
 @dataclass(frozen=True)
@@ -28,21 +26,19 @@ class Machines:
         """Raises ClientError."""
         here = clients_of(app, plan, layouts)
         setup = Setup(plan, layouts, self.source, self.log)
-        by_silo, batch = False, here.batch
-        if isinstance(here, OneByOne):  # the result does not depend on the batches
-            by_silo = bool(plan.silos)
-            batch = min(batch, math.ceil((plan.job.spec.rounds.updates or 1) / PIECES))
+        alone = isinstance(here, OneByOne)
+        division = Division(here.batch, free=alone, by_silo=alone and bool(plan.silos))
         if self.dask:
             try:
                 from umbel.simulation.on_dask import OnDask
             except ImportError as error:
                 raise ClientError(f"a Dask cluster needs `pip install 'umbel[dask]'` ({error})") from error
 
-            return OnDask(setup, self.dask, batch, by_silo=by_silo)
+            return OnDask(setup, self.dask, division)
         if self.workers > 1:
             from umbel.simulation.workers import Workers
 
-            return Workers(setup, self.workers, batch, by_silo=by_silo)
+            return Workers(setup, self.workers, division)
         return here
 
 

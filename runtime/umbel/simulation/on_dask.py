@@ -2,36 +2,37 @@
 
 The cluster is somebody else's: dask-jobqueue starts one on Slurm, Dask's operator on Kubernetes, and ``dask scheduler``
 with ``dask worker`` by hand. Its workers need Umbel and what the client's code imports.
+
+Every task costs Dask some milliseconds, and so does every result that is fetched by itself. Therefore there are few
+tasks, which are given together, and their results are fetched together.
 """
 
 from __future__ import annotations
 
-import sys
-import tempfile
-import threading
+import pickle
 import uuid
 from collections import deque
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable, Sequence
 from dataclasses import replace
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any
 
 import distributed
 
-from umbel.client.loader import forget
 from umbel.simulation.clients import ClientError
-from umbel.simulation.performer import SAME, Performer, Setup
-from umbel.simulation.remote_clients import RemoteClients
-from umbel.simulation.work import Bytes, Work
+from umbel.simulation.dask_worker import Common, perform
+from umbel.simulation.performer import KEEP, SAME, Setup
+from umbel.simulation.remote_clients import Division, RemoteClients
+from umbel.simulation.work import Work
+from umbel.simulation.workers import checked
 
-WAITING = 2  # times the number of threads in the cluster: how much work is given ahead
+PIECES = 6  # of a round for each thread of the cluster; all of them are given at once
 CONNECT_SECONDS = 10
 LARGEST_SOURCE = 10 << 20  # bytes of all modules beside the client's
+SMALL = 100_000  # bytes of a model that each piece of work brings along
 
-_performers: dict[str, Performer] = {}  # of the last simulation, by its name
-_sources: list[str] = []  # the folder of its modules
-_folders: list[tempfile.TemporaryDirectory[str]] = []  # removed when the worker ends, or with the next simulation
-_one_at_a_time = threading.Lock()  # the user's code uses the random numbers of the whole process
+Given = deque[tuple[Work, Any]]
 
 
 class OnDask(RemoteClients):
@@ -40,8 +41,7 @@ class OnDask(RemoteClients):
     Raises ClientError if there is no scheduler or it has no workers.
     """
 
-    def __init__(self, setup: Setup, address: str, batch: int, *, by_silo: bool) -> None:
-        super().__init__(setup, batch, by_silo=by_silo)
+    def __init__(self, setup: Setup, address: str, division: Division) -> None:
         try:
             self._cluster = distributed.Client(address, timeout=CONNECT_SECONDS, set_as_default=False)
         except (OSError, ValueError) as error:
@@ -52,72 +52,72 @@ class OnDask(RemoteClients):
             raise ClientError(
                 f"the Dask scheduler at {address} has no workers; start some with `dask worker {address}`"
             )
-        self._ahead = WAITING * sum(threads.values())
+        self._ahead = PIECES * sum(threads.values())
+        super().__init__(setup, division, self._ahead)
         workers = sorted(threads)
-        names = setup.plan.names if by_silo else ()
+        names = setup.plan.names if division.by_silo else ()
         self._owners = {silo: workers[number % len(workers)] for number, silo in enumerate(names)}
-        self._common = self._shared((uuid.uuid4().hex, setup, modules(Path(setup.source))))
-        self._version, self._model = -1, self._shared(SAME)
+        self._common = self._shared(Common(uuid.uuid4().hex, setup, modules(Path(setup.source))))
+        self._version = -1
+        self._model: Any = None  # the one of this version, if it is not small
 
     def close(self) -> None:
         self._cluster.close()
 
     def each(self, method: str, works: Iterable[Work]) -> Generator[tuple[Work, Any], None, None]:
-        given: deque[tuple[Work, Any]] = deque()
+        coming = iter(works)
+        given: Given = deque()
         try:
-            for work in works:
-                given.append((work, self._submit(method, work)))
-                if len(given) >= self._ahead:
-                    yield _first(given)
-            while given:
-                yield _first(given)
+            while True:
+                if 2 * len(given) <= self._ahead:
+                    given += self._give(method, list(islice(coming, self._ahead - len(given))))
+                if not given:
+                    return
+                for answer in self._fetch(given):
+                    yield given.popleft()[0], checked(pickle.loads(answer))  # noqa: S301  (Dask does the same with any result)
         finally:
-            self._cluster.cancel([future for _, future in given])
+            if given:  # the round was closed early
+                self._cluster.cancel([future for _, future in given])
 
-    def _submit(self, method: str, work: Work) -> Any:
-        model = None
-        if method != "count" and work.model.ndim == 1:
-            if work.version != self._version:
-                self._version, self._model = work.version, self._shared(work.model.copy())
-            model, work = self._model, replace(work, model=SAME)
-        owner = [self._owners[work.silos[0]]] if self._owners else None
-        return self._cluster.submit(
-            perform, self._common, method, work, model, workers=owner, allow_other_workers=bool(owner), pure=False
-        )
+    def _give(self, method: str, works: Sequence[Work]) -> list[tuple[Work, Any]]:
+        models = [None if method == "count" else self._model_of(work) for work in works]
+        requests = [
+            pickle.dumps((method, work if model is None else replace(work, model=SAME)))
+            for work, model in zip(works, models, strict=True)
+        ]
+        if not self._owners:
+            return list(zip(works, self._map(requests, models), strict=True)) if works else []
+        return [
+            (work, self._map([request], [model], workers=[self._owners[work.silos[0]]], allow_other_workers=True)[0])
+            for work, request, model in zip(works, requests, models, strict=True)
+        ]
+
+    def _map(self, requests: Sequence[bytes], models: Sequence[Any], **where: Any) -> Any:
+        return self._cluster.map(perform, requests, models, common=self._common, pure=False, **where)
+
+    def _model_of(self, work: Work) -> Any:
+        """Returns the model as the workers have it; None if the work brings it along."""
+        if work.model.ndim > 1 or work.model.nbytes <= SMALL:
+            return None
+        if work.version != self._version:
+            request = pickle.dumps((KEEP, Work(work.model, work.version, work.round, ())))
+            self._version, self._model = work.version, self._shared((work.version, request))
+        return self._model
 
     def _shared(self, value: Any) -> Any:
         """Send a value to all workers once."""
         return self._cluster.scatter(value, broadcast=True, hash=False)
 
-
-def _first(given: deque[tuple[Work, Any]]) -> tuple[Work, Any]:
-    work, future = given.popleft()
-    try:
-        return work, future.result()
-    except ClientError:
-        raise
-    except Exception as error:  # of Dask, or of an import on the worker
-        raise ClientError(f"the Dask cluster could not do the work: {type(error).__name__}: {error}") from error
-
-
-def perform(common: tuple[str, Setup, Mapping[str, bytes]], method: str, work: Work, model: Bytes | None) -> Any:
-    """Runs on a worker. Raises ClientError."""
-    name, setup, files = common
-    with _one_at_a_time:
-        if name not in _performers:
-            _forget()
-            _sources.append(_source(setup.source, files))
-            _performers[name] = Performer(replace(setup, log="", source=_sources[0]))
-        return _performers[name].perform(method, work if model is None else replace(work, model=model))
-
-
-def _forget() -> None:
-    """Forget an earlier simulation, whose modules may have the same names."""
-    for source in _sources:
-        sys.path.remove(source)
-        forget(source)
-    for kept in (_performers, _sources, _folders):
-        kept.clear()
+    def _fetch(self, given: Given) -> Any:
+        """Wait for the first answer. Returns it, and those after it that are there too."""
+        first, *others = [future for _, future in given]
+        try:
+            first.exception()  # waits for the end of the task, but fetches no answer
+            return self._cluster.gather([first, *takewhile(distributed.Future.done, others)])
+        except ClientError:
+            raise
+        except Exception as error:  # of Dask, or of an import on the worker
+            raise ClientError(f"the Dask cluster could not do the work: {type(error).__name__}: {error}") from error
 
 
 def modules(folder: Path) -> dict[str, bytes]:
@@ -126,15 +126,3 @@ def modules(folder: Path) -> dict[str, bytes]:
     if sum(path.stat().st_size for path in files) > LARGEST_SOURCE:
         return {}
     return {path.relative_to(folder).as_posix(): path.read_bytes() for path in files}
-
-
-def _source(folder: str, files: Mapping[str, bytes]) -> str:
-    """Returns the folder if this machine has it, or else a new one with the modules."""
-    if all((Path(folder) / name).exists() for name in files):
-        return folder
-    _folders.append(tempfile.TemporaryDirectory(prefix="umbel-modules-"))
-    made = Path(_folders[-1].name)
-    for name, content in files.items():
-        (made / name).parent.mkdir(parents=True, exist_ok=True)
-        (made / name).write_bytes(content)
-    return str(made)

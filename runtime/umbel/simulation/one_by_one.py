@@ -6,28 +6,26 @@ manifest gets its own copy here. In a numbered population, every call gets a new
 
 from __future__ import annotations
 
-import copy
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
 from umbel.aggregation.strategies.qfedavg import TRAINING_LOSS
 from umbel.client.adapters.common import Adapter
 from umbel.client.api import Client, Evaluation, Update
-from umbel.client.context import Context, Dataset
+from umbel.client.context import Context, Dataset, changed
 from umbel.client.gradient_terms import GradientTerms
 from umbel.client.reported_metrics import as_count
-from umbel.client.seeding import seed_globals
+from umbel.client.seeding import Seeds, seed_each, seeds_of
 from umbel.client.steps import Progress
 from umbel.client.working_copy import returned_arrays
+from umbel.simulation.client_copies import copy_of
 from umbel.simulation.clients import ClientError, Layouts, LocalClients, allowed_steps, fault_of
 from umbel.simulation.settings import Plan
 from umbel.simulation.work import Bytes, Evaluated, Trained, Work, copies, row
 from umbel.wire.layout import FLOATS, Layout, LayoutError
-
-App = TypeVar("App", bound=Client)
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
 BATCH_BYTES = 4 << 20  # size of the updates that are added in one call
@@ -40,24 +38,26 @@ class OneByOne(LocalClients):
         self.batch = max(1, min(MOST, BATCH_BYTES // max(1, layouts.down.nbytes)))
         self.app = app
         self._working = layouts.down.empty()
+        self._views = list(layouts.down.views(self._working).items())
+        self._common = Context(config=plan.config.of(""), seed=self.seed, strategy=self.strategy)
         self._copies: dict[str, Client] = {}
 
     def _app(self, silo: str) -> Client:
         if not self.plan.silos:
             if not isinstance(self.app, Adapter):
-                return _copy(self.app)
-            copied = _copy(self.app)
+                return copy_of(self.app)
+            copied = copy_of(self.app)
             self.app.share_with(copied)
             return copied
         if silo not in self._copies:
-            self._copies[silo] = _copy(self.app)
+            self._copies[silo] = copy_of(self.app)
         return self._copies[silo]
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        return [self._count(silo) for silo in silos]
+        return [self._count(silo, seeds) for silo, seeds in zip(silos, seeds_of(self.seed, 0, silos), strict=True)]
 
-    def _count(self, silo: str) -> int:
-        seed_globals(self.seed, 0, silo)
+    def _count(self, silo: str, seeds: Seeds) -> int:
+        seed_each(*seeds)
         try:
             returned = self._app(silo).num_examples(self._context(silo, 0, self.strategy_parameters))
         except (Exception, SystemExit) as error:
@@ -72,9 +72,9 @@ class OneByOne(LocalClients):
         models = copies(work.model, count, self.layouts.down)
         trained = Trained(models, [0] * count, [0] * count, [{}] * count, [False] * count)
         trained.private = self.copied(work.private)
-        for place in range(count):
+        for place, seeds in enumerate(seeds_of(self.seed, work.round, work.silos)):
             try:
-                self._train(trained, place, work)
+                self._train(trained, place, work, seeds)
             except LayoutError as error:
                 trained.failed[place] = f"what `fit` returned does not fit the model: {error}"
             except ClientError:
@@ -85,7 +85,7 @@ class OneByOne(LocalClients):
                 trained.models[place] = row(work.model, place)
         return trained
 
-    def _train(self, into: Trained, place: int, work: Work) -> None:
+    def _train(self, into: Trained, place: int, work: Work, seeds: Seeds) -> None:
         silo, model = work.silos[place], row(work.model, place)
         progress = _limited(work.shares[place])
         terms = GradientTerms(
@@ -95,9 +95,9 @@ class OneByOne(LocalClients):
         scalars: dict[str, float] = {}
         app = self._app(silo)
         if self.strategy == "q-FedAvg":
-            seed_globals(self.seed, work.round, silo)
+            seed_each(*seeds)
             scalars[TRAINING_LOSS] = float(app.training_loss(self._parameters(work, place), context))
-        seed_globals(self.seed, work.round, silo)
+        seed_each(*seeds)
         update = app.fit(self._parameters(work, place), context)
         if not isinstance(update, Update):
             into.failed[place] = f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)"
@@ -126,11 +126,14 @@ class OneByOne(LocalClients):
         self.layouts.private.pack({**before, **returned}, into.private[place])
 
     def evaluate(self, work: Work) -> list[Evaluated | str]:
-        return [self._evaluate(work, place) for place in range(len(work.silos))]
+        return [
+            self._evaluate(work, place, seeds)
+            for place, seeds in enumerate(seeds_of(self.seed, work.round, work.silos))
+        ]
 
-    def _evaluate(self, work: Work, place: int) -> Evaluated | str:
+    def _evaluate(self, work: Work, place: int, seeds: Seeds) -> Evaluated | str:
         silo = work.silos[place]
-        seed_globals(self.seed, work.round, silo)
+        seed_each(*seeds)
         try:
             context = self._context(silo, work.round, self.strategy_parameters)
             found = self._app(silo).evaluate(self._parameters(work, place), context)
@@ -146,7 +149,7 @@ class OneByOne(LocalClients):
     def _parameters(self, work: Work, place: int) -> dict[str, Any]:
         """Returns a copy of the client's model and private parameters by name."""
         np.copyto(self._working, row(work.model, place))
-        parameters = dict(self.layouts.down.views(self._working))
+        parameters: dict[str, Any] = {name: view[...] for name, view in self._views}
         if self.layouts.private is not None and work.private is not None:
             parameters |= self.layouts.private.views(work.private[place].copy())
         return parameters
@@ -163,14 +166,14 @@ class OneByOne(LocalClients):
         progress: Progress | None = None,
         terms: GradientTerms | None = None,
     ) -> Context:
-        return Context(
+        own = {"config": self.plan.config.of(silo)} if self.plan.silos else {}
+        return changed(
+            self._common,
+            **own,
             silo=silo,
             dataset=Dataset(self.plan.dataset_of(silo)),
-            config=self.plan.config.of(silo),
-            seed=self.seed,
             round=round,
             _progress=progress or Progress(stop=NEVER),
-            strategy=self.strategy,
             strategy_parameters=parameters,
             _terms=terms or GradientTerms(),
         )
@@ -178,14 +181,6 @@ class OneByOne(LocalClients):
 
 def _views(layout: Layout, rows: Bytes | None, place: int) -> dict[str, Any] | None:
     return None if rows is None else dict(layout.views(row(rows, place)))
-
-
-def _copy(app: App) -> App:
-    """Copy the user's client. If a part of it cannot be copied, such as a lock, all copies share the parts."""
-    try:
-        return copy.deepcopy(app)
-    except Exception:  # libraries raise various exceptions here
-        return copy.copy(app)
 
 
 def _limited(share: float) -> Progress:

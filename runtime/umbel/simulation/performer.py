@@ -14,6 +14,7 @@ from umbel.simulation.clients import ClientError, Layouts, clients_of
 from umbel.simulation.settings import Plan
 from umbel.simulation.work import Bytes, Work
 
+KEEP = "keep"  # a method that only hands over the model for later work
 SAME = np.empty(0, np.uint8)  # in place of a model that the process already has
 
 
@@ -44,11 +45,13 @@ class Performer:
         self._model: Bytes = SAME
 
     def perform(self, method: str, work: Work) -> Any:
-        """``method``: count, train or evaluate. Raises ClientError."""
+        """``method``: `KEEP`, count, train or evaluate. Raises ClientError."""
         if method == "count":
             return self._clients.count(work.silos)
         if work.model.ndim == 1:
             if len(work.model):
                 self._model = work.model
+            if method == KEEP:
+                return None
             work = replace(work, model=self._model)
         return self._clients.train(work) if method == "train" else self._clients.evaluate(work)

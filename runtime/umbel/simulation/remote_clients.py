@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from abc import abstractmethod
 from collections.abc import Generator, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from umbel.simulation.clients import Answers, Clients, Results
@@ -13,14 +15,30 @@ from umbel.simulation.work import Work
 COUNTED = 64  # clients whose examples are counted in one call; that is fast, so that more calls would cost more
 
 
-class RemoteClients(Clients):
-    """``batch``: how many clients are trained in one call. ``by_silo``: each silo belongs to one process, because the
-    user's client may keep something from round to round."""
+@dataclass(frozen=True)
+class Division:
+    """How the clients may be divided. ``most``: how many are trained in one call. ``free``: the result is the same with
+    fewer. ``by_silo``: each silo belongs to one process, because the user's client may keep something from round to
+    round."""
 
-    def __init__(self, setup: Setup, batch: int, *, by_silo: bool) -> None:
+    most: int
+    free: bool = False
+    by_silo: bool = False
+
+    def size(self, updates: int, pieces: int) -> int:
+        """Returns how many clients are trained in one call."""
+        if self.by_silo:
+            return 1
+        return min(self.most, math.ceil(updates / pieces)) if self.free else self.most
+
+
+class RemoteClients(Clients):
+    """``pieces``: into how many a round should be divided, as far as ``division`` allows it."""
+
+    def __init__(self, setup: Setup, division: Division, pieces: int) -> None:
         super().__init__(setup.plan, setup.layouts)
-        self.batch = 1 if by_silo else batch
-        self._counted = 1 if by_silo else max(batch, COUNTED)
+        self.batch = division.size(setup.plan.job.spec.rounds.updates or 1, pieces)
+        self._counted = 1 if division.by_silo else max(self.batch, COUNTED)
 
     def count(self, silos: Sequence[str]) -> list[int]:
         works = [Work(SAME, 0, 0, silos[n : n + self._counted]) for n in range(0, len(silos), self._counted)]

@@ -14,14 +14,15 @@ from collections import deque
 from collections.abc import Generator, Iterable
 from dataclasses import replace
 from multiprocessing.connection import Connection
-from typing import Any
+from typing import Any, NoReturn
 
 from umbel import lifeline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.performer import SAME, Setup
-from umbel.simulation.remote_clients import RemoteClients
+from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.work import Work
 
+PIECES = 32  # of a round, at least, so that all processes end at about the same time
 WAITING = 4  # times the number of processes: works whose results nobody has taken yet
 END_SECONDS = 5.0
 
@@ -69,7 +70,18 @@ class Worker:
         except (EOFError, ConnectionResetError):
             self._ended()
 
-    def _ended(self) -> None:
+    def relay(self, request: bytes) -> bytes:
+        """Let the process do a piece of work that is already pickled. Returns the answer, which is pickled too."""
+        self.busy = True
+        try:
+            self._connection.send_bytes(request)
+            answer = self._connection.recv_bytes()
+        except (BrokenPipeError, EOFError, ConnectionResetError):
+            self._ended()
+        self.busy = False
+        return answer
+
+    def _ended(self) -> NoReturn:
         status = self._process.wait(END_SECONDS)
         how = f"signal {-status}" if status < 0 else f"exit code {status}"
         raise ClientError(f"a worker process ended while it ran the client's code ({how})") from None
@@ -88,14 +100,15 @@ class Worker:
 class Workers(RemoteClients):
     """``count``: how many processes. The rest is that of `RemoteClients`."""
 
-    def __init__(self, setup: Setup, count: int, batch: int, *, by_silo: bool) -> None:
-        super().__init__(setup, batch, by_silo=by_silo)
-        self._owners = {silo: number % count for number, silo in enumerate(setup.plan.names)} if by_silo else {}
+    def __init__(self, setup: Setup, count: int, division: Division) -> None:
+        super().__init__(setup, division, max(PIECES, WAITING * count))
+        names = setup.plan.names if division.by_silo else ()
+        self._owners = {silo: number % count for number, silo in enumerate(names)}
         self._workers = [Worker(setup) for _ in range(count)]
         try:
             for worker in self._workers:
                 worker.collect()
-                _checked(worker.answers.popleft())
+                checked(worker.answers.popleft())
         except BaseException:
             self.close()
             raise
@@ -118,7 +131,7 @@ class Workers(RemoteClients):
                     work = next(coming, None)
                 worker = given[0][1]
                 if worker.answers:
-                    yield given.popleft()[0], _checked(worker.answers.popleft())
+                    yield given.popleft()[0], checked(worker.answers.popleft())
                 else:
                     worker.collect()  # then it gets more work before the answer is looked at
         except GeneratorExit:  # the round was closed early
@@ -138,7 +151,8 @@ class Workers(RemoteClients):
             worker.answers.clear()
 
 
-def _checked(answer: Any) -> Any:
+def checked(answer: Any) -> Any:
+    """Returns an answer of a process. Raises it if it is a ClientError."""
     if isinstance(answer, ClientError):
         raise answer
     return answer

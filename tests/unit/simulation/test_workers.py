@@ -98,6 +98,40 @@ def test_a_dask_cluster_gives_the_same_model(tmp_path: Path, cluster: str, given
     assert made.model.read_bytes() == same.model.read_bytes()
 
 
+DRAWING = """
+import random
+import numpy as np
+import umbel
+
+class Drawing(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(3, np.float32)}
+    def num_examples(self, ctx):
+        return random.randrange(1, 100)
+    def fit(self, parameters, ctx):
+        for _ in range(100):
+            parameters["w"] += random.random()
+        return umbel.Update(parameters)
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(1, {})
+
+app = Drawing()
+"""
+
+
+def test_dask_draws_no_random_numbers_between_those_of_the_client(tmp_path: Path, cluster: str) -> None:
+    made, _ = run(tmp_path / "here", plan(cohort=60), DRAWING)
+    same, _ = run(tmp_path / "there", plan(cohort=60), DRAWING, machines=Machines(dask=cluster))
+    assert made.model.read_bytes() == same.model.read_bytes()
+
+
+def test_a_large_model_is_sent_to_dask_once(tmp_path: Path, cluster: str) -> None:
+    client = DRAWING.replace("np.zeros(3,", "np.zeros(50_000,")
+    made, _ = run(tmp_path / "here", plan(), client)
+    same, _ = run(tmp_path / "there", plan(), client, machines=Machines(dask=cluster))
+    assert made.model.read_bytes() == same.model.read_bytes()
+
+
 def test_a_fault_on_a_dask_worker_gives_one_line(tmp_path: Path, cluster: str) -> None:
     with pytest.raises(CliError, match="`num_examples` gave 0 for client-"):
         run(tmp_path, plan(), SOMETIMES.replace("return 10", "return 0"), machines=Machines(dask=cluster))

@@ -1,0 +1,53 @@
+"""Each virtual client has attributes of its own, whatever the user's class looks like."""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+import pytest
+
+import umbel
+from umbel.simulation.client_copies import copy_of
+
+
+class Plain(umbel.Client):
+    def __init__(self, **attributes: Any) -> None:
+        vars(self).update(attributes)
+
+    def num_examples(self, ctx: umbel.Context) -> int:
+        return 1
+
+    def fit(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Update:
+        return umbel.Update(parameters)
+
+
+class Slotted(Plain):
+    __slots__ = ("count",)
+
+
+class Restored(Plain):
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, restored=True)
+
+
+def test_attributes_are_copied() -> None:
+    app = Plain(rate=0.1, seen=[1])
+    copied: Any = copy_of(app)
+    copied.rate, copied.new = 0.2, True
+    copied.seen.append(2)
+    assert vars(app) == {"rate": 0.1, "seen": [1]}
+    assert vars(copy_of(Plain(rate=0.1))) == {"rate": 0.1}
+
+
+def test_a_class_may_say_how_it_is_copied() -> None:
+    slotted: Any = Slotted()
+    slotted.count = 3
+    assert copy_of(slotted).count == 3
+    assert vars(copy_of(Restored(rate=0.1))) == {"rate": 0.1, "restored": True}
+
+
+@pytest.mark.parametrize("part", [threading.Lock(), open])
+def test_a_part_that_cannot_be_copied_is_shared(part: Any) -> None:
+    copied: Any = copy_of(Plain(part=part))
+    assert copied.part is part
