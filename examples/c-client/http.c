@@ -1,13 +1,25 @@
 #include "http.h"
 
+#include <openssl/rand.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
-enum { QUESTION_SECONDS = 30, STALLED_SECONDS = 60 };
+enum { QUESTION_SECONDS = 30, STALLED_SECONDS = 60, CONNECT_SECONDS = 20 };
+enum { PARTIAL_CONTENT = 206, BAD_REQUEST = 400, REQUEST_TIMEOUT = 408, TOO_MANY_REQUESTS = 429, SERVER_ERROR = 500 };
 
 static size_t receive(char *data, size_t size, size_t count, void *to) {
     struct request *request = to;
     const size_t length = size * count;
+    long status = 0;
+    curl_easy_getinfo(request->easy, CURLINFO_RESPONSE_CODE, &status);
+    if (status >= BAD_REQUEST) {
+        return length; /* words for people */
+    }
+    if (!request->begun && status != PARTIAL_CONTENT) {
+        request->length = 0; /* it has everything, from the first byte on */
+    }
+    request->begun = true;
     if (length > request->room - request->length) {
         return 0; /* curl ends the transfer */
     }
@@ -31,6 +43,7 @@ static bool prepare(struct http *http, struct request *request, const struct cre
     curl_easy_setopt(easy, CURLOPT_SSLKEY, credentials->key);
     curl_easy_setopt(easy, CURLOPT_CAINFO, credentials->authorities);
     curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
+    curl_easy_setopt(easy, CURLOPT_CONNECTTIMEOUT, (long)CONNECT_SECONDS);
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
     curl_easy_setopt(easy, CURLOPT_WRITEDATA, request);
     return true;
@@ -48,38 +61,73 @@ bool http_open(struct http *http, const char *address, const char *name, const s
            prepare(http, &http->question, credentials) && prepare(http, &http->call, credentials);
 }
 
-static void begin(struct http *http, struct request *request, const char *path, uint8_t *into, size_t room) {
+/* `have`: how much of the answer is in `into` already. */
+static void begin(struct http *http, struct request *request, const char *path, uint8_t *into, size_t have,
+                  size_t room) {
     char url[2 * URL];
     snprintf(url, sizeof url, "%s/%s", http->base, path);
     curl_easy_setopt(request->easy, CURLOPT_URL, url);
     request->into = into;
     request->room = room;
-    request->length = 0;
+    request->length = have;
+    request->begun = false;
     request->status = 0;
     request->running = curl_multi_add_handle(http->multi, request->easy) == CURLM_OK;
 }
 
 void http_ask(struct http *http, const char *path, uint8_t *into, size_t room) {
     curl_easy_setopt(http->question.easy, CURLOPT_TIMEOUT, (long)QUESTION_SECONDS);
-    begin(http, &http->question, path, into, room);
+    begin(http, &http->question, path, into, 0, room);
 }
 
-long http_call(struct http *http, const char *method, const char *path, struct slice body, uint8_t *into, size_t room) {
-    CURL *easy = http->call.easy;
-    const bool get = strcmp(method, "GET") == 0;
-    curl_easy_setopt(easy, CURLOPT_HTTPGET, 1L);
-    if (!get) {
-        curl_easy_setopt(easy, CURLOPT_POSTFIELDS, body.length > 0 ? (const char *)body.at : "");
-        curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)body.length);
-    }
-    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, method);
-    curl_easy_setopt(easy, CURLOPT_LOW_SPEED_LIMIT, 1L);
-    curl_easy_setopt(easy, CURLOPT_LOW_SPEED_TIME, (long)STALLED_SECONDS);
-    begin(http, &http->call, path, into, room);
+static long carry_out(struct http *http, const char *path, uint8_t *into, size_t have, size_t room) {
+    curl_easy_setopt(http->call.easy, CURLOPT_LOW_SPEED_LIMIT, 1L);
+    curl_easy_setopt(http->call.easy, CURLOPT_LOW_SPEED_TIME, (long)STALLED_SECONDS);
+    begin(http, &http->call, path, into, have, room);
     while (http->call.running) {
         http_turn(http, 1000);
     }
     return http->call.status;
+}
+
+long http_call(struct http *http, const char *method, const char *path, struct slice body, uint8_t *into, size_t room) {
+    CURL *easy = http->call.easy;
+    curl_easy_setopt(easy, CURLOPT_POSTFIELDS, body.length > 0 ? (const char *)body.at : "");
+    curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)body.length);
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, method);
+    return carry_out(http, path, into, 0, room);
+}
+
+long http_resume(struct http *http, const char *path, const char *tag, uint8_t *into, size_t have, size_t room) {
+    CURL *easy = http->call.easy;
+    char range[64], condition[URL];
+    struct curl_slist second = {condition, http->headers}, first = {range, &second};
+    snprintf(range, sizeof range, "Range: bytes=%zu-", have);
+    snprintf(condition, sizeof condition, "If-Range: \"%s\"", tag);
+    curl_easy_setopt(easy, CURLOPT_HTTPGET, 1L);
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, "GET");
+    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, have > 0 ? &first : http->headers);
+    const long status = carry_out(http, path, into, have, room);
+    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, http->headers);
+    return status;
+}
+
+bool http_may_retry(long status) {
+    return status == 0 || status == REQUEST_TIMEOUT || status == TOO_MANY_REQUESTS || status >= SERVER_ERROR;
+}
+
+int next_pause(int *longest) {
+    uint16_t drawn = 0;
+    RAND_bytes((unsigned char *)&drawn, sizeof drawn);
+    const int pause = drawn % *longest;
+    *longest = *longest < LONGEST_PAUSE / 2 ? 2 * *longest : LONGEST_PAUSE;
+    return pause;
+}
+
+int64_t clock_now(void) {
+    struct timespec now = {0};
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
 /* Whether a request has ended. */

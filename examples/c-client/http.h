@@ -12,11 +12,11 @@ struct credentials {
     const char *certificate, *key, *authorities; /* PEM files */
 };
 
-/* `status` is HTTP's, or 0 while there is none and when the line broke. */
+/* `status` is HTTP's, or 0 while there is none and when the line broke. `length` bytes of the answer are in `into`. */
 struct request {
     CURL *easy;
     long status;
-    bool running;
+    bool running, begun; /* begun: some of this answer has come */
     uint8_t *into;
     size_t length, room;
 };
@@ -34,11 +34,24 @@ bool http_open(struct http *http, const char *address, const char *name, const s
 /* Ask without waiting for the answer, which is in `question` once that is no longer running. */
 void http_ask(struct http *http, const char *path, uint8_t *into, size_t room);
 
-/* A whole request; its answer is written to `into`. Returns the status. */
+/* A whole request that says something; its answer is written to `into`. Returns the status. */
 long http_call(struct http *http, const char *method, const char *path, struct slice body, uint8_t *into, size_t room);
+
+/* Get a file of which the first `have` bytes are in `into`, from a transfer that broke off. `tag`: the file's digest.
+   However this ends, the first `call.length` bytes are there. */
+long http_resume(struct http *http, const char *path, const char *tag, uint8_t *into, size_t have, size_t room);
+
+/* Whether the same request may have another answer later. */
+bool http_may_retry(long status);
+
+/* How long to wait before a retry: drawn at random below `*longest`, which doubles. */
+enum { FIRST_PAUSE = 500, LONGEST_PAUSE = 30000 }; /* milliseconds */
+int next_pause(int *longest);
 
 /* Let the network go on, for at most so long. */
 void http_turn(struct http *http, int milliseconds);
+
+int64_t clock_now(void); /* in milliseconds, on a clock that nobody sets */
 
 void http_drop(struct http *http); /* forget the question */
 void http_close(struct http *http);

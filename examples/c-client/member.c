@@ -4,11 +4,11 @@
 #include "transfers.h"
 
 #include <inttypes.h>
-#include <openssl/rand.h>
 #include <stdio.h>
 #include <string.h>
 
-enum { IDLE = 1000, FIRST_PAUSE = 500, LONGEST_PAUSE = 30000 }; /* milliseconds */
+enum { IDLE = 1000 };         /* milliseconds */
+enum { STORED_SECONDS = 60 }; /* how long the server waits for Stored */
 enum { GO_ON = -1, DIAL_AGAIN = -2 };
 
 static bool declare(struct member *member) {
@@ -27,25 +27,44 @@ static void decline(struct member *member, const struct task *task, enum reason 
     session_say(&member->session, &message);
 }
 
+/* After a new session the server gives the same task again: what was trained for it is still good. */
+static void take_up(struct member *member, const struct task *task) {
+    const struct task *last = &member->task;
+    const bool same = task->phase == last->phase && task->round == last->round && task->attempt == last->attempt &&
+                      task->epoch == last->epoch;
+    member->trained = member->trained && same;
+    member->hurried = false;
+    member->deadline = (double)clock_now() + 1000 * task->seconds_left;
+    member->task = *task;
+}
+
 static void work_on(struct member *member, const struct task *task) {
     const char *why = why_not(&member->device), *answer;
     if (why != NULL) {
         decline(member, task, NOT_ELIGIBLE, why);
         member->resting = true;
-    } else if (task->phase != TRAIN && task->phase != EVALUATE) {
+        return;
+    }
+    if (task->phase != TRAIN && task->phase != EVALUATE) {
         decline(member, task, UNSUPPORTED, "a phase that this client does not know");
-    } else if (!fetch(member, task->version, task->digest)) {
-        decline(member, task, FAILED, "the model did not come");
+        return;
+    }
+    take_up(member, task);
+    const enum fetched fetched = fetch(member, task);
+    if (fetched == NOT_GIVEN) {
+        decline(member, task, FAILED, "the server does not give the model");
+    } else if (fetched == TOO_LATE) {
+        fprintf(stderr, "round %" PRIu64 ": the model did not come in time\n", task->round);
     } else if (task->phase == EVALUATE) {
         const struct score score = measure(&member->received, member->data.evaluation, member->data.evaluated);
         answer = send_evaluation(member, task, &score);
         fprintf(stderr, "round %" PRIu64 ": evaluation %s, accuracy %.3f\n", task->round, answer, score.accuracy);
     } else {
-        struct work work;
-        if (train(member, task, &work)) {
-            answer = send_update(member, task, &work);
+        member->trained = member->trained || train(member, task, &member->work);
+        if (member->trained) {
+            answer = send_update(member, task, &member->work);
             fprintf(stderr, "round %" PRIu64 ": update %s, %" PRIu64 " of %" PRIu64 " steps\n", task->round, answer,
-                    work.done, work.planned);
+                    member->work.done, member->work.planned);
         }
     }
 }
@@ -64,7 +83,10 @@ static int finish(struct member *member, const struct end *end) {
     if (!end->has_model) {
         return FAILED_JOB;
     }
-    if (!fetch(member, end->version, end->digest)) {
+    struct task last = {.version = end->version, .seconds_left = STORED_SECONDS};
+    memcpy(last.digest, end->digest, sizeof last.digest);
+    take_up(member, &last);
+    if (fetch(member, &last) != FETCHED) {
         return DIAL_AGAIN; /* the server says Finished again */
     }
     if (!store(member)) {
@@ -79,12 +101,16 @@ static int finish(struct member *member, const struct end *end) {
 static int obey(struct member *member, enum kind kind, struct slice body) {
     struct task task;
     struct end end;
+    char uid[TEXT];
     switch (kind) {
     case WELCOME:
+        member->longest = FIRST_PAUSE;
+        memcpy(uid, member->job.uid, sizeof uid);
         if (!read_welcome(body, &member->job)) {
             fprintf(stderr, "%s: its model is not softmax regression on 64 pixels\n", member->job.name);
             return MISCONFIGURED;
         }
+        member->trained = member->trained && strcmp(uid, member->job.uid) == 0;
         return declare(member) ? GO_ON : DIAL_AGAIN;
     case TASK:
         read_task(body, &task);
@@ -118,25 +144,16 @@ static int converse(struct member *member) {
     return result;
 }
 
-/* All clients of a server that was lost come back spread over time. */
-static int somewhere_below(int longest) {
-    uint16_t drawn = 0;
-    RAND_bytes((unsigned char *)&drawn, sizeof drawn);
-    return drawn % longest;
-}
-
 int take_part(struct member *member) {
-    int longest = FIRST_PAUSE;
+    member->longest = FIRST_PAUSE;
     for (;;) {
         if (session_begin(&member->session, &member->http)) {
             const int result = converse(member);
             if (result >= 0) {
                 return result;
             }
-            longest = FIRST_PAUSE;
         }
         fprintf(stderr, "no session (%s); dialling again\n", member->http.problem);
-        http_turn(&member->http, somewhere_below(longest));
-        longest = longest < LONGEST_PAUSE / 2 ? 2 * longest : LONGEST_PAUSE;
+        http_turn(&member->http, next_pause(&member->longest));
     }
 }

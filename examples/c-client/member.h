@@ -18,6 +18,12 @@ struct member {
     const char *out;  /* file for the final model */
     int pause;        /* milliseconds after each step: to play a slow device */
     bool resting;     /* it has declined, and is asked again when it says so */
+    int longest;      /* milliseconds: the next pause between two sessions is shorter */
+    struct task task; /* the last one, with what is known about it: */
+    struct work work;
+    double deadline;  /* on the clock of clock_now */
+    bool hurried;     /* its time is running out */
+    bool trained;     /* `local` and `work` are its result */
 };
 
 enum { COMPLETE = 0, FAILED_JOB = 1, MISCONFIGURED = 2 }; /* exit status */

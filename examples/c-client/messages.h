@@ -25,7 +25,8 @@ struct job {
 struct task {
     uint64_t phase, round, attempt, epoch, version;
     char digest[TEXT];
-    bool training_loss;
+    double seconds_left; /* from its arrival on */
+    bool training_loss, accepts_partial;
 };
 
 /* Finished, or Refused: then there is no model. */
@@ -48,12 +49,14 @@ void read_notice(struct slice body, struct task *task); /* of WrapUp and Cancel 
 void read_finished(struct slice body, struct end *end);
 void read_refused(struct slice body, struct end *end);
 enum code read_ack(struct slice body, uint64_t *reason);
+uint64_t read_held(struct slice body); /* how many bytes of an update the server has */
 
 void write_hello(struct writer *to);
 void write_declare(struct writer *to, uint64_t examples);
 void write_decline(struct writer *to, const struct task *task, enum reason reason);
 void write_stored(struct writer *to);
-void write_header(struct writer *to, const struct job *job, const struct task *task, const struct work *work);
+void write_header(struct writer *to, const struct job *job, const struct task *task, const struct work *work,
+                  uint64_t offset);
 void write_evaluation(struct writer *to, const struct job *job, const struct task *task, const struct score *score);
 
 #endif

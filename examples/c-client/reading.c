@@ -16,6 +16,7 @@ static void copy(struct slice from, char *to, size_t room) {
 enum kind read_message(struct slice message, struct slice *body) {
     struct field field;
     enum kind kind = UNKNOWN;
+    *body = (struct slice){NULL, 0};
     while (next_field(&message, &field)) {
         if (field.number >= WELCOME && field.number <= REFUSED) {
             kind = (enum kind)field.number;
@@ -94,8 +95,14 @@ void read_task(struct slice body, struct task *task) {
         case 6:
             copy(field.bytes, task->digest, TEXT);
             break;
+        case 7:
+            task->seconds_left = as_double(field.value);
+            break;
         case 11:
             task->training_loss = field.value != 0;
+            break;
+        case 12:
+            task->accepts_partial = field.value != 0;
             break;
         default:
             break;
@@ -165,4 +172,15 @@ enum code read_ack(struct slice body, uint64_t *reason) {
         }
     }
     return code <= TRY_AGAIN ? (enum code)code : NO_ACK;
+}
+
+uint64_t read_held(struct slice body) {
+    struct field field;
+    uint64_t offset = 0;
+    while (next_field(&body, &field)) {
+        if (field.number == 1) {
+            offset = field.value;
+        }
+    }
+    return offset;
 }

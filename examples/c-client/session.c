@@ -4,6 +4,8 @@
 #include <stdio.h>
 
 enum { OK = 200, NO_CONTENT = 204 };
+enum { KEPT = 10000, REST = 1000 }; /* milliseconds: the server keeps a session so long after its line has broken, and
+                                       the client rests so long before it asks again */
 
 static bool tell(struct session *session, const char *method, const struct writer *message) {
     uint8_t words[256]; /* of a refusal */
@@ -17,6 +19,8 @@ bool session_begin(struct session *session, struct http *http) {
     session->http = http;
     session->number = 1;
     session->again = false;
+    session->broken = 0;
+    session->rest = 0;
     int length = snprintf(session->path, sizeof session->path, "sessions/");
     if (RAND_bytes(drawn, sizeof drawn) != 1) {
         return false;
@@ -32,20 +36,38 @@ bool session_say(struct session *session, const struct writer *message) {
     return tell(session, "POST", message);
 }
 
+/* After a question without a proper answer: whether the session may still go on. */
+static bool lives_on(struct session *session, long status) {
+    const int64_t now = clock_now();
+    if (session->broken == 0) {
+        session->broken = now;
+    }
+    session->rest = now + REST;
+    return http_may_retry(status) && now < session->broken + KEPT;
+}
+
 enum heard session_hear(struct session *session, int milliseconds, enum kind *kind, struct slice *body) {
     struct request *question = &session->http->question;
     if (!session->again) {
+        if (!question->running && clock_now() < session->rest) {
+            http_turn(session->http, milliseconds);
+            return SILENCE;
+        }
         if (!question->running) {
             char path[128];
             snprintf(path, sizeof path, "%s/%u?wait=20", session->path, session->number);
             http_ask(session->http, path, session->inbox, sizeof session->inbox);
         }
         http_turn(session->http, milliseconds);
-        if (question->running || question->status == NO_CONTENT) {
+        if (question->running) {
             return SILENCE;
         }
-        if (question->status != OK) {
-            return ENDED;
+        if (question->status != OK && question->status != NO_CONTENT) {
+            return lives_on(session, question->status) ? SILENCE : ENDED;
+        }
+        session->broken = 0;
+        if (question->status == NO_CONTENT) {
+            return SILENCE;
         }
         session->length = question->length;
         session->number++;

@@ -12,6 +12,8 @@ struct session {
     char path[64];
     unsigned number; /* of the message to ask for */
     bool again;      /* the last message is to be heard once more */
+    int64_t broken;  /* since when questions fail; 0: they do not */
+    int64_t rest;    /* until when the next question waits */
     uint8_t inbox[LONGEST_MESSAGE];
     size_t length;
 };

@@ -16,27 +16,23 @@ static void shuffle(uint16_t *order, size_t count, uint64_t *state) {
     }
 }
 
-enum turn { GO_ON, WRAP, DROP };
-
-/* What the server has said since the last step. */
-static enum turn hear(struct member *member, const struct task *task) {
+bool is_wanted(struct member *member, const struct task *task, int milliseconds) {
     enum kind kind;
     struct slice body;
     struct task meant;
-    switch (session_hear(&member->session, member->pause, &kind, &body)) {
-    case SILENCE:
-        return GO_ON;
-    case ENDED:
-        return DROP;
-    default:
-        break;
+    const enum heard heard = session_hear(&member->session, milliseconds, &kind, &body);
+    if (heard != HEARD || kind == UNKNOWN) {
+        return heard != ENDED;
     }
-    if (kind == UNKNOWN || kind == WRAP_UP) {
-        read_notice(body, &meant);
-        return kind == WRAP_UP && meant.round == task->round && meant.attempt == task->attempt ? WRAP : GO_ON;
+    read_notice(body, &meant);
+    const bool this_one = meant.round == task->round && meant.attempt == task->attempt;
+    if (kind == WRAP_UP || (kind == CANCEL && !this_one)) {
+        /* If the job takes no partial work, it may still be whole in time. */
+        member->hurried = member->hurried || (this_one && task->accepts_partial);
+        return true;
     }
     member->session.again = true; /* Cancel, another task, or the end: for whoever gave this one */
-    return DROP;
+    return false;
 }
 
 bool train(struct member *member, const struct task *task, struct work *work) {
@@ -52,8 +48,8 @@ bool train(struct member *member, const struct task *task, struct work *work) {
     if (task->training_loss) {
         work->training_loss = measure(&member->local, member->data.training, count).loss;
     }
-    enum turn turn = GO_ON;
-    while (work->done < work->planned && turn == GO_ON) {
+    bool wanted = true;
+    while (work->done < work->planned && wanted && (work->done == 0 || !member->hurried)) {
         const size_t start = (size_t)(work->done % steps) * size, rest = count - start;
         if (start == 0) {
             shuffle(order, count, &state);
@@ -61,8 +57,8 @@ bool train(struct member *member, const struct task *task, struct work *work) {
         const size_t batch = rest < size ? rest : size;
         work->loss += step(&member->local, member->data.training, order + start, batch, member->job.rate);
         work->done++;
-        turn = hear(member, task);
+        wanted = is_wanted(member, task, member->pause);
     }
     work->loss /= (double)(work->done > 0 ? work->done : 1);
-    return turn != DROP;
+    return wanted;
 }

@@ -4,6 +4,9 @@
 
 #include "member.h"
 
+/* Hear for so long what the server says about the task. False: nobody wants its result any more. */
+bool is_wanted(struct member *member, const struct task *task, int milliseconds);
+
 /* Train `member->local`, from what was received. False: nobody wants the result any more. */
 bool train(struct member *member, const struct task *task, struct work *work);
 

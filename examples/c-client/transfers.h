@@ -1,11 +1,14 @@
-/* Models on their way down, and results on their way up. */
+/* Models on their way down, and results on their way up. What breaks off goes on after a pause, until the task's time
+   is over or the server cancels it. */
 #ifndef TRANSFERS_H
 #define TRANSFERS_H
 
 #include "member.h"
 
-/* Have the model of this version and digest in `member->received`. False: it did not come, or not whole. */
-bool fetch(struct member *member, uint64_t version, const char *digest);
+enum fetched { FETCHED, TOO_LATE, NOT_GIVEN };
+
+/* Have the task's model in `member->received`. */
+enum fetched fetch(struct member *member, const struct task *task);
 
 /* Send local − received; returns the server's answer in words. */
 const char *send_update(struct member *member, const struct task *task, const struct work *work);

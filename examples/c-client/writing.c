@@ -53,7 +53,8 @@ static void put_token(struct writer *to, const struct job *job, const struct tas
     put_number(to, 4, task->epoch);
 }
 
-void write_header(struct writer *to, const struct job *job, const struct task *task, const struct work *work) {
+void write_header(struct writer *to, const struct job *job, const struct task *task, const struct work *work,
+                  uint64_t offset) {
     put_token(to, job, task);
     put_number(to, 5, MODEL_BYTES);
     put_number(to, 6, work->done);
@@ -62,6 +63,7 @@ void write_header(struct writer *to, const struct job *job, const struct task *t
     if (task->training_loss) {
         put_entry(to, 9, "training_loss", work->training_loss);
     }
+    put_number(to, 100, offset);
 }
 
 void write_evaluation(struct writer *to, const struct job *job, const struct task *task, const struct score *score) {

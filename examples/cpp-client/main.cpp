@@ -4,16 +4,25 @@
 #include <iostream>
 
 static std::vector<umbel::Example> read(std::istream &from) {
+    const std::runtime_error odd("the input has a line that is not a digit and 64 pixels from 0 to 16");
     std::vector<umbel::Example> examples;
     int label = 0;
     while (from >> label) {
         umbel::Example example{};
+        if (label < 0 || label >= CLASSES) {
+            throw odd;
+        }
         example.label = static_cast<std::uint8_t>(label);
         for (float &pixel : example.pixels) {
-            from >> pixel;
+            if (!(from >> pixel) || pixel < 0 || pixel > 16) {
+                throw odd;
+            }
             pixel /= 16;
         }
         examples.push_back(example);
+    }
+    if (!from.eof()) {
+        throw odd;
     }
     return examples;
 }

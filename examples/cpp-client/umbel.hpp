@@ -14,7 +14,7 @@ extern "C" {
 
 namespace umbel {
 
-using Example = ::example; // 64 pixels from 0 to 1, and a label
+using Example = ::example; // 64 pixels from 0 to 1, and a label from 0 to 9
 
 enum class Outcome { complete = COMPLETE, failed = FAILED_JOB, refused = MISCONFIGURED };
 
@@ -36,6 +36,9 @@ class Client {
             throw std::runtime_error("the device needs 5 to 2,000 examples");
         }
         for (std::size_t i = 0; i < examples.size(); i++) {
+            if (examples[i].label >= CLASSES) {
+                throw std::runtime_error("the label of an example is not from 0 to 9");
+            }
             (i % HELD_OUT == 0 ? own.evaluation[own.evaluated++] : own.training[own.trained++]) = examples[i];
         }
         member_->device.power = options_.power.c_str();

@@ -28,6 +28,11 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
+def program_in_cpp(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_cpp(tmp_path_factory.mktemp("cpp") / "source")
+
+
+@pytest.fixture(scope="module")
 def program_for_arm(tmp_path_factory: pytest.TempPathFactory) -> Path:
     if not ARMHF.exists():
         pytest.skip("hack/setup arm has not found libraries for 32-bit ARM")
@@ -61,13 +66,12 @@ def test_misra_finds_only_the_listed_deviations() -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_a_device_in_cpp_trains_to_complete(tmp_path: Path) -> None:
+def test_a_device_in_cpp_trains_to_complete(program_in_cpp: Path, tmp_path: Path) -> None:
     """The silos in Python get encoded models, which this client does not know."""
-    program = build_cpp(tmp_path / "source")
     with federation(tmp_path, rounds={"total": 3}, compression={"updates": "Int8", "model": "Int8"}) as job:
         job.server()
         _, http = silos(job)
-        job.device_in_cpp(program, http)
+        job.device_in_cpp(program_in_cpp, http)
         assert job.wait() == [0] * 4, job.said("device")
         assert [record["full"] for record in job.history] == [3] * 3
         assert job.said("device").endswith("the job is complete\n")
@@ -143,3 +147,16 @@ def test_a_bad_file_is_named(program: Path, tmp_path: Path) -> None:
     done = subprocess.run([program, *options, "--data", tmp_path / "data"], capture_output=True, text=True)
     assert done.returncode == 2
     assert done.stderr == f"{tmp_path}/data: has a line that is not a digit and 64 pixels from 0 to 16\n"
+
+
+@pytest.mark.parametrize("label", ["200", "-1", "259", "three"])
+def test_a_label_that_is_no_digit_is_refused_in_cpp(program_in_cpp: Path, label: str) -> None:
+    done = subprocess.run(
+        [program_in_cpp, "localhost:1", "x", "x", "x"],
+        input=f"{label} {' '.join(['1'] * 64)}\n" * 10,
+        capture_output=True,
+        text=True,
+        timeout=10,
+    )
+    assert done.returncode == 2
+    assert done.stderr == "the input has a line that is not a digit and 64 pixels from 0 to 16\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import socket
 from pathlib import Path
 
@@ -91,15 +92,18 @@ def stopped(run: Run, processes: Processes) -> Stopped:
 
 
 def stop(stopped: Stopped) -> None:
-    assert stopped.run.process is not None
-    stopped.run.process.terminate()
+    """By SIGTERM to the supervisor only. Nothing outlives it."""
+    everybody = stopped.run.processes.family()
+    assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
+    stopped.run.signal(signal.SIGTERM)
     assert stopped.run.wait() == 130
+    wait_for(lambda: not stopped.run.processes.family(), "everybody to be gone")
     stopped.run.control.end("fit.2")
 
 
 def test_whose_state_a_server_takes(stopped: Stopped) -> None:
     code, said = stopped.serve("second")
-    assert code == 2
+    assert code == 74
     assert said == [f"umbel: {stopped.state} is in use by another server; stop that one first"]
     stop(stopped)
 

@@ -62,7 +62,12 @@ class Client:
                 self.welcome = message.welcome
                 await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=0 if WRONG == "examples" else 5)))
             elif kind == "task":
+                if WRONG == "declares":  # which is right
+                    await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=7)))
+                    await asyncio.sleep(0.2)
                 await self.work(message.task)
+            elif kind is None and WRONG == "later":
+                await asyncio.sleep(60)
             elif kind == "refused":
                 return message.refused.permanent
             elif kind == "finished":

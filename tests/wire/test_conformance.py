@@ -30,6 +30,7 @@ FAULTS = {
     "parameters": ("subtracts", "the update is the trained model; subtract the received one"),
     "repetition": ("repeats", "the update of round 1 did not come within"),
     "again": ("repeats", "the second update differs from the first; "),
+    "later": ("ignores", "the update of round 2 did not come within"),
     "token": ("returns", "(epoch, round, attempt) of the update is (1, 1, 1), and of the task (2, 1, 1)"),
     "reconnect": ("returns", "its process ended with exit code 0 before a session"),
     "refusal": ("obeys", "it came back after a permanent refusal"),
@@ -55,8 +56,12 @@ async def test_each_fault_is_found(tmp_path: Path, wrong: str) -> None:
 
 
 async def test_without_its_faults_the_same_client_is_right(tmp_path: Path) -> None:
-    checks = ("trains", "subtracts", "repeats", "returns", "finishes")
+    checks = ("trains", "subtracts", "repeats", "ignores", "returns", "finishes")
     assert await found(tmp_path, "nothing", *checks) == dict.fromkeys(checks, "")
+
+
+async def test_a_client_may_declare_other_examples_while_it_trains(tmp_path: Path) -> None:
+    assert await found(tmp_path, "declares", "trains", "finishes") == {"trains": "", "finishes": ""}
 
 
 async def test_a_device_of_a_pool_has_to_name_itself(tmp_path: Path) -> None:

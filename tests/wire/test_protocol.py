@@ -28,7 +28,7 @@ async def test_a_job_from_hello_to_stored(tmp_path: Path, scheme: str) -> None:
             assert first.welcome.max_upload_bytes == first.up.nbytes
             assert cohort.task.model_version == 0
             assert cohort.task.strategy == "FedAvg"
-            assert 0 < cohort.task.seconds_left <= 300
+            assert 0 < cohort.task.seconds_left < 301  # a difference of two readings of the clock
 
             for member in members:
                 await cohort.send(member.silo)

@@ -119,7 +119,7 @@ def run(arguments: list[str] | None = None) -> int:
             place = f"{error.filename}: " if error.filename else ""  # the error of a write has no file name
             _say(f"{place}{error.strerror}; make room, then try again")
             streams.keep_going()  # so that printing the rest does not fail again
-            return exit_codes.DISK_FULL
+            return exit_codes.UNUSABLE_DISK
         with contextlib.suppress(OSError):
             traceback.print_exc()
         return exit_codes.FAULT

@@ -12,6 +12,7 @@ from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
 
 ACCEPTED, AGAIN = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AGAIN))
+LATER = pb.ServerMessage.FromString(b"\x7a\x02\x08\x01")  # field 15: what a later version may say
 QUIET_SECONDS = 5.0  # in which a client that has to stay away is not heard of
 
 Check = Callable[[Stage], Awaitable[None]]
@@ -50,7 +51,7 @@ async def evaluates(stage: Stage) -> None:
     """evaluates a model, or declines"""
     session = await stage.join()
     stage.give(session, 1, evaluation=True)
-    declined = asyncio.ensure_future(session.messages.get())
+    declined = asyncio.ensure_future(stage.news(session))
     report = asyncio.ensure_future(stage.server.evaluations.get())
     try:
         either: list[asyncio.Future[Any]] = [declined, report]
@@ -105,6 +106,16 @@ async def cancels(stage: Stage) -> None:
     session.send(messages.cancel(do.SendCancel("", 0, 1, 1, False)))
     stage.give(session, 2)
     (await stage.update(session, 2, late=1)).answer.set_result(ACCEPTED)  # it may have been sent before Cancel came
+
+
+async def ignores(stage: Stage) -> None:
+    """ignores a message of a later version while it trains"""
+    session = await stage.join()
+    stage.give(session, 1)
+    session.send(LATER)
+    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
+    stage.give(session, 2)
+    (await stage.update(session, 2)).answer.set_result(ACCEPTED)
 
 
 async def hurries(stage: Stage) -> None:
@@ -180,6 +191,7 @@ CHECKS: tuple[Check, ...] = (
     resends,
     drops,
     cancels,
+    ignores,
     hurries,
     returns,
     obeys,

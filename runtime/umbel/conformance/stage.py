@@ -86,13 +86,21 @@ class Stage:
 
     async def message(self, session: PlayedSession, kind: str, seconds: float = 60.0) -> pb.ClientMessage:
         """Returns the next message, which has to be of this kind."""
-        message = await self.within(session.messages.get(), f"{kind} on the session", seconds)
+        joining = kind in ("hello", "declare")
+        awaited = session.messages.get() if joining else self.news(session)
+        message = await self.within(awaited, f"{kind} on the session", seconds)
         if message is None:
             raise Fault(f"it ended the session instead of sending {kind}")
         if (found := message.WhichOneof("kind")) is None:
             raise Fault(f"it sent bytes on the session that are not a ClientMessage with {kind}")
         if found != kind:
             raise Fault(f"it sent {found} on the session instead of {kind}")
+        return message
+
+    async def news(self, session: PlayedSession) -> pb.ClientMessage | None:
+        """Returns the next message of a client that has joined, which may send a new Declare at any time."""
+        while (message := await session.messages.get()) is not None and message.WhichOneof("kind") == "declare":
+            pass
         return message
 
     async def join(self, epoch: int = 1) -> PlayedSession:
@@ -143,7 +151,7 @@ class Stage:
     async def update(self, session: PlayedSession, round: int, *, epoch: int = 1, late: int = 0) -> ReceivedUpdate:
         """Wait for the update of a round, and check everything that a server checks. ``late``: another round, whose
         update may still come and is not wanted."""
-        declined = asyncio.ensure_future(session.messages.get())
+        declined = asyncio.ensure_future(self.news(session))
         try:
             while True:
                 update = await self._next_update(declined, round)

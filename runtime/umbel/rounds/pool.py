@@ -63,6 +63,8 @@ class Pool(Membership):
     def mark_ineligible(self, silo: str) -> None:
         super().mark_ineligible(silo)
         self._drop(silo)
+        if silo in self.sessions and len(self.sessions) > self._waiting:
+            self._dismiss(silo, self._pace.seconds())
 
     def leave(self, silo: str, session: int, now: float) -> None:
         if self._is_current(silo, session):

@@ -7,6 +7,7 @@ error in the configuration is reported before any client can connect.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import signal
 import sys
@@ -16,10 +17,10 @@ from umbel import job as manifest
 from umbel.aggregation.strategy import StrategyError
 from umbel.job import JobError
 from umbel.server import hardening, memory
-from umbel.server.checkpoint import CheckpointError
+from umbel.server.checkpoint import FULL, CheckpointError
 from umbel.server.initial_model import InitialModelError
 from umbel.server.job_server import JobServer
-from umbel.server.lock import StateLock, StateLocked
+from umbel.server.lock import StateInUse, StateLock, StateLocked
 from umbel.server.model_uri import ModelUriError
 from umbel.server.options import Options
 from umbel.server.tracing import TracingMissing
@@ -39,6 +40,9 @@ USER_ERRORS = (
     OSError,  # such as a port in use, or a folder that cannot be written
 )
 
+# What may pass by itself: a volume that is full, away or slow, for example on NFS.
+PASSING = (*FULL, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.ENOTCONN, errno.ENODEV)
+
 
 def run(options: Options) -> int:
     """Returns the exit code. An error of the user is printed as one line on standard error."""
@@ -50,11 +54,18 @@ def run(options: Options) -> int:
         return asyncio.run(_run(options))
     except USER_ERRORS as error:
         print(f"umbel: {error}", file=sys.stderr)
-        return exit_codes.MISCONFIGURED
+        return exit_codes.UNUSABLE_DISK if _may_pass(error) else exit_codes.MISCONFIGURED
     except Exception:
         # The log gets only the class and place of the error, because its text may contain private data.
         logging.getLogger("umbel").exception("fault")
         return exit_codes.FAULT
+
+
+def _may_pass(error: Exception) -> bool:
+    """Whether the same start may succeed later, although nobody changes a setting."""
+    if isinstance(error, CheckpointError):
+        return error.reason in ("disk_full", "io_error", "fenced")
+    return isinstance(error, StateInUse) or (isinstance(error, OSError) and error.errno in PASSING)
 
 
 async def _run(options: Options) -> int:

@@ -18,6 +18,10 @@ class StateLocked(UmbelError):
     """Another server uses the directory, or its epoch file is damaged. The text says what to do."""
 
 
+class StateInUse(StateLocked):
+    """Another server uses the directory."""
+
+
 class StateLock:
     """A lock that is held until `release` or the end of the process.
 
@@ -40,7 +44,7 @@ class StateLock:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise StateLocked(f"{directory} is in use by another server; stop that one first") from None
+            raise StateInUse(f"{directory} is in use by another server; stop that one first") from None
 
     def release(self) -> None:
         os.close(self._file)

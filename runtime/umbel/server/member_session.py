@@ -66,6 +66,8 @@ class MemberSession:
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
         """Yields the messages for the client until the session ends."""
         version = await self._greet(inbound)
+        if version is None:  # nothing has come: the client may dial again
+            return
         if isinstance(version, str):
             self._traffic.joins["refused"] += 1
             yield pb.ServerMessage(refused=messages.refused(version))
@@ -86,15 +88,18 @@ class MemberSession:
         config = self._settings.of(self._silo)
         return messages.welcome(version, self._job, self._uid, epoch, config, self._layouts, scalars)
 
-    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str:
-        """Returns the protocol version that both sides speak, or the reason to refuse the client."""
+    async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | None:
+        """Returns the protocol version that both sides speak, or the reason to refuse the client; None if it said
+        nothing."""
         # Read Hello first. A client that is still writing when the stream ends does not get the refusal.
         first = await _next(inbound, HELLO_SECONDS)
         if not self._driver.engine.members_known:
             return "NOT_READY"
         if not self._driver.engine.is_member(self._silo):
             return "NOT_A_MEMBER"
-        if first is None or first.WhichOneof("kind") != "hello":
+        if first is None:
+            return None
+        if first.WhichOneof("kind") != "hello":
             return "PROTOCOL_ERROR"
         if self._layouts[0].half_precision and HALF_PRECISION not in first.hello.features:
             return "HALF_PRECISION"

@@ -43,7 +43,7 @@ class ServedModel:
 
     def digest_of(self, version: int, codec: str = "") -> str:
         """Returns the digest of a version that is published or still in use. ``codec``: of its encoded form."""
-        found = self._broadcasts if version == self.version else self._earlier.get(version, self._broadcasts)
+        found = self._earlier.get(version, self._broadcasts)
         return found[codec].digest.hex() if found else ""
 
     def earlier(self, version: int) -> NDArray[np.uint8]:

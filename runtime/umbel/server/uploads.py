@@ -45,8 +45,7 @@ class Upload:
     """One call that sends an update, or the rest of one.
 
     ``length``: of the whole update, as it is sent. ``offset``: where this call's bytes begin in it. ``decided``: the
-    engine has got the update, so that the upload cannot be ended any more. ``older``: an earlier upload of the same
-    silo, which ends because of this one.
+    engine has got the update, so that the upload cannot be ended any more.
     """
 
     def __init__(self, silo: str, token: Token, length: int, offset: int = 0) -> None:
@@ -57,7 +56,6 @@ class Upload:
         self.decided = False
         self.answer: pb.Ack | None = None
         self.task: asyncio.Task[pb.Ack] | None = None
-        self.older: asyncio.Task[pb.Ack] | None = None
 
     def end(self, answer: pb.Ack) -> None:
         """Stop the upload and answer the silo, unless it has an answer already."""
@@ -149,7 +147,6 @@ class Uploads:
         """Wait for ``task``, which does the upload, and return its answer. An older upload of the same silo is
         ended."""
         if older := self._running.get(upload.silo):
-            upload.older = older.task
             older.end(TRY_AGAIN)
         upload.task = task
         self._running[upload.silo] = upload
@@ -185,8 +182,10 @@ class Uploads:
         At the end the buffer is free again if the update is closed. The caller that sets ``upload.decided`` must also
         overwrite the buffer. Raises NothingHeld.
         """
-        if upload.older is not None:
-            await asyncio.wait([upload.older])
+        # An earlier upload of the silo may still be decoded in its buffer, although its connection is gone.
+        while (before := self._incoming.get(upload.silo)) and before.upload and before.upload.task:
+            before.upload.end(TRY_AGAIN)
+            await asyncio.wait([before.upload.task])
         update = await self._incoming_update(upload)
         update.upload = upload
         try:

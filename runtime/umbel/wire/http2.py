@@ -210,6 +210,7 @@ class Stream(asyncio.Transport):
     def begin(self, headers: list[tuple[str, str]], *, has_body: bool) -> None:
         fields = dict(headers)
         self._chunked = has_body and "content-length" not in fields
+        self._bodiless = fields[":method"] == "HEAD"
         lines = [f"{fields[':method']} {fields.get(':path', '')} HTTP/1.1", f"Host: {fields.get(':authority', '')}"]
         lines += [f"{name}: {value}" for name, value in headers if not name.startswith(":") and name != "host"]
         lines += ["Connection: close", *(["Transfer-Encoding: chunked"] if self._chunked else []), "", ""]
@@ -267,7 +268,8 @@ class Stream(asyncio.Transport):
             if status == "100":
                 self._connection.headers(self.number, headers, last=False)
                 continue
-            self._left = int(dict(fields).get("content-length", 0)) if status not in ("204", "304") else 0
+            bodiless = self._bodiless or status in ("204", "304")
+            self._left = int(dict(fields).get("content-length", 0)) if not bodiless else 0
             self.complete = not self._left
             self._connection.headers(self.number, headers, last=self.complete)
         rest, self._head = (self._head, b"") if self._left is not None else (b"", self._head)

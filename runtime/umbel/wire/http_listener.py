@@ -54,6 +54,7 @@ class HttpListener:
             access_log=None,
             auto_decompress=False,
             keepalive_timeout=IDLE_SECONDS,
+            lingering_time=limits.round_timeout_seconds,
             max_line_size=1024,
             max_field_size=1024,
             max_headers=32,
@@ -165,9 +166,7 @@ class HttpListener:
     async def _put_update(self, silo: str, request: web.BaseRequest, names: list[str]) -> web.StreamResponse:
         if request.content_length is None:
             raise Refusal("LENGTH_REQUIRED", "an update's length is known; say it in Content-Length")
-        if request.headers.get("Expect", "").lower() == "100-continue":
-            await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            request.writer.output_size = 0
+        await _invite(request)
         # This request is cancelled when the client is gone. The part of the update that has come is kept all the same.
         task = asyncio.create_task(self._take(silo, Incoming(request.content_length, lambda: _pieces(request))))
         self._uploads.add(task)
@@ -208,8 +207,16 @@ async def _pieces(request: web.BaseRequest) -> AsyncIterator[bytes]:
         return
 
 
+async def _invite(request: web.BaseRequest) -> None:
+    """Tells a client that waits for it to send the body."""
+    if request.headers.get("Expect", "").lower() == "100-continue":
+        await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        request.writer.output_size = 0
+
+
 async def _body(request: web.BaseRequest) -> bytes:
     """A whole message. Raises Refusal, and TimeoutError."""
+    await _invite(request)
     if request.content.is_eof():  # a short one comes together with its header
         body = request.content.read_nowait()
     else:

@@ -54,7 +54,11 @@ async def answer(request: web.BaseRequest, model: Broadcast) -> web.StreamRespon
     response.content_type = "application/octet-stream"
     response.content_length = stop - start
     await response.prepare(request)
-    for piece in pieces(model, start, stop):
-        async with asyncio.timeout(STALL_SECONDS):
-            await response.write(piece)
+    try:
+        for piece in pieces(model, start, stop):
+            async with asyncio.timeout(STALL_SECONDS):
+                await response.write(piece)
+    except TimeoutError:  # its head is sent, so no other answer may follow
+        if request.transport is not None:
+            request.transport.abort()
     return response

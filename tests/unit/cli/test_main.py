@@ -123,5 +123,5 @@ def test_a_full_disk_is_one_line_and_worth_another_try() -> None:
     with open("/dev/full", "w") as full:
         command = [sys.executable, "-m", "umbel", "--version"]
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
-    assert done.returncode == exit_codes.DISK_FULL
+    assert done.returncode == exit_codes.UNUSABLE_DISK
     assert done.stderr == "umbel: No space left on device; make room, then try again\n"

@@ -1,0 +1,89 @@
+"""An update that is sent again, while its first transfer is still being decoded, counts as it was sent."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+import pytest
+import xxhash
+
+from umbel.manifest.config import Settings
+from umbel.server.service import FederationService
+from umbel.server.sessions import Sessions
+from umbel.server.traffic import Traffic
+from umbel.server.uploads import Uploads
+from umbel.wire import codecs
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.layout import Layout
+
+from .things import SILOS, job
+
+LAYOUT = Layout.of({"w": np.zeros(100_000, np.float32)})
+SENT = np.arange(100_000, dtype=np.float32) / 1000
+
+
+class Counted:
+    """A driver that accepts each update, and keeps a copy of it."""
+
+    def __init__(self) -> None:
+        self.engine = SimpleNamespace(check_upload=lambda *_: None, is_member=lambda _: True)
+        self.strategy = SimpleNamespace(scalars=())
+        self.updates: list[Any] = []
+
+    async def admit(self, event: Any) -> Any:
+        return SimpleNamespace(examples=1)
+
+    def feed(self, event: Any, arrival: Any) -> None:
+        self.updates.append(arrival.update.view(np.float32).copy())
+        arrival.ack = pb.Ack(code=pb.ACCEPTED)
+
+
+@pytest.mark.parametrize("lost", ["its connection breaks", "it is sent three times"])
+async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None:
+    manifest = job()
+    manifest = manifest.model_copy(
+        update={"spec": manifest.spec.model_copy(update={"compression": SimpleNamespace(updates="BFloat16")})}
+    )
+    driver: Any = Counted()
+    encoded = codecs.encoded("bfloat16", LAYOUT, SENT.view(np.uint8)).tobytes()
+    header = pb.UpdateHeader(job_uid="uid", length=len(encoded), codec="bfloat16", offset=0)
+
+    async def frames() -> AsyncIterator[bytes | pb.Commit]:
+        yield encoded
+        yield pb.Commit(digest=xxhash.xxh3_128(encoded).digest())
+
+    busy = threading.Event()
+    with ThreadPoolExecutor(1) as executor:
+        service = FederationService(
+            job=manifest,
+            uid="uid",
+            settings=Settings({}),
+            driver=driver,
+            sessions=Sessions(),
+            uploads=Uploads(LAYOUT, len(SILOS)),
+            traffic=Traffic(),
+            executor=executor,
+            layouts=(LAYOUT, LAYOUT),
+        )
+        executor.submit(busy.wait, 10)  # the update of another silo is being checked
+        first = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
+        await asyncio.sleep(0.1)  # it has arrived, and waits to be decoded
+        if lost == "its connection breaks":
+            first.cancel()
+        else:
+            another = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
+        await asyncio.sleep(0.1)
+        last = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
+        await asyncio.sleep(0.1)
+        busy.set()
+        assert (await last).code == pb.ACCEPTED
+        if lost != "its connection breaks":
+            assert {(await first).code, (await another).code} == {pb.TRY_AGAIN}
+    [update] = driver.updates
+    np.testing.assert_allclose(update, SENT, rtol=0.01)
