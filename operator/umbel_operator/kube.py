@@ -20,7 +20,7 @@ import aiohttp
 
 from umbel.backoff import Backoff
 from umbel.files import stamp
-from umbel_operator import access
+from umbel_operator import access, logs
 from umbel_operator.connection import JSON, ApiConnection
 
 Object = dict[str, Any]
@@ -91,11 +91,20 @@ def kind_of(obj: Mapping[str, Any]) -> Kind:
 
 
 class ApiError(Exception):
-    """An error of the API server. ``status``: 0 if the server could not be reached."""
+    """An error of the API server. ``status``: 0 if the server could not be reached. ``fields``: those that are invalid.
+    A policy of the cluster refuses an object with the same status as an invalid one, but names no field."""
 
-    def __init__(self, status: int, reason: str, message: str, retry_after: float | None = None) -> None:
+    def __init__(
+        self,
+        status: int,
+        reason: str,
+        message: str,
+        retry_after: float | None = None,
+        fields: tuple[str, ...] = (),
+    ) -> None:
         super().__init__(f"{status or 'unreachable'} {reason}: {message}")
         self.status, self.reason, self.message, self.retry_after = status, reason, message, retry_after
+        self.fields = fields
 
     @property
     def temporary(self) -> bool:
@@ -150,6 +159,12 @@ class Kube:
         accept = METADATA.format("List") if metadata_only else JSON
         return [item async for items, _ in self._pages(kind, namespace, selector, accept) for item in items]
 
+    async def labels(self, kind: Kind, name: str, namespace: str | None = None) -> dict[str, str] | None:
+        """Returns the labels of one object, None if it does not exist. Needs only the right to list."""
+        params = {"fieldSelector": f"metadata.name={name}"}
+        page = await self.request("GET", kind.path(namespace), params=params, accept=METADATA.format("List"))
+        return next((dict(item["metadata"].get("labels") or {}) for item in page.get("items") or ()), None)
+
     async def create(self, obj: Object, *, manager: str = "") -> Object:
         """Raises ApiError 409 if the object exists."""
         path = kind_of(obj).path(obj["metadata"].get("namespace"))
@@ -199,12 +214,12 @@ class Kube:
     async def watch(
         self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
     ) -> AsyncIterator[tuple[str, Object]]:
-        """Yields for ever: ADDED for every object, SYNCED with an empty object, then each change. After a gap
+        """Yields for ever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
         everything is listed again, and objects that are missing are yielded as DELETED. ``metadata_only``: the server
-        sends only the metadata."""
+        sends only the metadata. A refusal is logged once, until the server answers again."""
         known: dict[tuple[str, str], Object] = {}
         accept, accept_list = (METADATA.format(""), METADATA.format("List")) if metadata_only else (JSON, JSON)
-        pauses = Backoff(*PAUSE_SECONDS)
+        pauses, refused = Backoff(*PAUSE_SECONDS), 0
         while True:
             since = time.monotonic()
             try:
@@ -214,15 +229,15 @@ class Kube:
                     version = newest
                     for item in items:
                         found.add(_key(item))
-                        change = "MODIFIED" if _key(item) in known else "ADDED"
                         known[_key(item)] = {"metadata": _identity(item), "kind": kind.kind}
-                        yield change, item
+                        yield "LISTED", item
                 for key in known.keys() - found:
                     yield "DELETED", known.pop(key)
                 yield "SYNCED", {}
                 while True:
                     async for change, item in self._changes(kind, namespace, selector, version, accept):
                         pauses.reset()  # an answered list does not mean that the watch works
+                        refused = 0
                         version = item["metadata"]["resourceVersion"]
                         if change == "BOOKMARK":
                             continue
@@ -234,6 +249,10 @@ class Kube:
                     await asyncio.sleep(pauses.after(time.monotonic() - since))
                     since = time.monotonic()
             except (ApiError, access.AccessError) as error:
+                status = getattr(error, "status", 0)
+                if status in (401, 403, 404) and status != refused:
+                    refused = status
+                    logs.warning("the API server refuses a watch", kind=kind.kind, error=str(error))
                 await asyncio.sleep(pauses.after(time.monotonic() - since, getattr(error, "retry_after", None) or 0.0))
 
     async def request(
@@ -370,10 +389,12 @@ def _error(response: aiohttp.ClientResponse, text: str) -> ApiError:
     try:
         status = json.loads(text)
         reason, message = status.get("reason") or response.reason or "", status.get("message") or ""
+        causes = (status.get("details") or {}).get("causes") or ()
+        fields = tuple(cause["field"] for cause in causes if cause.get("field"))
     except (ValueError, AttributeError):
-        reason, message = response.reason or "", text[:300]
+        reason, message, fields = response.reason or "", text[:300], ()
     after = response.headers.get("Retry-After", "")
-    return ApiError(response.status, reason, message, float(after) if after.isdecimal() else None)
+    return ApiError(response.status, reason, message, float(after) if after.isdecimal() else None, fields)
 
 
 def _key(obj: Object) -> tuple[str, str]:

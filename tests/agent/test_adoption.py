@@ -52,7 +52,9 @@ def test_the_next_agent_finds_the_job_or_learns_how_it_ended(api: Api, cluster: 
         agent.start()
         ((second, _),) = until(lambda: mine(cluster, agent), "it is submitted again", agent.log)
         job.await_condition(HPC, "Ready", "Running")
-        assert (attempt(agent)["number"], attempt(agent)["failures"]) == (2, 0), "nobody's fault, says the accounting"
+        assert (attempt(agent)["number"], attempt(agent)["failures"]) == (2, 1), (
+            "nobody had told it to, says the accounting"
+        )
         until(lambda: since(cluster, first) == [first, second], "the accounting has heard of one more, and no other")
 
         agent.end(signal.SIGKILL)

@@ -67,22 +67,21 @@ def test_the_state_of_a_server_is_not_that_of_an_injected_sidecar(api: Api, oper
     _unrule(api, "Mutating", "meshed")
 
 
-def test_a_name_that_an_older_kubernetes_refuses_ends_the_job_with_its_words(api: Api, operator: Operator) -> None:
-    """Until Kubernetes 1.36, the name of a Service had to begin with a letter."""
+def test_a_policy_that_refuses_an_object_is_reported_and_ends_no_job(api: Api, operator: Operator) -> None:
     install(api, SILOS)
-    words = "metadata.name: Invalid value: a DNS-1035 label must start with an alphabetic character"
+    words = "an owner is missing"
     probe = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 1}]}}
-    _rule(api, "Validating", "services", "2nd-try", {"validations": [{"expression": "false", "message": words}]})
-    until(lambda: words in _tried(api, probe, "2nd-try"), "the name is refused")
+    _rule(api, "Validating", "services", "owned", {"validations": [{"expression": "false", "message": words}]})
+    until(lambda: words in _tried(api, probe, "owned"), "the policy is at work")
     operator.start()
-    _submit(api, "2nd-try")
-    failed = until(lambda: condition(api, "2nd-try", "Failed"), "failed", told=operator.log)
-    assert (failed["status"], failed["reason"]) == ("True", "InvalidSpec")
-    assert "is refused: " in failed["message"]
-    assert "metadata.name: Invalid value: " in failed["message"]
-    assert not api.client.find("/apis/apps/v1/namespaces/default/statefulsets/2nd-try-server")
-    api.kubectl("delete", "fj", "2nd-try", "--timeout=60s")
-    _unrule(api, "Validating", "2nd-try")
+    _submit(api, "owned")
+    told = until(lambda: condition(api, "owned", "Reconciled"), "reported", told=operator.log)
+    assert (told["status"], told["reason"]) == ("False", "ApplyFailed")
+    assert words in told["message"]
+    _unrule(api, "Validating", "owned")
+    until(lambda: api.client.find("/apis/apps/v1/namespaces/default/statefulsets/owned-server"), "it goes on")
+    assert not condition(api, "owned", "Failed")
+    api.kubectl("delete", "fj", "owned", "--timeout=60s")
 
 
 def _submit(api: Api, job: str) -> None:

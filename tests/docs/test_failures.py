@@ -19,6 +19,7 @@ from umbel_operator.agent import agent, credentials, heartbeat, worker
 from umbel_operator.agent.backends.kubernetes import diagnosis
 from umbel_operator.agent.backends.local import restarts
 from umbel_operator.agent.backends.slurm import backend as slurm
+from umbel_operator.agent.backends.slurm import queue
 from umbel_operator.hub import admin, orphans, plan, reconcile, server_pod, silo_registry, timing
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
@@ -153,7 +154,11 @@ TIMES = {
         minutes(orphans.SWEEP_SECONDS),
     ],
     "A silo's agent: The silo's own API is out of reach.": [s(worker.LONGEST_PAUSE)] * 2,
-    "A silo's agent: Slurm does not answer.": [s(slurm.OUTAGE_SECONDS)],
+    "A silo's agent: Slurm does not answer.": [s(slurm.OUTAGE_SECONDS), s(queue.FAILED_SECONDS)],
+    "A silo's agent: A second agent of the same silo is started.": [
+        s(heartbeat.LEASE_SECONDS),
+        s(heartbeat.BEAT_SECONDS),
+    ],
     "A silo's agent: A pass of the agent hangs.": [
         s(agent.STUCK_SECONDS),
         minutes(agent.STUCK_SECONDS + CHART_PROBE),

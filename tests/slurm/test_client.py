@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from process.harness import APP, Control, Processes, manifest
 
-from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
+from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, unasked_status
 
 from .desk import Desk
 from .federation import ALONE, SILO, Federation, worked
@@ -33,11 +33,12 @@ async def test_a_client_that_is_told_to_end_sends_its_partial_update(
     elif how == "preempted":
         await desk.submit(["true"], name="umbel-hi", site={"partition": "hi"}, cpus_per_task=4)
     elif how == "limited":
-        desk.site.run("scontrol", "update", f"JobId={id}", "EndTime=now+60seconds")
-    _, found = await desk.until_phase(id, JobPhase.ENDED)
+        desk.site.run("scontrol", "update", f"JobId={id}", "TimeLimit=1")
+    ended, found = await desk.until_phase(id, JobPhase.ENDED)
     assert "round 1: update accepted (3 steps)" in desk.said()
     reasons = {"signalled": "Stopped", "cancelled": "Cancelled", "preempted": "Preempted", "limited": "TimeLimit"}
     assert found.reason in {reasons[how], "Stopped"}
+    assert (unasked_status(ended, notice=30).reason == "StoppedEarly") == (how == "signalled")
     again = await desk.submit(command)  # the next attempt trains the next round
     _, found = await desk.until_phase(again, JobPhase.ENDED)
     assert found.reason == "Completed"

@@ -118,7 +118,7 @@ async def test_preempted(desk: Desk) -> None:
     await desk.until_said("up")
     winner = await desk.submit(["true"], name="umbel-hi", site={"partition": "hi"}, cpus_per_task=4)
     _, found = await desk.until_phase(id, JobPhase.ENDED)
-    assert found.reason in {"Preempted", "Stopped"}
+    assert found.reason == "Preempted"
     assert "told to end" in desk.said()
     _, found = await desk.until_phase(winner, JobPhase.ENDED)
     assert found.reason == "Completed"

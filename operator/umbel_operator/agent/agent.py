@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from umbel.backoff import Backoff
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
-from umbel_operator.agent import credentials, heartbeat
+from umbel_operator.agent import credentials, heartbeat, without_hub
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.join.decisions import JoinError, Removed
 from umbel_operator.agent.metrics import STATES
@@ -50,27 +50,32 @@ class Agent:
         self._hub_fault = ""
         self._renew_now = asyncio.Event()  # set to renew the token although it is not due
         self._renewal_pauses = Backoff(first=1.0, longest=300.0)  # a hub that refuses is called less often
-        self._removed = asyncio.Event()
+        self._listed = asyncio.Event()  # set after the hub has told all its clients
+        self._removed = False  # whether the silo was removed from the hub
+        self._over = asyncio.Event()
+        self.successor = ""  # the other agent of this silo that has taken over
 
     async def run(self) -> None:
-        """Runs until it is cancelled, or until the silo was removed from the hub and all its clients are removed."""
+        """Runs until it is cancelled, until another agent has taken over, or until the silo was removed from the hub
+        and all its clients are removed."""
         logs.info("the agent starts", silo=self._context.site.silo, version=self._identity.version)
         for choice in open_choices(self._context.site):
             logs.info(f"the site file leaves to the hub {choice.what}", name=choice.field)
         pieces = (
             *(self._watch_hub, self._watch_silo, self._sweep_regularly, self._send_heartbeats, self._renew),
-            *(self._watch_answers, self._context.approvals.write_requests),
+            *(self._watch_answers, self._context.approvals.write_requests, self._apply_policy_without_hub),
         )
         self._tasks = [asyncio.create_task(_keep_running(piece)) for piece in pieces]
         try:
-            await self._removed.wait()
-            await self._leave_hub()
+            await self._over.wait()
+            if self._removed:
+                await self._leave_hub()
         finally:
             running = [*self._tasks, *(task for _, task in self._workers.values())]
             for task in running:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
-            rest = "the silo is no member any more" if self._removed.is_set() else "its clients go on"
+            rest = "the silo is no member any more" if self._removed else "its clients go on"
             logs.info(f"the agent has stopped; {rest}", silo=self._context.site.silo)
 
     async def _leave_hub(self) -> None:
@@ -93,8 +98,7 @@ class Agent:
         reached."""
         now = time.monotonic()
         stuck = any(w.pass_since is not None and now - w.pass_since > STUCK_SECONDS for w, _ in self._workers.values())
-        leaving = self._removed.is_set()
-        return bool(self._tasks) and not stuck and (leaving or not any(task.done() for task in self._tasks))
+        return bool(self._tasks) and not stuck and (self._over.is_set() or not any(task.done() for task in self._tasks))
 
     def count(self) -> None:
         """Updates the gauges."""
@@ -110,13 +114,18 @@ class Agent:
         missing."""
         async for change, obj in self._context.hub.watch(kube.FEDERATED_CLIENT, self._identity.namespace):
             if change == "SYNCED":
+                self._listed.set()
                 await self._sweep(set(self._present))
             elif change == "DELETED":
                 self._present.discard(obj["metadata"]["name"])
                 self._update(obj["metadata"]["name"], None)
             else:
                 self._present.add(obj["metadata"]["name"])
-                self._update(obj["metadata"]["name"], obj)
+                self._update(obj["metadata"]["name"], obj, listed=change == "LISTED")
+
+    async def _apply_policy_without_hub(self) -> None:
+        await without_hub.apply_policy(self._context, self._listed)
+        await asyncio.Event().wait()  # the workers do it from now on
 
     async def _watch_silo(self) -> None:
         await self._context.backend.watch(self._wake)
@@ -132,9 +141,9 @@ class Agent:
         if name in self._workers:
             self._workers[name][0].wake()
 
-    def _update(self, name: str, obj: kube.Object | None) -> None:
+    def _update(self, name: str, obj: kube.Object | None, *, listed: bool = False) -> None:
         if name in self._workers:
-            self._workers[name][0].update(obj)
+            self._workers[name][0].update(obj, listed=listed)
             return
         worker = Worker(name, self._context, None)
         worker.update(obj)
@@ -175,7 +184,7 @@ class Agent:
     # ---- the silo itself
 
     async def _send_heartbeats(self) -> None:
-        pauses = Backoff(first=1.0, longest=heartbeat.BEAT_SECONDS)
+        pauses, seen = Backoff(first=1.0, longest=heartbeat.BEAT_SECONDS), ""
         identity, context = self._identity, self._context
         while True:
             lease = heartbeat.lease(
@@ -185,16 +194,39 @@ class Agent:
                 context.backend.name,
                 context.site.datasets,
                 time.time(),
+                seen,
             )
             try:
-                await context.hub.apply(lease, manager=AGENT_MANAGER)
+                stored = await context.hub.apply(lease, manager=AGENT_MANAGER)
             except (kube.ApiError, AccessError) as error:
+                if seen and isinstance(error, kube.ApiError) and error.status == 409:
+                    seen = ""
+                    if await self._was_replaced():
+                        return
+                    continue
                 self._hub_failed(error)
                 await asyncio.sleep(pauses.next())
                 continue
+            seen = stored["metadata"].get("resourceVersion", "")
             self._hub_answered()
             pauses.reset()
             await asyncio.sleep(heartbeat.BEAT_SECONDS)
+
+    async def _was_replaced(self) -> bool:
+        """Finds out who has written the Lease since this agent's last heartbeat, and ends this agent if it was another
+        one."""
+        try:
+            holder, _ = await heartbeat.read(self._context.hub, self._identity.namespace)
+        except (kube.ApiError, AccessError) as error:
+            self._hub_failed(error)
+            return False
+        if holder in ("", self._identity.holder):
+            return False
+        words = "another agent of this silo has taken over, and this one waits; stop one of them"
+        logs.error(words, silo=self._context.site.silo, name=holder)
+        self.successor = holder
+        self._over.set()
+        return True
 
     def _hub_answered(self) -> None:
         self._renewal_pauses.reset()
@@ -221,7 +253,8 @@ class Agent:
                 wait = await self._renew_once()
             except Removed as error:
                 logs.warning("the hub has removed this silo; its clients are removed", error=str(error))
-                self._removed.set()
+                self._removed = True
+                self._over.set()
                 return
             except (kube.ApiError, AccessError, JoinError) as error:
                 logs.warning("the token for the hub was not renewed", error=str(error))

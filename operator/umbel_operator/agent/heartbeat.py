@@ -1,14 +1,21 @@
 """The agent's heartbeat: a Lease that tells the hub that the agent is alive, its version, its backend and its data
-sets."""
+sets.
+
+A silo has one agent, because two would replace each other's certificates. The one that was started last takes over the
+Lease. The other notices this at its next heartbeat, and waits until the Lease is free.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import json
+import time
 from collections.abc import Iterable
 from typing import Any
 
-from umbel_operator import names
+from umbel_operator import kube, names
+from umbel_operator.access import AccessError
 
 LEASE = names.AGENT
 ANNOTATION = names.AGENT_REPORT
@@ -18,8 +25,10 @@ NAMES = 256
 
 
 def lease(
-    namespace: str, holder: str, version: str, backend: str, datasets: Iterable[str], now: float
+    namespace: str, holder: str, version: str, backend: str, datasets: Iterable[str], now: float, seen: str = ""
 ) -> dict[str, Any]:
+    """``seen``: the Lease's resource version after this agent's last heartbeat. The API server answers 409 if somebody
+    has written the Lease since."""
     told = {"version": version, "backend": backend, "datasets": sorted(datasets)[:NAMES]}
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     return {
@@ -30,6 +39,7 @@ def lease(
             "namespace": namespace,
             "labels": {names.MANAGED_BY: "umbel", names.COMPONENT: "agent"},
             "annotations": {ANNOTATION: json.dumps(told, separators=(",", ":"))},
+            **({"resourceVersion": seen} if seen else {}),
         },
         "spec": {
             "holderIdentity": holder,
@@ -37,3 +47,23 @@ def lease(
             "renewTime": moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
         },
     }
+
+
+async def read(hub: kube.Kube, namespace: str) -> tuple[str, str]:
+    """Returns the holder of the Lease, and when it was renewed; "" if there is none. An agent may write its Lease but
+    not read it, so this is a patch that changes nothing."""
+    spec = ((await hub.patch(kube.LEASE, LEASE, namespace, {})) or {}).get("spec") or {}
+    return spec.get("holderIdentity") or "", spec.get("renewTime") or ""
+
+
+async def wait_until_free(hub: kube.Kube, namespace: str) -> None:
+    """Returns when the holder of the Lease has not renewed it for `LEASE_SECONDS`, by this machine's clock."""
+    renewed, since = None, time.monotonic()
+    while time.monotonic() - since < LEASE_SECONDS:
+        await asyncio.sleep(BEAT_SECONDS)
+        try:
+            found = await read(hub, namespace)
+        except (kube.ApiError, AccessError):
+            found = None  # whether the other agent is alive is not known
+        if found is None or found != renewed:
+            renewed, since = found, time.monotonic()

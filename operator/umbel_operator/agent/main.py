@@ -15,6 +15,7 @@ from aiohttp import web
 
 from umbel.cli.errors import CliError
 from umbel_operator import health
+from umbel_operator.agent import heartbeat
 from umbel_operator.agent.agent import Agent, AgentIdentity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import Audit
@@ -62,7 +63,7 @@ async def _take_part(
     site: SiteFile, options: HubOptions, opened: OpenBackend, audit: Audit, endpoint: HealthEndpoint
 ) -> None:
     """Runs the agent until the silo is removed from the hub. In a pod it then waits to join again, because a pod that
-    ends would only be restarted."""
+    ends would only be restarted. If another agent of the silo takes over, this one waits until that one has ended."""
     again = True
     while again:
         async with contextlib.AsyncExitStack() as stack:
@@ -75,12 +76,14 @@ async def _take_part(
             identity = AgentIdentity(held.read().namespace, holder, version("umbel-operator"))
             approvals = ApprovalQueue(opened.approvals if site.policy.approval == "Manual" else None, audit)
             context = AgentContext(api, opened.backend, site, approvals, endpoint.metrics)
-            endpoint.agent = Agent(context, identity, tokens)
+            endpoint.agent = agent = Agent(context, identity, tokens)
             try:
-                await endpoint.agent.run()
+                await agent.run()
             finally:
                 endpoint.agent = None
-        again = opened.silo is not None
+            if agent.successor:
+                await heartbeat.wait_until_free(api, identity.namespace)
+        again = opened.silo is not None or bool(agent.successor)
 
 
 async def _until_stopped(work: Coroutine[Any, Any, None]) -> None:

@@ -77,12 +77,13 @@ class Worker:
     def wake(self) -> None:
         self._changed.set()
 
-    def update(self, obj: kube.Object | None) -> None:
+    def update(self, obj: kube.Object | None, *, listed: bool = False) -> None:
         """Takes over the FederatedClient as the hub has it now; None if it is gone. Wakes nobody if this is the agent's
-        own write, or an older version."""
+        own write, or an older version. ``listed``: it comes from a new list, which is right although its version is
+        lower, because the hub's storage may have been restored from a backup."""
         if obj is not None and "deletionTimestamp" in obj["metadata"]:
             obj = None
-        if obj is not None and self._obj is not None and not _newer(obj, self._obj):
+        if obj is not None and self._obj is not None and not (_differ if listed else _newer)(obj, self._obj):
             return
         if obj is not None or self._obj is not None:
             self._obj, self._nothing_left = obj, False
@@ -161,7 +162,7 @@ class Worker:
         except BackendError:
             self._pending_seen = None  # time that was not observed does not count as pending
             raise
-        await context.approvals.ready.wait()
+        await context.approvals.wait_for_answers()
         clocks, site = self._clocks(client, managed), context.site
         decision = decide(client, site, context.approvals.answers)
         decision = within_time_limit(client, decision, site.policy, managed.first_started, clocks.now)
@@ -248,7 +249,15 @@ def _unreadable_status(obj: kube.Object) -> kube.Object:
 def _newer(obj: kube.Object, than: kube.Object) -> bool:
     """Whether ``obj`` is newer than the other version. Resource versions of etcd are growing numbers; if they are not
     numbers, any other version counts as newer."""
-    one, other = (str(o["metadata"].get("resourceVersion", "")) for o in (obj, than))
+    one, other = _version(obj), _version(than)
     if obj["metadata"].get("uid") == than["metadata"].get("uid") and one.isdecimal() and other.isdecimal():
         return int(one) > int(other)
     return one != other
+
+
+def _differ(one: kube.Object, other: kube.Object) -> bool:
+    return _version(one) != _version(other) or one["metadata"].get("uid") != other["metadata"].get("uid")
+
+
+def _version(obj: kube.Object) -> str:
+    return str(obj["metadata"].get("resourceVersion", ""))

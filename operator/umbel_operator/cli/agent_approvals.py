@@ -163,7 +163,7 @@ def _with_stores(
 
     async def run() -> Result:
         if backend != "kubernetes":
-            return await work([FolderStore(state_dir or selection.default_directory(found.silo))])
+            return await work([FolderStore(_agents_folder(state_dir or selection.default_directory(found.silo)))])
         api = kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig())
         try:
             return await work(await stores_of(api, namespace or api.access.namespace, found.silo))
@@ -178,6 +178,15 @@ def _with_stores(
         raise CliError(f"the silo's API server: {error}") from None
     except OSError as error:
         raise CliError(f"--state-dir: cannot be used ({error.strerror})") from None
+
+
+def _agents_folder(folder: Path) -> Path:
+    """Raises CliError if no agent has used the folder."""
+    folder = folder.expanduser()
+    if not any((folder / name).exists() for name in ("agent.lock", "approvals")):
+        words = "no agent has worked there; start the silo's agent, or name its state directory"
+        raise CliError(f"--state-dir {folder}: {words}")
+    return folder
 
 
 def _row(request: ApprovalRequest, answers: Answers) -> list[Any]:

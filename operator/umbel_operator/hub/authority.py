@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from umbel.files import write_private
@@ -116,9 +117,10 @@ class HubAuthority:
     ) -> TlsFiles:
         """Returns the server's certificate, taken from its Secret if it is still good. A missing or old one, or one of
         another authority, is replaced; the key stays. So is one without a name of ``more_names``, which the server has
-        besides its usual one."""
+        besides its usual one. A key that does not fit the certificate, or cannot be read, is replaced too."""
         data = {name: b64decode(text) for name, text in ((secret or {}).get("data") or {}).items()}
         certificate, key = data.get("tls.crt", b""), data.get("tls.key", b"")
+        key = key if _fits_key(certificate, key) else b""
         good = certificate and key and now < _renew_at_or_now(certificate) and _names(certificate, more_names)
         if good and data.get("ca.crt") == self._authority.bundle:
             return TlsFiles(certificate.decode(), key.decode(), self.bundle)
@@ -188,6 +190,17 @@ def _renew_at_or_now(pem: bytes) -> float:
         return pki.renewal(pem)
     except ValueError:
         return 0.0
+
+
+def _fits_key(certificate: bytes, key: bytes) -> bool:
+    """Whether the key can be read and is that of the certificate, if there is one."""
+    try:
+        public = serialization.load_pem_private_key(key, None).public_key()
+        return not certificate or _public_pem(x509.load_pem_x509_certificate(certificate).public_key()) == _public_pem(
+            public
+        )
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return False
 
 
 def _names(pem: bytes, wanted: Sequence[str]) -> bool:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from urllib.parse import urlsplit
 
 from umbel.job import FederatedJob
 from umbel.wire.address import join
@@ -14,9 +15,10 @@ GATEWAY_PORT = 443
 NO_ROUTES = "the kind TLSRoute, which this cluster does not have; install the Gateway API 1.5 or newer"
 
 
-def endpoint(job: FederatedJob, observed: Observed) -> tuple[str | None, str]:
+def endpoint(job: FederatedJob, observed: Observed, before: str = "") -> tuple[str | None, str]:
     """Returns the URL and "", or None and what the address waits for. A client checks the server's name, not its
-    address."""
+    address. ``before``: the URL that silos use now. Its host is kept as long as it is listed, because every client
+    restarts for another one."""
     expose = job.spec.server.expose
     live = observed.objects.get(("Service", job.metadata.namespace, names.server(job.metadata.name)))
     if live is None:
@@ -28,13 +30,13 @@ def endpoint(job: FederatedJob, observed: Observed) -> tuple[str | None, str]:
             host = expose.host or next(iter(observed.addresses), None)
             port, waiting = _node_port(live), "a node with an address"
         case "LoadBalancer":
-            entries = ((live.get("status") or {}).get("loadBalancer") or {}).get("ingress") or [{}]
-            host = expose.host or entries[0].get("ip") or entries[0].get("hostname")
+            entries = ((live.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
+            host = expose.host or _chosen((each.get("ip") or each.get("hostname") for each in entries), before)
             port, waiting = FEDERATION, "the load balancer's address"
         case "Gateway" if not observed.route_version:
             return None, NO_ROUTES
         case "Gateway":
-            host, port = _gateway(job, observed)
+            host, port = _gateway(job, observed, before)
             waiting = f"an address of Gateway {expose.gateway_ref.name if expose.gateway_ref else ''}"
     if not host or host == "None" or not port:
         return None, waiting
@@ -57,10 +59,16 @@ def _node_port(service: object) -> int:
     return int(ports[0].get("nodePort") or 0)
 
 
-def _gateway(job: FederatedJob, observed: Observed) -> tuple[str | None, int]:
+def _chosen(hosts: Iterable[str | None], before: str) -> str | None:
+    listed = [host for host in hosts if host]
+    kept = urlsplit(before).hostname
+    return next((host for host in listed if host.lower() == kept), next(iter(listed), None))
+
+
+def _gateway(job: FederatedJob, observed: Observed, before: str) -> tuple[str | None, int]:
     expose, gateway = job.spec.server.expose, observed.gateway or {}
     addresses = (gateway.get("status") or {}).get("addresses") or []
-    host = expose.host or (addresses[0].get("value") if addresses else None)
+    host = expose.host or _chosen((each.get("value") for each in addresses), before)
     section = expose.gateway_ref.section_name if expose.gateway_ref else None
     listeners = (gateway.get("spec") or {}).get("listeners") or []
     fitting = [entry for entry in listeners if entry.get("name") == section or (not section and _passes(entry))]

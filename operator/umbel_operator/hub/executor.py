@@ -128,7 +128,7 @@ class PlanExecutor:
             if wanted["kind"] == "FederatedClient" and error.status not in NOT_ABOUT_THE_OBJECT:
                 writes.failed(index, error, time.time())
                 return
-            if error.status == 422 and action.uid is None:
+            if error.status == 422 and error.fields and action.uid is None:
                 writes.invalid = f"{index[0]} {index[2]} is refused: {error.message}"
             raise
         writes.failures.pop(index, None)

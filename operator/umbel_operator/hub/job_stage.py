@@ -43,7 +43,7 @@ def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState,
     started = seconds(status["startTime"]) if status.get("startTime") and not _was_kept(obj, observed) else now
     outcome = recorded_outcome(status) or _reached(obj, observed, pod, now)
     overdue = started + job.spec.active_deadline_seconds + DEADLINE_SLACK
-    if outcome is None and not suspended:
+    if outcome is None and not suspended and not pod.completed:
         overdue = max(overdue, _answer_due(observed, now))
         if now > overdue:
             limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
@@ -53,7 +53,7 @@ def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState,
         return JobStage(outcome, started, lingering, "Running" if lingering else "Finished", 1.0 if lingering else None)
     if suspended:
         return JobStage(None, None, False, "Suspended")
-    return JobStage(None, started, True, "Running", overdue - now)
+    return JobStage(None, started, True, "Running", overdue - now if now <= overdue else SILENT_SECONDS)
 
 
 def _was_kept(obj: Object, observed: Observed) -> bool:

@@ -25,9 +25,11 @@ from umbel_operator.hub.cache.staleness import ClientName, Stale
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.controller import JobController
 from umbel_operator.hub.observed import Object
+from umbel_operator.hub.plan import Delete, JobPlan
 from umbel_operator.kube import ApiError
 
 WATCHES_SECONDS = 5.0  # how long one try to release a deleted job waits for the watches of silos and clients
+ANSWER_SECONDS = 10.0  # how long a deleted job waits for its running server to answer
 
 
 class JobLoop:
@@ -40,6 +42,8 @@ class JobLoop:
         self._woken = asyncio.Event()
         self._wakes = 0
         self._pauses = Backoff(*timing.RETRY_SECONDS)
+        self._silent_since: float | None = None  # while the server of a deleted job does not answer
+        self._started_again = False  # whether such a server was started again, so that it tells its job's outcome
 
     @property
     def obj(self) -> Object:
@@ -144,14 +148,15 @@ class JobLoop:
 
     async def release(self) -> bool:
         """Makes a pass over a job that is being deleted. Returns False while its server still hands the final model to
-        the silos; then it has to be called again. Raises ApiError, AccessError or Unreachable."""
+        the silos, or may still tell that there is one; then it has to be called again. Raises ApiError, AccessError or
+        Unreachable."""
         controller = self.controller
         controller.cache.clear()
         async with self._context.passes:
             await controller.read(replace(controller.take_stale(), clients=frozenset()))
         await controller.read_server()
         if not controller.has_ended:
-            return True  # there is no final model
+            return not await self._outcome_may_come()
         try:
             async with asyncio.timeout(WATCHES_SECONDS):
                 await self._context.silos.ready()
@@ -164,6 +169,27 @@ class JobLoop:
         if plan.lingers:
             await controller.execute(plan)  # records where the model is
         return not plan.lingers
+
+    async def _outcome_may_come(self) -> bool:
+        """Whether the server may still tell that its job is complete, although it has not answered now. A server that
+        has ended with a complete job is started again at once, and not only after the kubelet's pause."""
+        controller, now = self.controller, time.monotonic()
+        pod = controller.cache.observed.pod
+        if self._started_again:
+            return True
+        if pod is None or controller.cache.server.status is not None:
+            return False  # there is no final model
+        if server_pod.runs(pod):
+            self._silent_since = now if self._silent_since is None else self._silent_since
+            return now - self._silent_since < ANSWER_SECONDS
+        if not server_pod.has_completed(pod):
+            return False
+        meta = pod["metadata"]
+        await controller.execute(
+            JobPlan((Delete("Pod", self.obj["metadata"]["namespace"], meta["name"], meta["uid"]),))
+        )
+        self._started_again = True
+        return True
 
     # ---- waiting
 

@@ -69,7 +69,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         return _with_status(obj, _waiting_status(obj, parsed, rest, now))
     stage = job_stage(obj, job, observed, pod, now)
     silos = _silo_statuses(job, identity, observed, settings)
-    url, waiting = endpoint(job, observed)
+    url, waiting = endpoint(job, observed, (obj.get("status") or {}).get("endpoint") or "")
     model = status.released_model(obj, job, observed.server)
     view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now)
     wanted = objects.wanted_objects(view)
@@ -141,7 +141,7 @@ def _invalid(
         plan = reconcile({**obj, "spec": running}, observed, settings, now)
         after = next((a.status for a in plan.actions if isinstance(a, SetStatus)), before)
         others = [action for action in plan.actions if not isinstance(action, SetStatus | RecordEvent)]
-        return JobPlan((*others, *_status_actions(obj, with_refusal(after))), plan.again)
+        return replace(plan, actions=(*others, *_status_actions(obj, with_refusal(after))), delete_job=False)
     if has_begun(obj, observed) and not recorded_outcome(before):
         # The server trains with a spec that is not known any more. It is left alone until the new one is corrected.
         return _with_status(obj, with_refusal(before))

@@ -12,18 +12,21 @@ from umbel_operator.hub.observed import Object
 
 PULL_ERRORS = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
 FINISHED = (exit_codes.DONE, exit_codes.FAILED)
-TRIES = 3  # such ends in a row before the job fails, because a volume or an object store may have been late
+TRIES = 3  # ends with status 2 in a row before the job fails, because an object store may have been late
+STEADY_SECONDS = 60.0  # after the server has run for so long, its earlier ends do not count any more
 
 
 @dataclass(frozen=True, slots=True)
 class PodState:
     """``reason``, ``message``: why the server does not run. ``fault``: the server's own message, once it has failed to
-    start often enough. ``ended``: Unix time at which the server last ended with its job's outcome."""
+    start often enough. ``ended``: Unix time at which the server last ended with its job's outcome. ``completed``: its
+    last end was that of a complete job."""
 
     reason: str
     message: str
     fault: str | None = None
     ended: float | None = None
+    completed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +50,14 @@ def count_config_failures(before: ConfigFailures, pod: Object | None) -> ConfigF
         this = number - offset
         if this <= found.number:
             continue
-        in_a_row = found.count if this == found.number + 1 else 0
+        in_a_row = found.count if this == found.number + 1 and not _ran_steadily(end) else 0
         found = ConfigFailures(in_a_row + 1 if end.get("exitCode") == exit_codes.MISCONFIGURED else 0, uid, this)
     return found
+
+
+def _ran_steadily(end: Object) -> bool:
+    started, finished = end.get("startedAt") or "", end.get("finishedAt") or ""
+    return bool(started and finished) and seconds(finished) - seconds(started) >= STEADY_SECONDS
 
 
 def _last_end(container: Object) -> int | None:
@@ -74,12 +82,18 @@ def pod_state(pod: Object | None, config_failures: int = 0, refused: str = "") -
     finished = [end for end in ends if end.get("exitCode") in FINISHED and end.get("finishedAt")]
     ended = seconds(finished[0]["finishedAt"]) if finished else None
     reason, message = _reason(status, container, ends)
-    return PodState(reason, message, fault, ended)
+    return PodState(reason, message, fault, ended, has_completed(pod))
 
 
 def runs(pod: Object | None) -> bool:
     """Whether the server's container has been started and has not ended."""
     return "running" in (_container(pod).get("state") or {})
+
+
+def has_completed(pod: Object | None) -> bool:
+    """Whether the server's last end was that of a complete job. If it was not heard, it is started again and tells."""
+    last = next(_terminations(_container(pod)), {})
+    return last.get("exitCode") == exit_codes.DONE
 
 
 def is_expected(job: Object) -> bool:
@@ -128,6 +142,9 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         last = ends[0]
         if last.get("reason") == "OOMKilled":
             return "OOMKilled", "the server used more memory than its limit; raise spec.server.resources"
+        if last.get("exitCode") == exit_codes.UNUSABLE_DISK:
+            words = "its volume is full, away, or in use by an earlier server"
+            return "VolumeNotUsable", f"{words}; the server is started again until it can use it"
         return "CrashLoopBackOff", f"the server ended with status {last.get('exitCode')} and is started again"
     scheduled = find(status.get("conditions"), "PodScheduled")
     if scheduled.get("status") == "False":

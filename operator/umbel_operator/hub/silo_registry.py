@@ -20,6 +20,7 @@ from umbel_operator.hub.observed import Object, SiloState
 from umbel_operator.kube import LEASE, SILO, ApiError, Kube
 
 LOOK_SECONDS = 5.0  # between two looks at which Leases have expired
+PAUSE_SECONDS = 1.0  # the least time between two looks at all silos, because a thousand agents renew their Leases
 SILENT_SECONDS = 40.0  # as in the agent's Lease
 HEARTBEAT_SHOWN_SECONDS = 300.0  # the least time between two writes of a Silo's lastHeartbeatTime
 
@@ -57,13 +58,12 @@ class SiloRegistry:
         async for change, item in self._kube.watch(SILO):
             if change == "SYNCED":
                 self._silos_read.set()
-                continue
-            name = item["metadata"]["name"]
-            if change == "DELETED":
-                self._silos.pop(name, None)
+            elif change == "DELETED":
+                self._silos.pop(item["metadata"]["name"], None)
             else:
-                self._silos[name] = _trimmed(item)
-            self._update(time.time())
+                self._silos[item["metadata"]["name"]] = _trimmed(item)
+            if change != "LISTED":  # a list is followed by SYNCED
+                self._update(time.time())
             self._changed.set()
 
     async def _watch_leases(self) -> None:
@@ -110,10 +110,11 @@ class SiloRegistry:
                     continue
                 if after != own_status(item["status"]):
                     await self._write(name, after)
-            self._changed.clear()
+            await asyncio.sleep(PAUSE_SECONDS)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_SECONDS):
                     await self._changed.wait()
+            self._changed.clear()
 
     async def _write(self, name: str, after: dict[str, Any]) -> None:
         body = {"apiVersion": SILO.api_version, "kind": SILO.kind, "metadata": {"name": name}, "status": after}

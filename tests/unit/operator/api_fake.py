@@ -60,6 +60,10 @@ class Api:
             if k == kind.kind and namespace in (None, n) and _selected(obj, selector)
         ]
 
+    async def labels(self, kind: Kind, name: str, namespace: str | None = None) -> dict[str, str] | None:
+        found = await self.get(kind, name, namespace)
+        return None if found is None else dict(found["metadata"].get("labels") or {})
+
     async def patch(self, kind: Kind, name: str, namespace: str | None, body: Object) -> Object | None:
         key = self._key(kind, name, namespace)
         self.calls.append(f"patch {kind.kind}/{name}")

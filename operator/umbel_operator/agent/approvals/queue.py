@@ -12,14 +12,17 @@ from umbel_operator.agent.approvals.answers import Answers, read_answers
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests, request_of, requests_text
 from umbel_operator.agent.approvals.store import ApprovalStore, Documents
 from umbel_operator.agent.audit import Audit
+from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.policy import INVALID, TO_BE_ASKED, Decision
 from umbel_operator.kube import ApiError
 
+UNREADABLE = "ApprovalsUnreadable"
+FIRST_PAUSE, LONGEST_PAUSE = 1.0, 30.0  # seconds after a document could not be read or written
+
 
 class ApprovalQueue:
-    """``store``: None if nobody has to be asked. ``ready``: set after the answers were read once, because an approved
-    client must not be stopped before that.
+    """``store``: None if nobody has to be asked.
 
     The administrator's next answer drops the answers to requests that are gone. So a request stays as long as its
     FederatedClient. An agent that has just started continues with the requests in the store, and an answered request
@@ -28,14 +31,28 @@ class ApprovalQueue:
 
     def __init__(self, store: ApprovalStore | None, audit: Audit) -> None:
         self.answers: Answers = {}
-        self.ready = asyncio.Event()
-        if store is None:
-            self.ready.set()
         self._store = store
+        self._fault = ""  # why the answers were not read
+        self._read = store is None  # whether the answers were read once
+        self._tried = asyncio.Event()  # set after the first try to read them
+        if store is None:
+            self._tried.set()
         self._audit = audit
         self._requests: dict[str, ApprovalRequest] = {}
         self._present: Collection[str] | None = None
         self._changed = asyncio.Event()
+
+    async def wait_for_answers(self) -> None:
+        """Returns after the answers were read once, because an approved client must not be stopped before that. Raises
+        BackendError if they cannot be read."""
+        await self._tried.wait()
+        if not self._read:
+            words = "the silo's agent cannot read its administrator's answers; its log says why"
+            raise BackendError(UNREADABLE, words, temporary=True)
+
+    def request(self, name: str) -> ApprovalRequest | None:
+        """Returns the last known request of a client. It may be that of an earlier agent."""
+        return self._requests.get(name)
 
     def decided(self, client: FederatedClient, decision: Decision) -> None:
         """Records the decision about a client, and keeps its request up to date."""
@@ -68,24 +85,34 @@ class ApprovalQueue:
             self._changed.set()
 
     async def read_answers(self, wake: Callable[[], None]) -> None:
-        """Runs for ever: reads the answers whenever they may have changed, and calls ``wake``. Raises the store's
-        errors."""
+        """Runs for ever: reads the answers whenever they may have changed, and calls ``wake``. Logs each fault once."""
         if self._store is None:
             await asyncio.Event().wait()
-        else:
-            async for _ in self._store.changes():
-                self._use_documents(await self._store.read())
-                wake()
+            return
+        pauses = Backoff(FIRST_PAUSE, LONGEST_PAUSE)
+        while True:
+            try:
+                async for _ in self._store.changes():
+                    self._use_documents(await self._store.read())
+                    pauses.reset()
+                    wake()
+            except (OSError, ApiError, AccessError) as error:
+                if self._fault != str(error):
+                    self._fault = str(error)
+                    logs.error("the answers of the administrator cannot be read", error=self._fault)
+                self._tried.set()
+            await asyncio.sleep(pauses.next())
 
     def _use_documents(self, found: Documents) -> None:
-        if not self.ready.is_set():
+        if not self._read:
             self._adopt_requests(found.requests)
         try:
             self.answers = read_answers(found.answers)
         except ValueError as error:
             logs.error("the answers of the administrator cannot be read: nothing is approved", error=str(error))
             self.answers = {}
-        self.ready.set()
+        self._fault, self._read = "", True
+        self._tried.set()
 
     def _adopt_requests(self, text: str) -> None:
         """Takes over the requests of the agent that ran before. They are written again, as a released agent had another
@@ -103,7 +130,7 @@ class ApprovalQueue:
 
     async def write_requests(self) -> None:
         """Runs for ever: writes the requests into the store whenever they have changed."""
-        pauses = Backoff(first=1.0, longest=30.0)
+        pauses = Backoff(FIRST_PAUSE, LONGEST_PAUSE)
         while True:
             await self._changed.wait()
             self._changed.clear()

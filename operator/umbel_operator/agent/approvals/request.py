@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from umbel_operator.agent.federatedclient import FederatedClient
+from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +54,29 @@ def request_of(client: FederatedClient) -> ApprovalRequest:
         client.deadline,
         client.resources,
         client.privacy,
+    )
+
+
+def client_of(request: ApprovalRequest, silo: str) -> FederatedClient:
+    """Returns the FederatedClient as far as the request describes it, for decisions while the hub does not answer."""
+    return FederatedClient(
+        name=request.name,
+        namespace="",
+        generation=0,
+        job=JobReference(request.job, request.namespace, request.uid),
+        silo=silo,
+        desired="Running",
+        trust_domain=request.trust_domain,
+        image=request.image,
+        client=request.client,
+        dataset=request.dataset,
+        resources=request.resources,
+        privacy=request.privacy,
+        deadline=request.deadline,
+        server=None,
+        authorities="",
+        certificate="",
+        status={},
     )
 
 

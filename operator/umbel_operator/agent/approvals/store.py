@@ -77,7 +77,7 @@ class FolderStore:
 
     def _text(self, name: str) -> str:
         try:
-            return (self._folder / name).read_text()
+            return (self._folder / name).read_bytes().decode("utf-8", "replace")
         except FileNotFoundError:
             return ""
 
@@ -157,8 +157,10 @@ class ConfigMapStore:
         return True
 
     async def changes(self) -> AsyncIterator[None]:
-        async for _, _ in self._api.watch(kube.CONFIG_MAP, self._namespace, selector=_selector(self._silo)):
-            yield
+        yield  # the reader hears why it may not read; a watch that is refused yields nothing
+        async for change, _ in self._api.watch(kube.CONFIG_MAP, self._namespace, selector=_selector(self._silo)):
+            if change != "LISTED":  # a list is followed by SYNCED
+                yield
 
     async def delete(self) -> None:
         """Deletes the agent's ConfigMaps, and those of earlier releases if no other agent may still read them."""

@@ -69,7 +69,7 @@ class Hub:
 
     async def watch(self, *_: Any, **__: Any) -> AsyncIterator[tuple[str, Object]]:
         for obj in list(self.clients.values()):
-            yield "ADDED", copy.deepcopy(obj)
+            yield "LISTED", copy.deepcopy(obj)
         while not self.events.empty():
             self.events.get_nowait()
         yield "SYNCED", {}
@@ -215,6 +215,21 @@ async def test_an_edit_that_arrives_with_the_answer_to_a_write_is_noticed(world:
     async with at_work(hub, silo, tmp_path):
         await until(lambda: hub.clients[NAME].get("status", {}).get("observedGeneration") == 2)
     assert hub.clients[NAME]["metadata"]["generation"] == 2
+
+
+async def test_what_a_restored_hub_lists_counts_although_its_versions_are_lower(world: World, tmp_path: Path) -> None:
+    hub, silo = Hub(), Silo(world)
+    hub.version = 1000
+    hub.put(federated_client())
+    async with at_work(hub, silo, tmp_path):
+        await until(lambda: said(hub, "Ready") == "WaitingForCertificate")
+        edited = copy.deepcopy(hub.clients[NAME])
+        edited["spec"]["desiredState"] = "Suspended"
+        edited["metadata"]["resourceVersion"] = "7"
+        edited["metadata"]["generation"] = 2
+        hub.clients[NAME] = edited
+        hub.events.put_nowait(("LISTED", copy.deepcopy(edited)))
+        await until(lambda: said(hub, "Ready") == "Suspended")
 
 
 async def test_an_idle_agent_neither_reads_nor_writes(world: World, tmp_path: Path) -> None:

@@ -17,13 +17,16 @@ from click.testing import CliRunner, Result
 from unit.operator.agent.silo import IMAGE, NAME, World, client, federated_client, site_file
 
 from umbel_operator.agent import federatedclient
+from umbel_operator.agent.approvals import queue
 from umbel_operator.agent.approvals.answers import Answer, answered, answers_text, approval_state, read_answers
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import read_requests, request_of, requests_text
-from umbel_operator.agent.approvals.store import FolderStore
+from umbel_operator.agent.approvals.store import Documents, FolderStore
 from umbel_operator.agent.audit import Audit
+from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.policy import Decision, decide
 from umbel_operator.cli.agent import agent
+from umbel_operator.kube import ApiError
 
 ASKED = site_file(policy={"images": ["registry.example.org/acme/*"], "maxSeconds": 86_400})
 OTHER_IMAGE = IMAGE[:-1] + "1"
@@ -169,7 +172,7 @@ def asked(tmp_path: Path) -> Callable[..., Result]:
     text = {"silo": "hospital-a", "policy": {"images": ["*"]}, "process": {"python": "/p"}}
     site.write_text(yaml.safe_dump(text))
     options = ["--site", str(site), "--backend", "process", "--state-dir", str(tmp_path / "state")]
-    return lambda *words: CliRunner().invoke(agent, [*words, *options])
+    return lambda *words: CliRunner().invoke(agent, [words[0], *options, *words[1:]])
 
 
 async def test_a_request_that_changed_since_it_was_shown_is_not_approved(
@@ -199,6 +202,12 @@ async def test_a_request_that_changed_since_it_was_shown_is_not_approved(
     assert approval_state(more, read_answers((await store.read()).answers)) == "Approved"
 
 
+def test_a_folder_that_no_agent_has_used_is_refused(tmp_path: Path, asked: Callable[..., Result]) -> None:
+    refused = asked("pending", "--state-dir", str(tmp_path / "mistyped"))
+    assert "no agent has worked there" in str(refused.exception)
+    assert not (tmp_path / "mistyped").exists()
+
+
 async def test_an_agent_that_has_just_started_forgets_no_approval(tmp_path: Path) -> None:
     """The administrator answers another request before the agent has read the FederatedClient that was approved."""
     store, old = FolderStore(tmp_path), request_of(client())
@@ -209,7 +218,7 @@ async def test_an_agent_that_has_just_started_forgets_no_approval(tmp_path: Path
     approvals.keep_only({NAME, "new"})
     running = [asyncio.create_task(work) for work in (approvals.read_answers(lambda: None), approvals.write_requests())]
     async with asyncio.timeout(5):
-        await approvals.ready.wait()
+        await approvals.wait_for_answers()
         approvals.decided(replace(new, name="new"), Decision("ApprovalPending"))
         approvals.decided(client(), Decision("OverCeiling"))  # the policy refuses it for now
         while set(read_requests((await store.read()).requests)) != {NAME, "new"}:  # noqa: ASYNC110 - a file
@@ -223,9 +232,38 @@ async def test_the_agent_is_ready_although_there_are_no_answers(tmp_path: Path) 
     approvals = ApprovalQueue(FolderStore(tmp_path), Audit(lambda _: None))
     listening = asyncio.create_task(approvals.read_answers(lambda: None))
     async with asyncio.timeout(5):
-        await approvals.ready.wait()
+        await approvals.wait_for_answers()
     assert approvals.answers == {}
     listening.cancel()
+
+
+class Forbidden(FolderStore):
+    """Answers like an API server that does not let the agent list ConfigMaps."""
+
+    allowed = False
+
+    async def read(self) -> Documents:
+        if not self.allowed:
+            raise ApiError(403, "Forbidden", "configmaps is forbidden")
+        return await super().read()
+
+
+async def test_clients_do_not_wait_in_silence_for_answers_that_cannot_be_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(queue, "FIRST_PAUSE", 0.01)
+    store, woken = Forbidden(tmp_path), asyncio.Event()
+    approvals = ApprovalQueue(store, Audit(lambda _: None))
+    listening = asyncio.create_task(approvals.read_answers(woken.set))
+    async with asyncio.timeout(5):
+        with pytest.raises(BackendError) as told:
+            await approvals.wait_for_answers()
+        assert told.value.reason == "ApprovalsUnreadable"
+        store.allowed = True
+        await woken.wait()
+        await approvals.wait_for_answers()
+    listening.cancel()
+    assert ["forbidden" in str(record.__dict__["fields"]) for record in caplog.records] == [True]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can write as another user")

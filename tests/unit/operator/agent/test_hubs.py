@@ -52,6 +52,8 @@ class Cluster(Api):
         self.put(obj["kind"], name, HERE, labels=obj["metadata"]["labels"], data=obj.get("data"))
 
     async def create(self, obj: dict[str, Any]) -> None:
+        if obj["metadata"]["name"] in self.names(obj["kind"]):
+            raise ApiError(409, "AlreadyExists", "it exists")
         await self.apply(obj)
 
 
@@ -76,6 +78,33 @@ async def test_a_client_that_a_policy_does_not_let_scale_down_is_deleted() -> No
     assert api.names("Deployment") == ["one"]
     await backend.execute(ClientPlan((ApplyObject(stopped),)))
     assert api.names("Deployment") == []
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "Secret"])
+async def test_an_object_that_somebody_else_has_made_is_named_and_not_written(
+    kind: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    api = Cluster()
+    backend = KubernetesBackend(api, HERE, "hospital-a")  # type: ignore[arg-type]
+    api.put(kind, "digits-tls", HERE, labels={"app": "web"}, data={"tls.crt": "theirs"})
+    wanted = made(kind, "digits-tls")
+    action = CreateKeySecret(wanted) if kind == "Secret" else ApplyObject({**wanted, "spec": {"replicas": 1}})
+    with pytest.raises(BackendError) as told:
+        await backend.execute(ClientPlan((action,)))
+    assert told.value.reason == "SiloRefuses"
+    assert api.one(kind, "digits-tls")["data"] == {"tls.crt": "theirs"}
+    assert caplog.records[-1].__dict__["fields"] == {"kind": kind, "name": "digits-tls"}
+
+
+async def test_a_full_quota_is_not_taken_for_a_missing_right() -> None:
+    class Full(Cluster):
+        async def apply(self, obj: dict[str, Any], **_: object) -> None:
+            raise ApiError(403, "Forbidden", "pvc is forbidden: exceeded quota: storage, requested: 10Gi")
+
+    backend = KubernetesBackend(Full(), HERE, "hospital-a")  # type: ignore[arg-type]
+    with pytest.raises(BackendError, match="quota") as told:
+        await backend.execute(ClientPlan((ApplyObject(made("PersistentVolumeClaim", "digits")),)))
+    assert told.value.reason == "SiloRefuses"
 
 
 async def test_an_agent_does_not_remove_clients_of_another_hub() -> None:

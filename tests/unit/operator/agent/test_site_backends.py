@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import uuid
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +17,11 @@ from click.testing import CliRunner
 from umbel.cli.errors import CliError
 from umbel_operator.agent import site
 from umbel_operator.agent.backends import selection
+from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
 from umbel_operator.agent.backends.local.records import Owner
+from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.site import BackendName, SiteError
 from umbel_operator.cli.agent import agent
 
@@ -206,6 +210,50 @@ def test_a_clients_folder_is_private_and_survives_a_round_trip(tmp_path: Path) -
     assert not held.of("digits-abc")[0].secrets
     directory.remove_all(folder)
     assert held.of("digits-abc") == ()
+    held.close()
+
+
+def two_clients(held: StateDirectory) -> dict[str, Path]:
+    """Makes the folders of the clients `one` and `other` and returns them."""
+    held.hold()
+    owners = [Owner(name, "digits", "default", str(uuid.uuid4())) for name in ("one", "other")]
+    for owner in owners:
+        directory.make(held.folder(owner), owner, b"key")
+    return {owner.client: held.folder(owner) for owner in owners}
+
+
+@pytest.mark.parametrize("seen", [True, False])
+async def test_a_folder_that_cannot_be_read_concerns_its_client_alone(tmp_path: Path, seen: bool) -> None:
+    """Also if an agent that has just started has never read it."""
+    held, found = StateDirectory(tmp_path), site.parse({"silo": "a", "datasets": {"named": {}}, **PROCESS})
+    record = two_clients(held)["one"] / directory.OWNER
+    backend = ProcessBackend(held, {})
+    if seen:
+        assert await backend.known() == {"one", "other"}
+    record.unlink()
+    record.mkdir()
+    with pytest.raises(BackendError, match="the silo's state directory cannot be used"):
+        await backend.observe("one", None, found)
+    assert (await backend.observe("other", None, found)).has_remains
+    assert await backend.known() == {"one", "other"}, "neither is given up"
+    held.close()
+
+
+def test_a_client_in_a_container_reports_in_its_state(tmp_path: Path) -> None:
+    held = StateDirectory(tmp_path)
+    (two_clients(held)["one"] / directory.STATE_REPORT).write_text("{}")
+    assert [kept.report for kept in held.all()].count("{}") == 1
+    held.close()
+
+
+@pytest.mark.parametrize(
+    "put", [Path.mkdir, os.mkfifo, lambda path: path.symlink_to(path), lambda path: path.symlink_to("/etc/hostname")]
+)
+def test_whatever_a_client_leaves_as_its_report_can_be_read(tmp_path: Path, put: Callable[[Path], None]) -> None:
+    held = StateDirectory(tmp_path)
+    put(two_clients(held)["one"] / directory.REPORT)
+    assert [kept.report for kept in held.of("one")] == [""]
+    assert [kept.report for kept in held.of("other")] == [None]
     held.close()
 
 

@@ -80,7 +80,7 @@ def test_a_container_sees_only_its_folder_and_its_data() -> None:
     words = last_line(made.script("t-1"))
     begin = words.index("/opt/apptainer")
     assert words[begin : begin + 4] == ["/opt/apptainer", "exec", "--containall", "--no-home"]
-    assert f"--bind={FOLDER}:{FOLDER}" in words
+    assert f"--bind={FOLDER}:{FOLDER}:ro" in words
     assert "--bind=/shared/it's data:/data:ro" in words
     assert "--data=/data" in words
     image = words.index("/shared/images/ct.sif")
@@ -88,6 +88,19 @@ def test_a_container_sees_only_its_folder_and_its_data() -> None:
     assert words[image + 1 : image + 3] == ["umbel", "client"]
     other = request(python=None, container={})
     assert f"docker://{client().image}" in last_line(other.script("t-1"))
+
+
+def test_the_code_in_a_container_cannot_write_what_the_agent_relies_on() -> None:
+    """The relay takes its routes from the record of the last start, and `policy.maxSeconds` counts from the first."""
+    words = last_line(request(python=None, container={}, appPath=["/shared/code"]).script("t-1"))
+    binds = [word.removeprefix("--bind=").split(":") for word in words if word.startswith("--bind=")]
+    assert [bind[0] for bind in binds if bind[2:] != ["ro"]] == [f"{FOLDER}/state"]
+    assert binds.index([str(FOLDER)] * 2 + ["ro"]) < binds.index([f"{FOLDER}/state"] * 2), "the later one counts"
+    written = dict(word.split("=", 1) for word in words if word.startswith(("--state=", "--report=")))
+    assert {Path(path).relative_to(f"{FOLDER}/state") for path in written.values()} == {
+        Path(),
+        Path("umbel-report.json"),
+    }
 
 
 @pytest.mark.parametrize("prefix", ["APPTAINERENV_", "SINGULARITYENV_"])
@@ -186,27 +199,40 @@ def test_a_long_wait_in_the_queue_is_reported(queue: Queue) -> None:
     assert len(queue.active) == 1, "its place in the queue is not given up"
 
 
-@pytest.mark.parametrize("state", ["PREEMPTED", "NODE_FAIL", "TIMEOUT"])
-def test_a_preempted_client_is_submitted_again_at_once(queue: Queue, state: str) -> None:
+@pytest.mark.parametrize(
+    ("state", "fields"),
+    [
+        ("PREEMPTED", {}),
+        ("NODE_FAIL", {}),
+        ("TIMEOUT", {}),
+        ("FAILED", {"exit_code": 75, "preempted": True}),
+        ("FAILED", {"exit_code": 75, "limit": 180.0}),
+    ],
+)
+def test_a_client_that_the_site_ends_is_submitted_again_at_once(
+    queue: Queue, state: str, fields: dict[str, Any]
+) -> None:
     for _ in range(5):
         (job,) = queue.active
-        queue.become(job.id, "RUNNING")
+        queue.become(job.id, "RUNNING", started=queue.now)
         queue.one_pass()
-        queue.become(job.id, state)
+        queue.become(job.id, state, **fields)
         queue.one_pass()
         assert len(queue.active) == 1
         queue.one_pass()
     assert len({job.name for job in queue.jobs}) == 6
 
 
-def test_a_client_that_fails_is_submitted_again_after_growing_pauses(queue: Queue) -> None:
+@pytest.mark.parametrize(("code", "reason"), [(1, "Failed"), (75, "StoppedEarly")])
+def test_a_client_that_ends_early_is_submitted_again_after_growing_pauses(queue: Queue, code: int, reason: str) -> None:
+    """Ranks that have not found each other end with exit code 75, as if they were told to."""
     waited = []
     for _ in range(4):
         (job,) = queue.active
-        queue.become(job.id, "FAILED", exit_code=1)
+        queue.become(job.id, "FAILED", exit_code=code, started=queue.now, limit=86_400.0)
         ended = queue.now
         queue.one_pass()
-        assert queue.said("Ready") == ("False", "Failed")
+        assert queue.said("Ready") == ("False", reason)
         while not queue.active:
             queue.now += queue.again or 0.0
             queue.one_pass()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection, Mapping, Sequence
 
 import pytest
@@ -89,3 +90,20 @@ async def test_a_scheduler_that_does_not_answer_is_not_called_more_often() -> No
         with pytest.raises(Unavailable, match="away"):
             await queue.jobs()
     assert len(scheduler.asked) < 15
+
+
+async def test_an_outage_of_the_scheduler_is_over_within_a_minute_of_its_answer() -> None:
+    """Between two looks at a quiet queue, the site allows an hour."""
+    scheduler = Scheduler()
+    queue = Queue(scheduler, 3600, lambda: scheduler.now)
+    await pass_by(scheduler, queue, 4 * 3600)
+    scheduler.away, before = True, len(scheduler.asked)
+    while len(scheduler.asked) < before + 8:
+        scheduler.now += 1
+        with contextlib.suppress(Unavailable):
+            await queue.jobs()
+    first, *others = scheduler.asked[before:]
+    assert [at - first for at in others] == [5, 15, 35, 75, 135, 195, 255]
+    scheduler.away = False
+    scheduler.now += 60
+    assert await queue.jobs() == ()

@@ -224,3 +224,22 @@ async def test_the_second_of_two_operators_uses_the_first_ones_authority() -> No
     found = await load_or_create(api, SETTINGS)  # type: ignore[arg-type]
     assert api.secret is not None
     assert b64encode(found.bundle.encode()).decode() == api.secret["data"]["ca.crt"]
+
+
+def test_a_key_that_does_not_fit_the_servers_certificate_is_replaced(authority: HubAuthority) -> None:
+    now = time.time()
+    right = authority.tls("default", "digits", None, now)
+    _, other = pki.Authority.generate().identity("spiffe://x/y")
+    data = {"tls.crt": right.certificate.encode(), "tls.key": other, "ca.crt": right.bundle.encode()}
+    secret = {"data": {name: b64encode(text).decode() for name, text in data.items()}}
+    mended = authority.tls("default", "digits", secret, now)
+    own = x509.load_pem_x509_certificate(mended.certificate.encode()).public_key()
+    assert serialization.load_pem_private_key(mended.key.encode(), None).public_key() == own
+
+
+def test_an_unreadable_key_in_the_servers_secret_does_not_stop_all_passes(authority: HubAuthority) -> None:
+    now = time.time()
+    right = authority.tls("default", "digits", None, now)
+    data = {"tls.crt": b"", "tls.key": b"changed by hand", "ca.crt": right.bundle.encode()}
+    secret = {"data": {name: b64encode(text).decode() for name, text in data.items()}}
+    assert "PRIVATE KEY" in authority.tls("default", "digits", secret, now).key

@@ -7,6 +7,7 @@ import json
 import pytest
 from unit.operator.hub.world import NOW, World, started
 
+from umbel import exit_codes
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.plan import Apply, SetStatus
@@ -217,3 +218,30 @@ def test_without_a_time_to_live_a_job_stays() -> None:
     world.ends(0)
     world.now += 10**8
     assert not world.plan().delete_job
+
+
+def test_a_job_whose_server_ended_with_status_0_does_not_fail_at_its_deadline() -> None:
+    """The operator could not reach the server's admin port for a while, and the server has ended meanwhile."""
+    world = started(activeDeadlineSeconds=100)
+    world.now = NOW + 50
+    world.ends(exit_codes.DONE)
+    world.now = NOW + 400
+    world.settle()
+    assert not world.has("Failed"), world.condition("Failed")
+
+
+def test_a_server_that_has_trained_is_given_three_starts_again() -> None:
+    """Its volume was late twice. Then it trained for days, until the volume was away for a moment."""
+    world = started()
+    world.ends(2, "umbel: /state cannot be read", restarts=0)
+    world.settle()
+    world.ends(2, "umbel: /state cannot be read", restarts=1)
+    world.settle()
+    world.serve(rounds=2)
+    world.settle()
+    world.now += 5 * 86_400
+    world.settle()
+    assert world.said("Progressing") == ("True", "Training")
+    world.ends(2, "umbel: /state cannot be written", restarts=2)
+    world.settle()
+    assert not world.has("Failed"), world.condition("Failed")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from unit.operator.hub.world import federated_job
+from unit.operator.hub.world import World, federated_job
 
 from umbel.job import FederatedJob, parse, resolve
 from umbel_operator.conditions import timestamp
@@ -158,3 +158,17 @@ def node(ready: str, *addresses: str, since: float = 0.0) -> dict[str, Any]:
 def test_a_nodes_address_stays_as_long_as_the_node(nodes: list[dict[str, Any]], first: str) -> None:
     assert addresses(nodes, "grpcs://192.0.2.8:30443", 1000.0)[0] == first
     assert addresses(nodes, "", 1000.0)[0] in ("203.0.113.7", "192.0.2.7")
+
+
+def test_clients_stay_with_their_balancers_address_while_it_is_there() -> None:
+    """k3s, for one, lists the nodes at which its balancer listens; a node that joins may come first."""
+    world = World(server={"expose": {"type": "LoadBalancer"}})
+    world.balancer = "203.0.113.9"
+    world.settle()
+    world.serve()
+    world.settle()
+    (before,) = {client["spec"]["server"]["url"] for client in world.clients.values()}
+    service = world.one("Service")
+    service["status"]["loadBalancer"]["ingress"] = [{"ip": "203.0.113.5"}, {"ip": "203.0.113.9"}]
+    world.settle()
+    assert {client["spec"]["server"]["url"] for client in world.clients.values()} == {before}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import math
 from dataclasses import replace
 from typing import Any
 
@@ -69,6 +70,7 @@ class World:
         self.config_failures = server_pod.ConfigFailures()
         self.silent_since = 0.0
         self.invalid = ""
+        self.serves_since = math.inf  # Unix time since when the server's container runs
         self.keeps_little = False  # passes see what the operator keeps of objects, not the whole of them
 
     # ---- what happens
@@ -85,6 +87,7 @@ class World:
         if self.pod is None:
             return
         self.pod["status"] = {"containerStatuses": [{"name": "server", "state": {"running": {}}}]}
+        self.serves_since = min(self.serves_since, self.now)
         history = [record(number) for number in range(1, rounds + 1)]
         model = {"round": rounds, "digest": "sha256:0", "path": "/state/job/model"} if rounds else {}
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
@@ -93,7 +96,9 @@ class World:
     def ends(self, code: int = 0, message: str = "", restarts: int = 0) -> None:
         """Ends the server's process."""
         assert self.pod is not None
-        end = {"exitCode": code, "message": message, "finishedAt": timestamp(self.now)}
+        began = timestamp(min(self.serves_since, self.now))
+        end = {"exitCode": code, "message": message, "startedAt": began, "finishedAt": timestamp(self.now)}
+        self.serves_since = math.inf
         container = {"name": "server", "state": {"terminated": end}, "restartCount": restarts}
         self.pod["status"] = {"containerStatuses": [container]}
         self.config_failures = server_pod.count_config_failures(self.config_failures, self.pod)

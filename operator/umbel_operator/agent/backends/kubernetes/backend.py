@@ -128,8 +128,19 @@ class KubernetesBackend:
                 await self._api.patch(KINDS[kind], name, self._namespace, body)
                 logs.info("labelled", kind=kind, name=name)
 
+    async def _check_owner(self, obj: Object) -> None:
+        """Raises BackendError if somebody else has an object of this name. It is never written."""
+        kind, name = obj["kind"], obj["metadata"]["name"]
+        labels = await self._api.labels(KINDS[kind], name, self._namespace)
+        if labels is None or labels.get(CLIENT) == obj["metadata"]["labels"][CLIENT]:
+            return
+        logs.warning("not written, because it is not of this agent; delete or rename it", kind=kind, name=name)
+        words = f"the silo has another {kind} with the name that the client needs; the agent's log names it"
+        raise BackendError(REFUSED, words, temporary=False)
+
     async def _apply(self, obj: Object) -> None:
         """If a policy of the cluster refuses to scale a client down, its Deployment is deleted, so that it ends."""
+        await self._check_owner(obj)
         kind, name = obj["kind"], obj["metadata"]["name"]
         try:
             await self._api.apply(self._labelled(obj), manager=AGENT_MANAGER)
@@ -148,6 +159,7 @@ class KubernetesBackend:
         except kube.ApiError as error:
             if error.status != 409 or error.reason != "AlreadyExists":
                 raise
+            await self._check_owner(secret)
         else:
             logs.info("made a key", kind="Secret", name=secret["metadata"]["name"])
 
@@ -161,6 +173,9 @@ async def _translated(call: Awaitable[T]) -> T:
         raise BackendError(UNREACHABLE, "the agent has no access to the silo's cluster", temporary=True) from None
     except kube.ApiError as error:
         logs.warning("the silo's cluster answered with an error", status=error.status, error=error.message)
+        if error.status == 403 and "exceeded quota" in error.message:
+            words = "a quota of the silo's cluster leaves no room for an object; the agent's log names it"
+            raise BackendError(REFUSED, words, temporary=False) from None
         if error.status in (401, 403):
             words = f"the silo's cluster forbids the agent what it needs to do ({error.status})"
             raise BackendError(FORBIDDEN, words, temporary=False) from None

@@ -28,9 +28,11 @@ def arguments(
     data: str | None,
     app_path: Sequence[str],
     grace: float,
+    report: str = REPORT,
 ) -> list[str]:
     """Returns the arguments of ``umbel``. ``folder``, ``data``: the client's folder and its data set, as the client
-    sees them. ``grace``: seconds from TERM to KILL, most of which the client may use to send its work."""
+    sees them. ``grace``: seconds from TERM to KILL, most of which the client may use to send its work.
+    ``report``: the file in the folder to which the client reports the end of the job."""
     options = {
         "--server": server.url,
         "--server-name": server.name,
@@ -40,7 +42,7 @@ def arguments(
         "--dataset": client.dataset,
         **({"--data": data} if data is not None else {}),
         "--state": str(folder / STATE),
-        "--report": str(folder / REPORT),
+        "--report": str(folder / report),
         "--stop-seconds": f"{grace * STOPPING:g}",
     }
     # Each option and its value are one word, because a value may begin with a dash.

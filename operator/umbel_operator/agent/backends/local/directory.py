@@ -10,17 +10,19 @@
     token           of the start that is wanted
     tls/            key, certificate, authorities
     state/          private parameters, and in the end the final model
-    report.json     what the client reported when the job had ended
+    report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     client.log
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import fcntl
 import os
 import shutil
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from umbel.files import write_private
@@ -30,6 +32,7 @@ OWNER, ATTEMPT, REPORT, LOG = "owner.json", "attempt.json", "report.json", "clie
 BEGUN = "begun"  # seconds since the epoch, for policy.maxSeconds
 TOKEN = "token"  # of the wanted start; the client and its script compare it with their own
 TLS, STATE = "tls", "state"
+STATE_REPORT = f"{STATE}/umbel-{REPORT}"  # of a client that can write only to its state
 KEY, CERTIFICATE, AUTHORITIES = "tls.key", "tls.crt", "ca.crt"
 READ_BYTES = 1 << 20
 LOG_BYTES = 16 << 20  # a larger log is moved aside, and a new one begins
@@ -41,7 +44,8 @@ class DirectoryError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ClientFolder:
-    """The content of one client's folder. ``report``: None until the client has reported the end of the job."""
+    """The content of one client's folder. ``report``: None until the client has reported the end of the job.
+    ``fault``: why the folder cannot be read now; then the rest is as it was read last."""
 
     folder: Path
     owner: Owner
@@ -51,6 +55,7 @@ class ClientFolder:
     start: ClientStart | None = None
     report: str | None = None
     begun: float | None = None
+    fault: OSError | None = None
 
     @property
     def secrets(self) -> bool:
@@ -64,6 +69,7 @@ class StateDirectory:
         self.path = path.expanduser().absolute()
         self._clients = self.path / "clients"
         self._lock = -1
+        self._seen: dict[Path, ClientFolder] = {}
 
     def hold(self) -> None:
         """Raises DirectoryError."""
@@ -95,12 +101,29 @@ class StateDirectory:
         return self._clients / owner.folder
 
     def all(self) -> list[ClientFolder]:
-        """Returns the content of all folders. Folders that are incomplete are left out. Raises OSError."""
-        found = [_read_folder(path) for path in sorted(self._clients.iterdir()) if path.is_dir()]
-        return [kept for kept in found if kept is not None]
+        """Returns the content of all folders. Folders that are incomplete are left out. One that cannot be read has a
+        fault and hides no other. Raises OSError if the folders cannot be listed."""
+        found = [self._look(path) for path in sorted(self._clients.iterdir())]
+        there = [kept for kept in found if kept is not None]
+        self._seen = {kept.folder: kept for kept in there}
+        return there
 
     def of(self, client: str) -> tuple[ClientFolder, ...]:
-        return tuple(kept for kept in self.all() if kept.owner.client == client)
+        """Returns the content of this client's folders. Raises OSError, also if one of them cannot be read."""
+        found = tuple(kept for kept in self.all() if kept.owner.client == client)
+        for kept in found:
+            if kept.fault is not None:
+                raise kept.fault
+        return found
+
+    def _look(self, folder: Path) -> ClientFolder | None:
+        try:
+            return _read_folder(folder)
+        except OSError as error:
+            if (before := self._seen.get(folder)) is not None:
+                return replace(before, fault=error)
+            owner = Owner.of_folder(folder.name)
+            return ClientFolder(folder, owner, fault=error) if owner is not None else None
 
 
 def make(folder: Path, owner: Owner, key: bytes) -> None:
@@ -146,14 +169,12 @@ def install(folder: Path, certificate: str, authorities: str) -> None:
 
 def bound_log(path: Path) -> None:
     """Moves the content of a log that is too large aside. Processes that append to the log continue at its new
-    beginning."""
-    try:
+    beginning. If that fails, the log goes on growing."""
+    with contextlib.suppress(OSError):
         if path.stat().st_size > LOG_BYTES:
             shutil.copyfile(path, path.with_name(path.name + ".1"))
             path.with_name(path.name + ".1").chmod(0o600)
             os.truncate(path, 0)
-    except FileNotFoundError:
-        pass
 
 
 def _read_folder(folder: Path) -> ClientFolder | None:
@@ -163,9 +184,20 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     tls = folder / TLS
     key, certificate, authorities = (_read_text(tls / name) or "" for name in (KEY, CERTIFICATE, AUTHORITIES))
     start = ClientStart.parse(_read_text(folder / ATTEMPT) or "")
-    return ClientFolder(
-        folder, owner, key, certificate, authorities, start, _read_text(folder / REPORT), _read_number(folder / BEGUN)
-    )
+    reports = [_read_report(folder / name) for name in (REPORT, STATE_REPORT)]
+    report = next((text for text in reports if text is not None), None)
+    return ClientFolder(folder, owner, key, certificate, authorities, start, report, _read_number(folder / BEGUN))
+
+
+def _read_report(path: Path) -> str | None:
+    """The client's code may have put anything there. What is no readable file counts as an empty report, so that the
+    agent can still stop the client."""
+    try:
+        return _read_text(path)
+    except OSError as error:
+        if error.errno in (errno.EISDIR, errno.ELOOP, errno.EACCES):
+            return ""
+        raise
 
 
 def _read_number(path: Path) -> float | None:
@@ -176,9 +208,13 @@ def _read_number(path: Path) -> float | None:
 
 
 def _read_text(path: Path) -> str | None:
-    """Reads at most a megabyte; None if the file does not exist."""
+    """Reads at most a megabyte; None if the file does not exist. Follows no link, and does not wait for a pipe."""
     try:
-        with path.open("rb") as file:
-            return file.read(READ_BYTES).decode("utf-8", "replace")
+        with open(path, "rb", opener=_open_as_it_is) as file:
+            return (file.read(READ_BYTES) or b"").decode("utf-8", "replace")
     except (FileNotFoundError, NotADirectoryError):
         return None
+
+
+def _open_as_it_is(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -9,6 +9,8 @@ from typing import Any
 
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 
+UID_CHARACTERS = 36  # of every object in Kubernetes
+
 
 @dataclass(frozen=True, slots=True)
 class Owner:
@@ -29,6 +31,12 @@ class Owner:
     def folder(self) -> str:
         """The name contains the job's uid, so a new job of the same name never finds the state of the old one."""
         return f"{self.client}-{self.job_uid}"
+
+    @staticmethod
+    def of_folder(name: str) -> Owner | None:
+        """Returns what the folder's name says; None if it is not the name of a client's folder."""
+        client, uid = name[: -UID_CHARACTERS - 1], name[-UID_CHARACTERS:]
+        return Owner(client, "", "", uid) if client and name == f"{client}-{uid}" else None
 
     def text(self) -> str:
         return json.dumps(dataclasses.asdict(self), indent=1)

@@ -72,10 +72,8 @@ class ProcessBackend:
         self._children = [child for child in self._children if child.poll() is None]
         found: dict[str, object] = {}
         for kept in self._all_folders():
-            with translated():
-                bound_log(kept.folder / LOG)
-                alive = launcher.is_running(kept.folder, kept.start.token) if kept.start is not None else None
-            found[kept.owner.client] = (found.get(kept.owner.client), kept.report, kept.start, alive)
+            bound_log(kept.folder / LOG)
+            found[kept.owner.client] = (found.get(kept.owner.client), _sign(kept))
         return found
 
     def _carry_out(self, action: object) -> None:
@@ -91,3 +89,12 @@ class ProcessBackend:
                     logs.info("a client is told to end", name=folder.name, reason=number.name)
                 case _:
                     actions.do(action)
+
+
+def _sign(kept: ClientFolder) -> object:
+    """If the folder cannot be read, the next pass over its client says so."""
+    try:
+        alive = launcher.is_running(kept.folder, kept.start.token) if kept.start is not None else None
+    except OSError:
+        return None
+    return kept.fault is None, kept.report, kept.start, alive

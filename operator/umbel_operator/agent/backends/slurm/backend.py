@@ -170,7 +170,7 @@ class SlurmBackend:
         for kept in folders:
             comment = mark.comment(kept.folder)
             seen = [(job.id, job.state, job.reason, job.restarts) for job in queue if job.comment == comment]
-            found[kept.owner.client] = (found.get(kept.owner.client), kept.report, seen)
+            found[kept.owner.client] = (found.get(kept.owner.client), kept.fault is None, kept.report, seen)
         return found
 
     # ---- called in threads

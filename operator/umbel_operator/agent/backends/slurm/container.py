@@ -7,10 +7,10 @@ others, which srun sets for each rank, are exported where the rank starts.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from umbel_operator.agent.backends.local.directory import TLS
+from umbel_operator.agent.backends.local.directory import STATE, TLS
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 
 DATA = "/data"
@@ -43,25 +43,31 @@ def container_environment(
 
 
 def command(
-    slurm: SlurmSettings, image: str, folder: Path, data: str | None, words: list[str], prefixes: Sequence[str]
+    slurm: SlurmSettings, image: str, binds: Iterable[str], words: Iterable[str], prefixes: Sequence[str]
 ) -> list[str]:
-    """Returns the command that runs ``umbel`` with ``words`` in the container. Of the host's files, the container sees
-    the client's folder, the jobs' modules and the data."""
+    """Returns the command that runs ``umbel`` with ``words`` in the container. ``binds``: the host's files that the
+    container sees."""
     container = slurm.container
     assert container is not None
     return [
         *("/bin/sh", "-c", enter(prefixes), "sh"),
         *(container.program, "exec", "--containall", "--no-home"),
-        *(f"--bind={bind}" for bind in _binds(slurm, folder, data)),
+        *(f"--bind={bind}" for bind in binds),
         *container.options,
         container.images.get(image, f"docker://{image}"),
         *("umbel", *words),
     ]
 
 
-def _binds(slurm: SlurmSettings, folder: Path, data: str | None) -> Iterator[str]:
-    yield f"{folder}:{folder}"
-    yield f"{folder / TLS}:{folder / TLS}:ro"
+def binds(slurm: SlurmSettings, folder: Path, data: str | None, *, first: bool = False) -> Iterator[str]:
+    """Yields the client's folder, the jobs' modules and the data. The job's code can write only to its state, because
+    the agent trusts its own records beside it. ``first``: as the first version did it."""
+    if first:
+        yield f"{folder}:{folder}"
+        yield f"{folder / TLS}:{folder / TLS}:ro"
+    else:
+        yield f"{folder}:{folder}:ro"
+        yield f"{folder / STATE}:{folder / STATE}"
     if data is not None:
         yield f"{data}:{DATA}:ro"
     for path in slurm.app_path:

@@ -11,7 +11,7 @@ from pathlib import Path
 from umbel import exit_codes
 from umbel_operator.agent.allocation import Allocation, allocation
 from umbel_operator.agent.backends.local import client_command
-from umbel_operator.agent.backends.local.directory import LOG, STATE, TOKEN
+from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TOKEN
 from umbel_operator.agent.backends.slurm import container
 from umbel_operator.agent.backends.slurm.relay.routes import relayed
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
@@ -25,7 +25,7 @@ MIB = 1 << 20
 @dataclass(frozen=True, slots=True)
 class SlurmJob:
     """Everything that a client's job is made from. ``relay``: HOST:PORT through which the client reaches the server, ""
-    if it has a route. ``inside``: the prefixes of variables that a container gets."""
+    if it has a route. ``first``: whether the job is made as the first version made it, for `digest`."""
 
     client: FederatedClient
     site: SiteFile
@@ -34,7 +34,7 @@ class SlurmJob:
     folder: Path
     environment: Mapping[str, str]
     relay: str = ""
-    inside: tuple[str, ...] = container.INSIDE
+    first: bool = False
 
     def script(self, token: str) -> str:
         """Returns the batch script. It ends at once if another start of the client is wanted by now. srun starts the
@@ -77,15 +77,21 @@ class SlurmJob:
     def digest(self) -> str:
         """Returns a hash of the job, without the token and the agent's environment, which differs between shells.
 
-        A client is restarted when its digest changes. So everything that a later version adds to the script has to be
-        left out here, such as the second prefix for containers. Then an upgrade of the agent restarts no client.
+        A client is restarted when its digest changes. So everything that a later version changes in the script has to
+        be as before here, such as the prefixes and the binds of a container. Then an upgrade of the agent restarts no
+        client.
         """
-        plain = replace(self, environment={}, inside=container.INSIDE[:1])
+        plain = replace(self, environment={}, first=True)
         return client_command.digest(plain.script(""), plain.options("x", "").arguments())
 
     @property
     def _allocation(self) -> Allocation:
         return allocation(self.client, self.site.pods)
+
+    @property
+    def _prefixes(self) -> tuple[str, ...]:
+        """Returns the prefixes of the variables that a container gets."""
+        return container.INSIDE[:1] if self.first else container.INSIDE
 
     def _srun(self) -> list[str]:
         wanted = self._allocation
@@ -94,16 +100,20 @@ class SlurmJob:
     def _environment(self) -> dict[str, str]:
         given = self.slurm.environment
         plain = client_command.environment(self.client, self.site, given, self.environment)
-        return plain if self.slurm.container is None else container.container_environment(plain, given, self.inside)
+        return plain if self.slurm.container is None else container.container_environment(plain, given, self._prefixes)
 
     def _command(self, token: str) -> list[str]:
         slurm, path = self.slurm, self.site.datasets[self.client.dataset].path
         data = path if slurm.container is None or path is None else container.DATA
         grace = slurm.term_seconds
         server = relayed(self.server, self.relay) if self.relay else self.server
-        words = client_command.arguments(self.client, self.site, server, self.folder, data, slurm.app_path, grace)
+        report = REPORT if slurm.container is None or self.first else STATE_REPORT
+        words = client_command.arguments(
+            self.client, self.site, server, self.folder, data, slurm.app_path, grace, report
+        )
         words += client_command.fence(self.folder, token)
         words += [f"--rank-host={slurm.rank_host}"] if slurm.rank_host is not None else []
         if slurm.container is not None:
-            return container.command(slurm, self.client.image, self.folder, path, words, self.inside)
+            binds = container.binds(slurm, self.folder, path, first=self.first)
+            return container.command(slurm, self.client.image, binds, words, self._prefixes)
         return [*client_command.python(slurm.python or ""), *words]

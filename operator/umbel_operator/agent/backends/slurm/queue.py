@@ -1,7 +1,8 @@
 """The scheduler's queue as it was seen last.
 
 Computing centres ask their users not to call `squeue` in a loop. So it is called soon after an action or a change, then
-after growing pauses, and while nothing happens no more often than the site file allows.
+after growing pauses, and while nothing happens no more often than the site file allows. If it fails, it is called again
+at least once a minute.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from umbel_operator.agent.backends.slurm.scheduler.base import BatchError, Batch
 
 FIRST_SECONDS = 5.0
 FRESH_SECONDS = 2.0  # so that the passes of several clients share one look
+FAILED_SECONDS = 60.0  # the longest pause after a call that has failed
 
 
 class Queue:
@@ -37,8 +39,10 @@ class Queue:
             except BatchError as error:
                 self._seen = error
             self._looked = self._clock()
-            changed = first or (not isinstance(self._seen, BatchError) and self._seen != before)
-            self._pause = self._first if changed else min(2 * self._pause, self._longest)
+            fails = isinstance(self._seen, BatchError)
+            changed = first or (self._seen != before and not (fails and isinstance(before, BatchError)))
+            longest = min(self._longest, FAILED_SECONDS) if fails else self._longest
+            self._pause = self._first if changed else min(2 * self._pause, longest)
         if isinstance(self._seen, BatchError):
             raise type(self._seen)(*self._seen.args)  # a new object: a raised one collects tracebacks
         return self._seen

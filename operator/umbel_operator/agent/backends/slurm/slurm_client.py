@@ -23,7 +23,14 @@ from umbel_operator.agent.backends.local.records import ClientStart
 from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.backends.slurm.jobs import CancelJob, SlurmJobs, SubmitJob, job_name
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
-from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, JobStatus, job_status, lost
+from umbel_operator.agent.backends.slurm.scheduler.job_status import (
+    STOPPED,
+    JobPhase,
+    JobStatus,
+    job_status,
+    lost,
+    unasked_status,
+)
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import FINISHED
@@ -40,7 +47,7 @@ LOOK_SECONDS = 5.0  # between two passes; `queue` decides when the scheduler is 
 TERM = "TERM"
 CANCEL_SECONDS = 60.0  # until a job is cancelled again
 # Ends that are not the client's fault. The next start follows without a growing pause.
-INNOCENT = {"Preempted", "NodeFailed", "TimeLimit", "Stopped"}
+INNOCENT = {"Preempted", "NodeFailed", "TimeLimit", STOPPED}
 
 
 class SlurmClient(FolderClient):
@@ -116,7 +123,7 @@ class SlurmClient(FolderClient):
         job = self._job(start)
         if job is None and not start.job:
             return not_ready(SUBMITTING, "the site's scheduler has not confirmed the job yet")
-        found = job_status(job) if job is not None else lost()
+        found = self._status(job)
         if found.phase is JobPhase.QUEUED and job is not None:
             return self._queued(start, job, found)
         if found.phase is JobPhase.ENDED:
@@ -145,7 +152,7 @@ class SlurmClient(FolderClient):
         if job is not None and start.job != job.id:
             start = replace(start, job=job.id)
             draft.actions.append(RecordStart(own.folder, start))
-        found = job_status(job) if job is not None else lost()
+        found = self._status(job)
         if job is not None and found.hopeless:
             given_up = replace(start, started=self._now, refused=found.reason, words=found.message)
             draft.actions.append(RecordStart(own.folder, given_up))
@@ -162,7 +169,7 @@ class SlurmClient(FolderClient):
         if found.reason in INNOCENT:
             return restarts.Restart(ended, start.failures)
         lived = replace(start, started=job.started) if job.started is not None else start
-        return restarts.next_start(lived, job.exit_code, ended)
+        return restarts.next_start(lived, None, ended)
 
     def _submit_at(
         self, due: float, own: ClientFolder, request: SlurmJob, draft: Draft, before: ClientStart, failures: int
@@ -196,6 +203,10 @@ class SlurmClient(FolderClient):
         if job.started is None or job_status(job).phase is JobPhase.QUEUED:
             return None
         return min(job.started, self._now)
+
+    def _status(self, job: BatchJob | None) -> JobStatus:
+        """Explains the job of a start that is still wanted."""
+        return unasked_status(job, self._slurm.term_seconds) if job is not None else lost()
 
     def _queued(self, start: ClientStart, job: BatchJob, found: JobStatus) -> Diagnosis:
         since = job.submitted if job.submitted is not None else start.started

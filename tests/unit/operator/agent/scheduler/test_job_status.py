@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
-from umbel_operator.agent.backends.slurm.scheduler.job_status import PHASES, JobPhase, job_status, lost
+from umbel_operator.agent.backends.slurm.scheduler.job_status import (
+    PHASES,
+    JobPhase,
+    job_status,
+    lost,
+    unasked_status,
+)
 
 
 def job(state: str, reason: str = "", code: int | None = None, signal: int | None = None) -> BatchJob:
@@ -90,6 +97,20 @@ def test_a_job_that_waits_for_the_sites_administrators(reason: str, ours: str) -
 def test_how_a_job_ended(ended: BatchJob, reason: str) -> None:
     found = job_status(ended)
     assert (found.phase, found.reason) == (JobPhase.ENDED, reason)
+
+
+def test_a_client_that_gave_way_in_time_was_preempted() -> None:
+    assert job_status(replace(job("FAILED", "NonZeroExitCode", 75, 0), preempted=True)).reason == "Preempted"
+
+
+@pytest.mark.parametrize(
+    ("limit", "lived", "reason"),
+    [(3600, 3420, "Stopped"), (3600, 3361, "Stopped"), (3600, 300, "StoppedEarly"), (None, 3600, "StoppedEarly")],
+)
+def test_a_client_that_nobody_told_to_end_has_stopped_early(limit: float | None, lived: float, reason: str) -> None:
+    """Slurm gives notice of the time limit up to a minute too early."""
+    ended = replace(job("FAILED", "NonZeroExitCode", 75, 0), started=1000.0, ended=1000.0 + lived, limit=limit)
+    assert unasked_status(ended, notice=180).reason == reason
 
 
 def test_a_state_of_a_later_version_is_not_an_end() -> None:

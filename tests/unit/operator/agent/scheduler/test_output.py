@@ -19,13 +19,18 @@ from umbel_operator.agent.backends.slurm.scheduler.output import (
 )
 
 
-def record(*fields: str) -> str:
-    return FIELD.join(fields) + RECORD
+def record(*fields: str, limit: str = "UNLIMITED", preempted: str = "N/A") -> str:
+    return FIELD.join((*fields, limit, preempted)) + RECORD
 
 
-RUNNING = record("1", "RUNNING", "None", "0", "0", "1795549288", "1795549289", "1795551089", "umbel-a", "umbel silo=a")
+RUNNING = record(
+    *("1", "RUNNING", "None", "0", "0", "1795549288", "1795549289", "1795551089", "umbel-a", "umbel silo=a"),
+    limit="30:00",
+)
 EXITED = record(
-    "6", "FAILED", "NonZeroExitCode", "19200", "2", "1795549288", "1795549289", "1795549290", "umbel-b", "(null)"
+    *("6", "FAILED", "NonZeroExitCode", "19200", "2", "1795549288", "1795549289", "1795549290", "umbel-b", "(null)"),
+    limit="1-00:00:00",
+    preempted="1795549289",
 )
 PENDING = record("2", "PENDING", "PartitionTimeLimit", "0", "0", "1795549288", "N/A", "N/A", "umbel-c", "(null)")
 ENDING = record("5", "COMPLETING", "NonZeroExitCode", "512", "0", "1", "2", "3", "sbatch", "(null)")
@@ -33,11 +38,13 @@ ENDING = record("5", "COMPLETING", "NonZeroExitCode", "512", "0", "1", "2", "3",
 
 def test_a_queue_of_four() -> None:
     assert output.queue("\n".join((RUNNING, EXITED, PENDING, ENDING)) + "\n") == [
-        BatchJob("1", "RUNNING", "umbel-a", "umbel silo=a", "", 1795549288, 1795549289),
+        BatchJob("1", "RUNNING", "umbel-a", "umbel silo=a", "", 1795549288, 1795549289, limit=1800),
         BatchJob(
             *("6", "FAILED", "umbel-b", "", "NonZeroExitCode"),
             *(1795549288, 1795549289, 1795549290, 75, 0),
             restarts=2,
+            limit=86_400,
+            preempted=True,
         ),
         BatchJob("2", "PENDING", "umbel-c", "", "PartitionTimeLimit", 1795549288),
         BatchJob("5", "COMPLETING", "sbatch", "", "NonZeroExitCode", 1, 2, 3, 2, 0),
@@ -87,10 +94,11 @@ def test_accounting() -> None:
             "120",
             "umbel-a",
             "umbel silo=a",
+            "01:30:00",
         )
     )
     assert output.history(text + "\n") == [
-        BatchJob("12", "CANCELLED", "umbel-a", "umbel silo=a", "", 100, 110, 120, 0, 15)
+        BatchJob("12", "CANCELLED", "umbel-a", "umbel silo=a", "", 100, 110, 120, 0, 15, limit=5400)
     ]
 
 

@@ -79,7 +79,7 @@ async def test_a_queue_that_cannot_be_parsed_is_not_empty(slurm: SlurmCommands, 
 
 
 async def test_the_accountings_answer(slurm: SlurmCommands, program: Program) -> None:
-    line = FIELD.join(("9", "TIMEOUT", "None", "0:0", "1", "2", "3", "umbel-a", "umbel"))
+    line = FIELD.join(("9", "TIMEOUT", "None", "0:0", "1", "2", "3", "umbel-a", "umbel", "30:00"))
     program("sacct", f"printf '%s\\n' '{line}'")
     found = await slurm.history(["9", "10"])
     assert {id: (job.state, job.name) for id, job in found.items()} == {"9": ("TIMEOUT", "umbel-a")}

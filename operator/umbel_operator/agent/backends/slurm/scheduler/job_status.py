@@ -10,6 +10,8 @@ from umbel import exit_codes
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 
 REVOKED = "REVOKED"  # the state in a cluster whose job runs in another cluster of the federation
+STOPPED = "Stopped"
+EARLY_SECONDS = 60.0  # the scheduler may give notice of the time limit so much too early
 
 
 class JobPhase(Enum):
@@ -71,6 +73,16 @@ def job_status(job: BatchJob) -> JobStatus:
     if phase is JobPhase.ENDED:
         return _ended(job)
     return _present(job, phase)
+
+
+def unasked_status(job: BatchJob, notice: float) -> JobStatus:
+    """Explains a job that the agent has not told to end. ``notice``: seconds from TERM to the time limit. A client also
+    ends as if it were told to if it has to start anew, for example because its ranks have not found each other."""
+    found = job_status(job)
+    if found.reason != STOPPED or _was_over(job, notice):
+        return found
+    words = "the client ended early (exit code 75), without being told to by the agent or by the time limit"
+    return JobStatus(JobPhase.ENDED, "StoppedEarly", f"{words}; its log says why")
 
 
 def lost() -> JobStatus:
@@ -207,8 +219,10 @@ def _ended(job: BatchJob) -> JobStatus:
 
 
 def _failed(job: BatchJob) -> JobStatus:
+    if job.exit_code == exit_codes.STOPPED and job.preempted:
+        return JobStatus(JobPhase.ENDED, *ENDS["PREEMPTED"])
     if job.exit_code == exit_codes.STOPPED:
-        return JobStatus(JobPhase.ENDED, "Stopped", "the client was told to stop, and sent what it had")
+        return JobStatus(JobPhase.ENDED, STOPPED, "the client was told to stop, and sent what it had")
     if job.reason == "BadConstraints" or (job.reason and _waiting(job.reason).hopeless):
         return JobStatus(JobPhase.ENDED, "ImpossibleRequest", _waiting(job.reason).message)
     if job.exit_code == exit_codes.MISCONFIGURED:
@@ -218,3 +232,10 @@ def _failed(job: BatchJob) -> JobStatus:
     if job.exit_code:
         return JobStatus(JobPhase.ENDED, "Failed", f"the client ended with exit code {job.exit_code}")
     return JobStatus(JobPhase.ENDED, "LaunchFailed", "the scheduler failed to run the job")
+
+
+def _was_over(job: BatchJob, notice: float) -> bool:
+    """Whether the job ended only after it was given notice of its time limit."""
+    if job.started is None or job.ended is None or job.limit is None:
+        return False
+    return job.ended >= job.started + job.limit - notice - EARLY_SECONDS

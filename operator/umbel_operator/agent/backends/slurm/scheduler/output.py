@@ -22,6 +22,8 @@ QUEUE_FIELDS = {
     "ended": "EndTime",
     "name": "Name",
     "comment": "Comment",
+    "limit": "TimeLimit",
+    "preempted": "PreemptTime",
 }
 HISTORY_FIELDS = {
     "id": "JobIDRaw",
@@ -33,6 +35,7 @@ HISTORY_FIELDS = {
     "ended": "End",
     "name": "JobName",
     "comment": "Comment",
+    "limit": "Timelimit",
 }
 QUEUE_FORMAT = f":{FIELD},".join(QUEUE_FIELDS.values()) + f":{RECORD}"
 HISTORY_FORMAT = ",".join(HISTORY_FIELDS.values())
@@ -88,6 +91,14 @@ def code_and_signal(text: str) -> tuple[int | None, int | None]:
     return (int(code), int(signal or 0)) if code else (None, None)
 
 
+def duration(text: str) -> float | None:
+    """Returns the seconds of a duration such as ``30:00`` or ``1-12:00:00``; None for words such as ``UNLIMITED``."""
+    if (match := re.fullmatch(r"(?:(\d+)-)?(?:(\d+):)?(\d+):(\d+)", text)) is None:
+        return None
+    days, hours, minutes, seconds = (int(part or 0) for part in match.groups())
+    return float(((days * 24 + hours) * 60 + minutes) * 60 + seconds)
+
+
 def _named(fields: Sequence[str], names: Collection[str]) -> dict[str, str]:
     if len(fields) != len(names):
         raise NotUnderstood(f"a job of {len(fields)} fields instead of {len(names)}: {fields!r:.200}")
@@ -111,6 +122,8 @@ def _job(found: Mapping[str, str], exit_of: Callable[[str], tuple[int | None, in
             exit_code=exit_code,
             signal=signal,
             restarts=int(found.get("restarts") or 0),
+            limit=duration(found["limit"]),
+            preempted=bool(found.get("preempted")),
         )
     except (ValueError, IndexError) as error:
         raise NotUnderstood(f"a job that is not understood ({error}): {found!r:.200}") from error

@@ -1,0 +1,60 @@
+"""Applies the silo's policy to running clients as long as an agent that has just started cannot reach its hub.
+
+The agent learns from the hub what a client is. Until then it uses the requests that are stored in the silo, which exist
+if the administrator approves clients. So a denial and a stricter site file count although the hub is away.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+
+from umbel_operator import logs
+from umbel_operator.agent.approvals.request import ApprovalRequest, client_of
+from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.policy import decide
+from umbel_operator.agent.reconcile import plan_stop
+from umbel_operator.agent.time_limit import within_time_limit
+from umbel_operator.agent.worker import AgentContext
+
+UNANSWERED_SECONDS = 30.0  # before a hub counts as away
+LOOK_SECONDS = 10.0
+
+
+async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
+    """Runs until ``listed`` is set, which means that the hub has told all its clients."""
+    unchecked: set[str] = set()
+    await _wait(listed, UNANSWERED_SECONDS)
+    while not listed.is_set():
+        with contextlib.suppress(BackendError):  # it was logged, and the next look tries again
+            await context.approvals.wait_for_answers()
+            for name in await context.backend.known():
+                if request := context.approvals.request(name):
+                    with contextlib.suppress(BackendError):  # the trouble may be this client's alone
+                        await _check(context, request)
+                elif name not in unchecked:
+                    unchecked.add(name)
+                    logs.warning("goes on; the policy is applied to it as soon as the hub answers", client=name)
+        await _wait(listed, LOOK_SECONDS)
+
+
+async def _check(context: AgentContext, request: ApprovalRequest) -> None:
+    """Stops the client if it may not run. Its state stays."""
+    site = context.site
+    client = client_of(request, site.silo)
+    managed = await context.backend.observe(request.name, client, site)
+    decision = decide(client, site, context.approvals.answers)
+    decision = within_time_limit(client, decision, site.policy, managed.first_started, time.time())
+    if decision.allowed:
+        return
+    plan = plan_stop(managed)
+    if plan.actions:
+        logs.warning("stopped while the hub is away", client=request.name, reason=decision.reason)
+        await context.backend.execute(plan)
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
