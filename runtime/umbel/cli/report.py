@@ -14,8 +14,8 @@ from umbel.cli.units import in_seconds
 from umbel.energy.settings import read
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.notation import scalar
-from umbel.manifest.read import mapping
 from umbel.simulation.settings import Plan, prepare
+from umbel.simulation.settings import read as read_settings
 
 
 @click.command("report")
@@ -41,7 +41,7 @@ def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None
     """Returns the path of the report. ``energy``: file with the assumptions, if not the run's. Raises CliError if the
     report cannot be written, and JobError for invalid assumptions."""
     job = load(run.job)
-    plan = prepare(job, mapping(run.simulation), {}) if run.simulation.exists() else None
+    plan = prepare(job, read_settings(run.path), {}) if run.simulation.exists() else None
     job = plan.job if plan else resolve(job)
     report = report_page.Report(
         job=job.metadata.name,
@@ -96,8 +96,6 @@ def simulated(plan: Plan) -> Iterator[tuple[str, str]]:
     """Yields the settings of a simulation. They replace those of the same name."""
     device = plan.device
     yield "silos", f"{plan.population:,} virtual clients, of which {plan.evaluators:,} evaluate"
-    if device.seconds:
-        yield (
-            "devices",
-            f"{in_seconds(device.seconds)} for a training, spread {device.spread}; {device.drop_out:.0%} break off",
-        )
+    if plan.typical_seconds:
+        spread = f"the median of {len(plan.trace.seconds):,} in a trace" if plan.trace else f"spread {device.spread}"
+        yield "devices", f"{in_seconds(plan.typical_seconds)} for a training, {spread}; {device.drop_out:.0%} break off"

@@ -122,7 +122,7 @@ class Central(Baseline):
         self.model[:] = trained.models[0]
 
     def seconds(self) -> float:
-        return self.plan.device.seconds * self.plan.population
+        return self.plan.typical_seconds * self.plan.population
 
 
 class Local(Baseline):
@@ -148,4 +148,4 @@ class Local(Baseline):
         self._models.commit()
 
     def seconds(self) -> float:
-        return self.plan.device.seconds
+        return self.plan.typical_seconds

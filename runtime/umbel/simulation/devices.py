@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from umbel.rounds.actions import SendTask
 from umbel.rounds.presence import HOUR, Presence
-from umbel.simulation.settings import Device
+from umbel.simulation.settings import Device, Plan
 from umbel.values import value
 
 
@@ -26,16 +26,18 @@ class Devices:
     """``takes_partial``: a client that is not done shortly before the deadline sends a partial update. ``down``,
     ``up``: bytes of the model and of an update."""
 
-    def __init__(self, device: Device, seed: int, *, takes_partial: bool, down: int = 0, up: int = 0) -> None:
-        self._device = device
-        self._seed = seed
+    def __init__(self, plan: Plan, *, takes_partial: bool, down: int = 0, up: int = 0) -> None:
+        self._plan = plan
+        self._device = plan.device
+        self._trace = plan.trace
+        self._seed = plan.job.spec.seed
         self._takes_partial = takes_partial
         self._down = down
         self._up = up
 
     def visits(self, tasks: Iterable[SendTask], now: float) -> list[Visit]:
         """Returns the visits in the order of their times. Clients that would be too late have none."""
-        if self._device.seconds == self._device.drop_out == self._device.mbit == 0.0:
+        if self._plan.typical_seconds == self._device.drop_out == self._device.mbit == 0.0:
             return [Visit(now, task.silo, 1.0) for task in tasks]
         return sorted((v for task in tasks if (v := self._visit(task, now))), key=lambda it: (it.at, it.silo))
 
@@ -54,14 +56,21 @@ class Devices:
 
     def seconds(self, silo: str) -> float:
         """Returns how long a whole training takes on a client's device. It is the same in every round."""
+        if self._trace:
+            return self._traced(self._trace.seconds, silo)
         return self._device.seconds * self._slowness(silo)
 
     def transfers(self, silo: str) -> tuple[float, float]:
         """Returns how long the model and an update take on a client's connection. It is the same in every round."""
-        if self._device.mbit == 0.0:
+        mbit = self._traced(self._trace.mbit, silo) if self._trace and self._trace.mbit else self._device.mbit
+        if mbit == 0.0:
             return 0.0, 0.0
-        seconds_per_byte = 8e-6 / self._device.mbit * self._slowness(f"{silo}/connection")
+        seconds_per_byte = 8e-6 / mbit * self._slowness(f"{silo}/connection")
         return self._down * seconds_per_byte, self._up * seconds_per_byte
+
+    def _traced(self, column: Sequence[float], silo: str) -> float:
+        """Returns the client's value. The clients are spread evenly over the rows, in their order."""
+        return column[self._plan.number(silo) * len(column) // self._plan.population]
 
     def _slowness(self, what: str) -> float:
         if self._device.spread == 0.0:

@@ -6,13 +6,15 @@ with the job.
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import Field, ValidationError
+import yaml
+from pydantic import BeforeValidator, Field, ValidationError
 
 from umbel.job import FederatedJob, JobError, Strategy, resolve
 from umbel.manifest import rules
@@ -22,8 +24,10 @@ from umbel.manifest.read import mapping
 from umbel.manifest.resolve import usual_quorum
 from umbel.manifest.scalars import Part, Real, Text, Whole
 from umbel.manifest.translate import faults_of
+from umbel.simulation.trace import Trace, TraceError
+from umbel.simulation.trace import read as read_trace
 
-FILE = "simulation.yaml"
+FILE, TRACE = "simulation.yaml", "trace.csv"
 CLIENT, POPULATION = "{client}", "{population}"
 CENTRAL = "(central)"  # the name of the one client that trains on all data; no silo can be called so
 BASELINES = ("central", "local")
@@ -34,6 +38,7 @@ MOST_COUNTED = 100_000  # clients whose examples are counted before the first ro
 
 
 Share = Annotated[Real, Field(ge=0, le=1)]
+FileName = Annotated[Text, BeforeValidator(lambda name: str(name) if isinstance(name, Path) else name)]
 
 
 class Device(Part):
@@ -42,6 +47,9 @@ class Device(Part):
     seconds: Real = Field(default=0.0, ge=0, le=10**7, description="What a training takes on a typical device.")
     spread: Real = Field(
         default=0.0, ge=0, le=5, description="How unlike devices are: sigma of the lognormal distribution of speeds."
+    )
+    trace: FileName | None = Field(
+        default=None, description="A CSV file of measured devices, in place of seconds and spread."
     )
     drop_out: Real = Field(default=0.0, ge=0, lt=1, description="Share of trainings that a device breaks off.")
     mbit: Real = Field(
@@ -93,7 +101,7 @@ class Plan:
     ``job``: resolved, with the cohort, quorum and seed of the simulation. ``silos``: the dataset of each silo in the
     manifest, by name. ``names``: their names in the same order. Both are empty if the clients are numbered; then
     ``dataset`` is the pattern for the names of their datasets. ``baseline``: one of `BASELINES` that is trained instead
-    of the federation, or empty.
+    of the federation, or empty. ``trace``: the devices in the file that ``device`` names.
     """
 
     job: FederatedJob
@@ -105,6 +113,12 @@ class Plan:
     names: tuple[str, ...]
     settings: Settings
     baseline: str = ""
+    trace: Trace | None = None
+
+    @cached_property
+    def typical_seconds(self) -> float:
+        """Returns how long a training takes on the median device."""
+        return statistics.median(self.trace.seconds) if self.trace else self.device.seconds
 
     @cached_property
     def config(self) -> Config:
@@ -113,6 +127,10 @@ class Plan:
 
     def name(self, number: int) -> str:
         return self.names[number] if self.names else f"client-{number + 1}"
+
+    def number(self, name: str) -> int:
+        """Returns the number for which `name` gives this name."""
+        return self.names.index(name) if self.names else int(name.removeprefix("client-")) - 1
 
     def dataset_of(self, name: str) -> str:
         if name == CENTRAL:
@@ -125,7 +143,19 @@ class Plan:
 def read(folder: Path) -> dict[str, Any]:
     """Read the settings beside a manifest; {} if there are none. Raises JobError."""
     file = folder / FILE
-    return mapping(file) if file.exists() else {}
+    found = mapping(file) if file.exists() else {}
+    if isinstance(device := found.get("device"), dict) and isinstance(device.get("trace"), str):
+        device["trace"] = str(folder / Path(device["trace"]).expanduser())
+    return found
+
+
+def write(plan: Plan, folder: Path) -> None:
+    """Write the settings into a run's directory, with a copy of the trace, so that `read` finds them there."""
+    settings = plan.settings.model_dump(mode="json", by_alias=True, exclude_none=True)
+    if plan.trace:
+        (folder / TRACE).write_text(plan.trace.text(), "utf-8")
+        settings["device"]["trace"] = TRACE
+    (folder / FILE).write_text(yaml.safe_dump(settings, sort_keys=False), "utf-8")
 
 
 def prepare(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any], option: str = "--") -> Plan:
@@ -145,8 +175,13 @@ def prepare(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, An
         found = faults_of(error, Settings)
         raise JobError([Fault(field(it.field), it.fault, it.remedy) for it in found]) from None
     plan = _plan(_resolved(job), settings, job.spec.rounds.quorum)
+    if (file := settings.device.trace) is not None:
+        try:
+            plan = replace(plan, trace=read_trace(Path(file).expanduser()))
+        except TraceError as error:
+            raise JobError([Fault(f"{field('device.trace')}: {file}", *error.args)]) from None
     faults = [
-        *(Fault(field(it.field), it.fault, it.remedy) for it in _misfits(plan)),
+        *(Fault(field(it.field), it.fault, it.remedy) for it in (*_misfits(plan), *_beside_trace(plan))),
         *_unsupported(plan),
     ]
     if faults:
@@ -242,6 +277,14 @@ def _misfits(plan: Plan) -> Iterator[Fault]:
     if settings.population and CLIENT not in plan.dataset:
         fault = f"has no {CLIENT}" if plan.dataset else "is missing; population is given"
         yield Fault("dataset", fault, f"name the clients' datasets, like part-{CLIENT}")
+
+
+def _beside_trace(plan: Plan) -> Iterator[Fault]:
+    """Yields a fault for each setting that the trace would override."""
+    if plan.trace:
+        for name in ("seconds", "spread", *(["mbit"] if plan.trace.mbit else [])):
+            if getattr(plan.device, name):
+                yield Fault(f"device.{name}", "is given, but device.trace says that for each device", "leave one out")
 
 
 def _unsupported(plan: Plan) -> Iterator[Fault]:

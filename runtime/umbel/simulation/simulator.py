@@ -85,7 +85,7 @@ class Simulator:
         received = codecs.encoded_length(self._model_codec, layout)
         sent = codecs.encoded_length(codecs.named(job.spec.compression.updates), up)
         takes_partial = rounds.partial_updates != "Refuse"
-        self._devices = Devices(plan.device, job.spec.seed, takes_partial=takes_partial, down=received, up=sent)
+        self._devices = Devices(plan, takes_partial=takes_partial, down=received, up=sent)
         self._records = Records(received, sent, up.nbytes - sent, floors_of(job))
         members = Population(
             plan.population,

@@ -12,7 +12,7 @@ from safetensors.numpy import load_file
 
 from umbel.job import Strategy
 from umbel.simulation.devices import Devices
-from umbel.simulation.settings import Device, prepare
+from umbel.simulation.settings import prepare
 
 from .stage import example, plan, run
 from .test_methods import NAMES, QUADRATIC, ROUNDS, STEPS, descended, silos
@@ -28,7 +28,7 @@ def test_fedbuff_is_its_formula(tmp_path: Path, client: str) -> None:
     buffered = {"mode": "Buffered", "updates": 3, "quorum": 3, "timeout_seconds": 100_000}
     rounds = job.spec.rounds.model_copy(update=buffered)
     job = job.model_copy(update={"spec": job.spec.model_copy(update={"rounds": rounds})})
-    seconds = Devices(Device(**SPREAD), job.spec.seed, takes_partial=True).seconds
+    seconds = Devices(prepare(job, {}, {"device": SPREAD}), takes_partial=True).seconds
     x, now, idle = 0.0, 0.0, list(range(4))
     training: list[tuple[float, int, float, int]] = []
     stale = 0
@@ -55,7 +55,7 @@ def test_fedasync_is_its_formula(tmp_path: Path, a: float) -> None:
     job = silos(Strategy(name="FedAsync", parameters={"serverLearningRate": 0.6, "a": a}))
     rounds = job.spec.rounds.model_copy(update={"total": 12, "timeout_seconds": 100_000})
     job = job.model_copy(update={"spec": job.spec.model_copy(update={"rounds": rounds})})
-    seconds = Devices(Device(**SPREAD), job.spec.seed, takes_partial=True).seconds
+    seconds = Devices(prepare(job, {}, {"device": SPREAD}), takes_partial=True).seconds
     x, steps = 0.0, STEPS["app = Quadratic()"]
     training = [(seconds(NAMES[k]), k, x, 0) for k in range(4)]
     for number in range(12):

@@ -12,8 +12,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from umbel.cli import records
 from umbel.cli.errors import CliError
 from umbel.cli.report import write_report
@@ -30,6 +28,7 @@ from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.machines import ALONE, Machines
 from umbel.simulation.settings import Plan
+from umbel.simulation.settings import write as write_settings
 from umbel.simulation.simulator import Simulator
 from umbel.wire.layout import LayoutError
 
@@ -66,8 +65,7 @@ def simulate(
     """
     if not plan.silos and plan.job.spec.settings().own:
         presenter.note("the clients are numbered, so that spec.silos[].config is not used")
-    settings = plan.settings.model_dump(mode="json", by_alias=True, exclude_none=True)
-    run.simulation.write_text(yaml.safe_dump(settings, sort_keys=False), "utf-8")
+    write_settings(plan, run.path)
     run.server_state.mkdir(parents=True)
     log, source = run.path / "clients.log", run.facts.source
     with _logged(log), imports_from(source), run.history.open("a", encoding="utf-8") as file:

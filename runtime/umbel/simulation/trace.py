@@ -1,0 +1,104 @@
+"""Reads a trace: a CSV file with one row for each measured device.
+
+The column ``seconds`` says how long a training takes. The column ``mbit``, the speed of the connection, is optional.
+Other columns are ignored.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import math
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from umbel.errors import UmbelError
+from umbel.manifest.errors import shown
+from umbel.manifest.text import read_text
+
+SECONDS, MBIT = "seconds", "mbit"
+DELIMITERS = ",;\t|"
+SUMMARIES = ("total", "sum", "grand total")  # that spreadsheets add below a table
+AMBIGUOUS = re.compile(r"[1-9]\d{0,2},\d{3}")  # 1,500 may be 1.5 or 1500
+
+Row = tuple[int, list[str]]  # the number of a line, and its cells
+
+
+class TraceError(UmbelError, ValueError):
+    """The trace cannot be used. The arguments are the fault and the remedy."""
+
+
+@dataclass(frozen=True)
+class Trace:
+    """Both fields have a value for each device. ``mbit`` is empty if the file has no such column."""
+
+    seconds: Sequence[float]
+    mbit: Sequence[float]
+
+    def text(self) -> str:
+        """Returns a CSV file that `read` makes the same trace of."""
+        columns = [
+            (name, *map(repr, values)) for name, values in ((SECONDS, self.seconds), (MBIT, self.mbit)) if values
+        ]
+        return "".join(",".join(row) + "\n" for row in zip(*columns, strict=True))
+
+
+def read(path: Path) -> Trace:
+    """Raises TraceError."""
+    try:
+        titles, rows = _table(_text(path))
+    except OSError as error:
+        raise TraceError(f"cannot be read ({error.strerror})", "name a CSV file") from None
+    except csv.Error as error:
+        raise TraceError(f"is not CSV ({error})", "save it as CSV") from None
+    if not rows:
+        raise TraceError("has no devices", "add a row for each one")
+    for line, cells in rows:
+        if any(cells[len(titles) :]):
+            raise TraceError(f"line {line} has more cells than the header", "write numbers with a point, like 1.5")
+        if cells[0].lower().rstrip(":") in SUMMARIES:
+            raise TraceError(f"line {line} is a {cells[0]!r}, and no device", "remove the line")
+    seconds, mbit = (tuple(_column(rows, titles, name)) if name in titles else () for name in (SECONDS, MBIT))
+    return Trace(seconds, mbit)
+
+
+def _text(path: Path) -> str:
+    try:
+        return read_text(path)
+    except UnicodeDecodeError:  # a spreadsheet's own encoding, which concerns only columns that are ignored
+        return path.read_text("latin-1")
+
+
+def _table(text: str) -> tuple[list[str], list[Row]]:
+    """Returns the header and the rows below it. Empty rows, and a title above the header, are left out."""
+    for delimiter in DELIMITERS:
+        reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, skipinitialspace=True)
+        rows = ((reader.line_num, [cell.strip() for cell in cells]) for cells in reader)
+        for _, cells in rows:
+            if SECONDS in (titles := [cell.lower() for cell in cells]):
+                return titles, [row for row in rows if any(row[1])]
+    raise TraceError(f"has no column {SECONDS}", f"begin it with a line like {SECONDS},{MBIT}")
+
+
+def _column(rows: Sequence[Row], titles: list[str], name: str) -> Iterator[float]:
+    if titles.count(name) > 1:
+        raise TraceError(f"has two columns {name}", "rename one of them")
+    place = titles.index(name)
+    for line, cells in rows:
+        if place >= len(cells) or not cells[place]:
+            raise TraceError(f"line {line} has no {name}", "fill the gap, or remove the line")
+        yield _number(cells[place], f"line {line}: {name} {shown(cells[place])}")
+
+
+def _number(cell: str, where: str) -> float:
+    if AMBIGUOUS.fullmatch(cell):
+        raise TraceError(f"{where} is ambiguous", f"write {cell.replace(',', '.')} or {cell.replace(',', '')}")
+    try:
+        value = float(cell.replace(",", "."))
+    except ValueError:
+        value = math.nan
+    if not 0 < value < math.inf:
+        raise TraceError(f"{where} is not a number above 0", "write it like 1234.5, or remove the line")
+    return value

@@ -1,0 +1,81 @@
+"""Devices whose speeds come from a CSV file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from umbel.cli.report import write_report
+from umbel.job import JobError
+from umbel.simulation.devices import Devices
+from umbel.simulation.settings import Plan, prepare, read
+from umbel.simulation.trace import Trace
+
+from .stage import example, plan, run
+from .test_simulating import history
+
+
+def traced(folder: Path, content: bytes, population: int = 12, **device: Any) -> Plan:
+    (folder / "devices.csv").write_bytes(content)
+    return plan(population=population, device={"trace": folder / "devices.csv", **device})
+
+
+def test_a_round_lasts_as_long_as_its_slowest_device(tmp_path: Path) -> None:
+    (tmp_path / "devices.csv").write_text("seconds\n1\n2\n17\n4\n5\n")
+    (tmp_path / "simulation.yaml").write_text("device: {trace: devices.csv}")
+    made, _ = run(tmp_path, prepare(example(), read(tmp_path), {}))
+    assert [record["seconds"]["train"] for record in history(made)] == [17, 17, 17]
+    (tmp_path / "devices.csv").unlink()
+    assert "4 s for a training, the median of 5 in a trace" in write_report(made).read_text()
+
+
+def test_clients_are_spread_evenly_over_the_rows(tmp_path: Path) -> None:
+    devices = Devices(traced(tmp_path, b"seconds,mbit\n1,8\n2,4"), takes_partial=True, down=10**6, up=2 * 10**6)
+    assert [devices.seconds(f"client-{n}") for n in range(1, 13)] == [1] * 6 + [2] * 6
+    assert devices.transfers("client-12") == pytest.approx((2, 4))
+    longer = Devices(traced(tmp_path, b"seconds\n" + b"1\n" * 50 + b"2\n" * 50), takes_partial=True)
+    assert [longer.seconds(f"client-{n}") for n in range(1, 13)] == [1] * 6 + [2] * 6
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"mbit, Seconds\r\n80, 21.5\r\n\r\n6, 140\r\n,\r\n",
+        "Geräte\n\nGerät;seconds;mbit\ngroß;21,5;80\nklein;140;6".encode("cp1252"),
+        "seconds\tmbit\n21.5\t80\n1.4E2\t6\n".encode("utf-16"),
+        '"seconds","mbit",name\n21.5,80,"a, b"\n140,6\n'.encode("utf-8-sig"),
+    ],
+    ids=["typed", "German spreadsheet", "Unicode text", "quoted"],
+)
+def test_a_trace_is_read_as_people_save_it(tmp_path: Path, content: bytes) -> None:
+    assert traced(tmp_path, content).trace == Trace((21.5, 140), (80, 6))
+
+
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        (b"seconds,mbit\n1,2\n,3", "line 3 has no seconds; fill the gap"),
+        (b"seconds,mbit\n1", "line 2 has no mbit"),
+        (b"seconds\nNaN", "line 2: seconds 'NaN' is not a number above 0"),
+        (b"seconds\n0", "line 2: seconds '0' is not a number above 0"),
+        (b"seconds\n1,5", "line 2 has more cells than the header"),
+        (b'seconds\n"1,500"', "line 2: seconds '1,500' is ambiguous; write 1.500 or 1500"),
+        (b"seconds,seconds\n1,2", "has two columns seconds"),
+        (b"name,seconds\na,1\nTotal,1", "line 3 is a 'Total', and no device"),
+        (b"time\n1", "has no column seconds"),
+        (b"seconds\n", "has no devices"),
+    ],
+)
+def test_a_fault_names_the_field_and_the_line(tmp_path: Path, content: bytes, said: str) -> None:
+    with pytest.raises(JobError) as caught:
+        traced(tmp_path, content)
+    assert f"device.trace: {tmp_path}/devices.csv: {said}" in str(caught.value)
+
+
+def test_a_trace_that_is_missing_or_contradicted_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(JobError, match=r"device\.trace: .* cannot be read \(No such file"):
+        plan(device={"trace": tmp_path / "none.csv"})
+    with pytest.raises(JobError, match=r"device\.seconds: is given, but device\.trace"):
+        traced(tmp_path, b"seconds\n1", seconds=60)
