@@ -17,6 +17,8 @@ from umbel.manifest.notation import scalar
 from umbel.simulation.settings import Plan, prepare
 from umbel.simulation.settings import read as read_settings
 
+DIGITS = 16  # of a digest that are shown
+
 
 @click.command("report")
 @click.argument("directory", type=click.Path(path_type=Path), metavar="DIR")
@@ -48,7 +50,7 @@ def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None
         outcome=run.facts.outcome,
         reason=run.facts.reason,
         total=job.spec.rounds.total,
-        settings={**dict(settings(job)), **(dict(simulated(plan)) if plan else {})},
+        settings={**dict(settings(job)), **(dict(simulated(plan)) if plan else {}), **dict(_origin(run))},
         records=records.read(run.history),
         energy=read(energy or run.energy),
         measured_kwh=run.measured_kwh,
@@ -63,6 +65,14 @@ def save(report: report_page.Report, target: Path) -> Path:
     except OSError as error:
         raise CliError(f"{target} cannot be written: {error.strerror}; choose another with --out") from error
     return target
+
+
+def _origin(run: RunDirectory) -> Iterator[tuple[str, str]]:
+    """Yields what somebody needs besides the settings to get the same result."""
+    if run.facts.partitions:
+        yield "digest of the partition", ", ".join(digest[:DIGITS] for digest in run.facts.partitions)
+    if run.facts.versions:
+        yield "versions", ", ".join(f"{name} {version}" for name, version in run.facts.versions.items())
 
 
 def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
@@ -96,6 +106,8 @@ def simulated(plan: Plan) -> Iterator[tuple[str, str]]:
     """Yields the settings of a simulation. They replace those of the same name."""
     device = plan.device
     yield "silos", f"{plan.population:,} virtual clients, of which {plan.evaluators:,} evaluate"
+    if not plan.silos:
+        yield "datasets", plan.dataset
     if plan.typical_seconds:
         spread = f"the median of {len(plan.trace.seconds):,} in a trace" if plan.trace else f"spread {device.spread}"
         yield "devices", f"{in_seconds(plan.typical_seconds)} for a training, {spread}; {device.drop_out:.0%} break off"

@@ -84,4 +84,6 @@ def _print_result(run: RunDirectory, ended: Ended) -> None:
     speed = f"{ended.rounds / ended.seconds:.3g} rounds a second" if ended.rounds else "no round"
     click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")
     click.echo(f"model   {short(run.model)}")
+    if ended.best:
+        click.echo(f"best    {short(run.best)} ({ended.best})")
     click.echo(f"report  {short(run.report)}")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 
 def in_bytes(count: float) -> str:
@@ -34,6 +36,11 @@ def in_kwh(energy: float) -> str:
 
 def in_grams(mass: float) -> str:
     return f"{mass:.3g} g" if mass < 1000 else f"{mass / 1000:,.4g} kg"
+
+
+def as_best(best: Mapping[str, Any]) -> str:
+    """Returns the round and the metric of the best model; empty if there is none."""
+    return f"round {best['round']}, {best['metric']} {best['value']:.4g}" if best else ""
 
 
 def short(path: Path) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import operator
+from collections import deque
 from collections.abc import Iterator
 
 import numpy as np
@@ -11,6 +12,8 @@ from numpy.typing import ArrayLike
 
 from umbel.partition import picture
 from umbel.partition.inputs import PartitionError, Whole, numbered
+
+recent_digests: deque[str] = deque(maxlen=8)  # of the partitions that this process made last, for a report
 
 
 class Partition:
@@ -24,6 +27,7 @@ class Partition:
         self._rows = rows
         self._ends = np.cumsum(sizes)
         self.sizes = sizes
+        recent_digests.append(self.digest)
 
     def __len__(self) -> int:
         return len(self.sizes)

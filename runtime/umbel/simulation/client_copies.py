@@ -18,15 +18,24 @@ ONLY_FOR_COPIES = ("__copy__", "__deepcopy__", "__setstate__", "__getnewargs__",
 
 def copy_of(app: App) -> App:
     """Returns a deep copy. If a part of the client cannot be copied, such as a lock, all copies share the parts."""
-    attributes = getattr(app, "__dict__", {})
-    if _is_plain(type(app)) and all(type(value) in UNCHANGING for value in attributes.values()):
+    if _is_flat(app):
         copied = object.__new__(type(app))  # the same as the copy below, but much faster
-        copied.__dict__.update(attributes)
+        copied.__dict__.update(vars(app))
         return copied
     try:
         return copy.deepcopy(app)
     except Exception:  # libraries raise various exceptions here
         return copy.copy(app)
+
+
+def is_untouched(copied: Client, app: Client) -> bool:
+    """Whether a copy is certainly still as it was made."""
+    return _is_flat(copied) and _is_flat(app) and vars(copied) == vars(app)
+
+
+def _is_flat(app: Client) -> bool:
+    """Whether the client has no attributes but numbers and texts."""
+    return _is_plain(type(app)) and UNCHANGING.issuperset(map(type, vars(app).values()))
 
 
 @cache

@@ -47,9 +47,11 @@ class Layouts:
 
 
 class Clients(ABC):
-    """All virtual clients of a job, wherever they train. ``batch``: how many are trained in one call."""
+    """All virtual clients of a job, wherever they train. ``batch``: how many are trained in one call.
+    ``partitions``: the digests that `rehearse` has returned."""
 
     batch = 1
+    partitions: Sequence[str] = ()
 
     def __init__(self, plan: Plan, layouts: Layouts) -> None:
         self.plan = plan
@@ -66,6 +68,10 @@ class Clients(ABC):
 
     def close(self) -> None:  # noqa: B027, only clients in other processes have something to end
         """End the processes that belong to the clients."""
+
+    @abstractmethod
+    def rehearse(self, work: Work) -> list[str]:
+        """Does what `rehearsal.rehearse` does, where the clients train."""
 
     @abstractmethod
     def count(self, silos: Sequence[str]) -> list[int]: ...
@@ -89,6 +95,11 @@ class LocalClients(Clients):
         self.strategy_parameters: Mapping[str, float] = dict(spec.strategy.parameters)
         self._ranges = {metric.name: metric.range for metric in spec.metrics}
         self._told: set[tuple[str, str]] = set()  # remarks about metrics
+
+    def rehearse(self, work: Work) -> list[str]:
+        from umbel.simulation.rehearsal import rehearse
+
+        return rehearse(self, work)
 
     def train_each(self, works: Iterable[Work]) -> Results:
         for work in works:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -11,12 +12,12 @@ from umbel.client import initial
 from umbel.client.api import Client, Unsupported
 from umbel.server import initial_model, memory
 from umbel.simulation.baselines import Baseline, Central, Local
-from umbel.simulation.clients import ClientError, Layouts
+from umbel.simulation.clients import ClientError, Clients, Layouts
 from umbel.simulation.create_method import client_store, create_method
 from umbel.simulation.machines import ALONE, Machines
 from umbel.simulation.settings import Plan
 from umbel.simulation.simulator import Simulator
-from umbel.simulation.work import Bytes
+from umbel.simulation.work import Bytes, Work
 from umbel.wire.layout import Array, Layout, matches
 
 
@@ -47,16 +48,34 @@ def create_simulator(
     layout = Layout.of(dict(sorted(shared.items())), buffers)  # in the same order as at a server
     layouts = Layouts.of(layout, Layout.of(dict(sorted(private.items())), buffers) if private else None)
     model, kept = _packed(layout, shared), _packed(layouts.private, private) if layouts.private else None
+    if plan.silos or plan.settings.client_state.folders:
+        plan = replace(plan, folder=folder / "silos")
+
+    def clients() -> Clients:
+        return _rehearsed(machines.clients(app, plan, layouts), model, kept)
+
     if plan.baseline == "central":
-        return Central(plan, machines.clients(app, plan, layouts), model, complain)
+        return Central(plan, clients(), model, complain)
     if plan.baseline == "local":
         models = client_store(plan, layout, model, folder)
-        return Local(plan, machines.clients(app, plan, layouts), model, complain, models)
+        return Local(plan, clients(), model, complain, models)
     method = create_method(plan, layouts, model, kept, folder)
     feedback = None
     if spec.compression.updates == "TopK":
         feedback = client_store(plan, layouts.up, np.zeros(layouts.up.nbytes, np.uint8), folder)
-    return Simulator(plan, machines.clients(app, plan, layouts), method, model, complain, feedback)
+    return Simulator(plan, clients(), method, model, complain, feedback)
+
+
+def _rehearsed(clients: Clients, model: Bytes, private: Bytes | None) -> Clients:
+    """Lets the first client rehearse. It gets the model as a row, which no process keeps for later work."""
+    plan, own = clients.plan, None if private is None else private[None]
+    work = Work(model[None], 0, 1, [plan.name(0)], [1.0], plan.job.spec.strategy.parameters, own)
+    try:
+        clients.partitions = clients.rehearse(work)
+    except BaseException:
+        clients.close()
+        raise
+    return clients
 
 
 def _made(app: Client, plan: Plan) -> initial.InitialModel:

@@ -2,12 +2,16 @@
 
 User code often keeps its data on the client object, because a real silo has its own object. Therefore each silo of the
 manifest gets its own copy here. In a numbered population, every call gets a new copy.
+
+A real silo counts its examples first, and often loads and splits its data then. So a new copy counts them too, with the
+same seeds, before it trains or evaluates.
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -18,10 +22,10 @@ from umbel.client.api import Client, Evaluation, Update
 from umbel.client.context import Context, Dataset, changed
 from umbel.client.gradient_terms import GradientTerms
 from umbel.client.reported_metrics import as_count
-from umbel.client.seeding import Seeds, seed_each, seeds_of
+from umbel.client.seeding import Seeds, seed_each, seed_globals, seeds_of
 from umbel.client.steps import Progress
 from umbel.client.working_copy import returned_arrays
-from umbel.simulation.client_copies import copy_of
+from umbel.simulation.client_copies import copy_of, is_untouched
 from umbel.simulation.clients import ClientError, Layouts, LocalClients, allowed_steps, fault_of
 from umbel.simulation.settings import Plan
 from umbel.simulation.work import Bytes, Evaluated, Trained, Work, copies, row
@@ -33,7 +37,9 @@ MOST = 64
 
 
 class OneByOne(LocalClients):
-    def __init__(self, app: Client, plan: Plan, layouts: Layouts) -> None:
+    """``lasting``: numbered clients keep their objects too."""
+
+    def __init__(self, app: Client, plan: Plan, layouts: Layouts, *, lasting: bool = False) -> None:
         super().__init__(plan, layouts)
         self.batch = max(1, min(MOST, BATCH_BYTES // max(1, layouts.down.nbytes)))
         self.app = app
@@ -41,17 +47,28 @@ class OneByOne(LocalClients):
         self._views = list(layouts.down.views(self._working).items())
         self._common = Context(config=plan.config.of(""), seed=self.seed, strategy=self.strategy)
         self._copies: dict[str, Client] = {}
+        self._shares: Callable[[Any], None] | None = app.share_with if isinstance(app, Adapter) else None
+        self._lasting = lasting or bool(plan.silos)
+        self._counts_first = True  # until it is seen that counting leaves nothing on the object
 
     def _app(self, silo: str) -> Client:
-        if not self.plan.silos:
-            if not isinstance(self.app, Adapter):
-                return copy_of(self.app)
-            copied = copy_of(self.app)
-            self.app.share_with(copied)
-            return copied
-        if silo not in self._copies:
-            self._copies[silo] = copy_of(self.app)
-        return self._copies[silo]
+        if silo in self._copies:
+            return self._copies[silo]
+        copied = copy_of(self.app)
+        if self._lasting:
+            self._copies[silo] = copied
+        elif self._shares is not None:
+            self._shares(copied)
+        return copied
+
+    def _prepared(self, silo: str) -> Client:
+        """Returns the client's object after it has counted its examples. This uses the default generators."""
+        new, app = silo not in self._copies, self._app(silo)
+        if new and self._counts_first:
+            seed_globals(self.seed, 0, silo)
+            app.num_examples(self._context(silo, 0, self.strategy_parameters))
+            self._counts_first = not is_untouched(app, self.app)
+        return app
 
     def count(self, silos: Sequence[str]) -> list[int]:
         return [self._count(silo, seeds) for silo, seeds in zip(silos, seeds_of(self.seed, 0, silos), strict=True)]
@@ -93,7 +110,7 @@ class OneByOne(LocalClients):
         )
         context = self._context(silo, work.round, work.parameters, progress, terms)
         scalars: dict[str, float] = {}
-        app = self._app(silo)
+        app = self._prepared(silo)
         if self.strategy == "q-FedAvg":
             seed_each(*seeds)
             scalars[TRAINING_LOSS] = float(app.training_loss(self._parameters(work, place), context))
@@ -133,10 +150,11 @@ class OneByOne(LocalClients):
 
     def _evaluate(self, work: Work, place: int, seeds: Seeds) -> Evaluated | str:
         silo = work.silos[place]
-        seed_each(*seeds)
         try:
+            app = self._prepared(silo)
+            seed_each(*seeds)
             context = self._context(silo, work.round, self.strategy_parameters)
-            found = self._app(silo).evaluate(self._parameters(work, place), context)
+            found = app.evaluate(self._parameters(work, place), context)
             if not isinstance(found, Evaluation):
                 return f"`evaluate` returned {type(found).__name__}; return umbel.Evaluation(num_examples, metrics)"
             examples = as_count(found.num_examples)
@@ -166,7 +184,9 @@ class OneByOne(LocalClients):
         progress: Progress | None = None,
         terms: GradientTerms | None = None,
     ) -> Context:
-        own = {"config": self.plan.config.of(silo)} if self.plan.silos else {}
+        own: dict[str, Any] = {"config": self.plan.config.of(silo)} if self.plan.silos else {}
+        if self.plan.folder is not None:
+            own["state_dir"] = _state_dir(self.plan.folder, silo)
         return changed(
             self._common,
             **own,
@@ -177,6 +197,16 @@ class OneByOne(LocalClients):
             strategy_parameters=parameters,
             _terms=terms or GradientTerms(),
         )
+
+
+def _state_dir(folder: Path, silo: str) -> Path | None:
+    """Returns None if the folder cannot be made, as on a Dask worker that does not see the run's directory."""
+    path = folder / silo / "state"
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+    except OSError:
+        return None
+    return path
 
 
 def _views(layout: Layout, rows: Bytes | None, place: int) -> dict[str, Any] | None:

@@ -45,7 +45,9 @@ class Performer:
         self._model: Bytes = SAME
 
     def perform(self, method: str, work: Work) -> Any:
-        """``method``: `KEEP`, count, train or evaluate. Raises ClientError."""
+        """``method``: `KEEP`, rehearse, count, train or evaluate. Raises ClientError."""
+        if method == "rehearse":
+            return self._clients.rehearse(work)
         if method == "count":
             return self._clients.count(work.silos)
         if work.model.ndim == 1:

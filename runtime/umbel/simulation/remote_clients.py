@@ -40,6 +40,9 @@ class RemoteClients(Clients):
         self.batch = division.size(setup.plan.job.spec.rounds.updates or 1, pieces)
         self._counted = 1 if division.by_silo else max(self.batch, COUNTED)
 
+    def rehearse(self, work: Work) -> list[str]:
+        return [digest for _, digests in self.each("rehearse", [work]) for digest in digests]
+
     def count(self, silos: Sequence[str]) -> list[int]:
         works = [Work(SAME, 0, 0, silos[n : n + self._counted]) for n in range(0, len(silos), self._counted)]
         return [count for _, counts in self.each("count", works) for count in counts]

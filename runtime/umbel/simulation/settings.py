@@ -22,7 +22,7 @@ from umbel.manifest.config import Settings as Config
 from umbel.manifest.errors import Fault
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import usual_quorum
-from umbel.manifest.scalars import Part, Real, Text, Whole
+from umbel.manifest.scalars import Flag, Part, Real, Text, Whole
 from umbel.manifest.translate import faults_of
 from umbel.simulation.trace import Trace, TraceError
 from umbel.simulation.trace import read as read_trace
@@ -69,6 +69,8 @@ class ClientState(Part):
 
     storage: Literal["Memory", "Disk"] = Field(default="Memory", description="Disk: a file in the run's directory.")
     max_gb: Real = Field(default=2.0, gt=0, le=10**5, alias="maxGB", description="The most that all clients may need.")
+    folders: Flag = Field(default=False, description="Each numbered client that is called gets a ctx.state_dir.")
+    check: Flag = Field(default=True, description="Refuse a client that keeps state which would be lost.")
 
 
 class Settings(Part):
@@ -101,7 +103,8 @@ class Plan:
     ``job``: resolved, with the cohort, quorum and seed of the simulation. ``silos``: the dataset of each silo in the
     manifest, by name. ``names``: their names in the same order. Both are empty if the clients are numbered; then
     ``dataset`` is the pattern for the names of their datasets. ``baseline``: one of `BASELINES` that is trained instead
-    of the federation, or empty. ``trace``: the devices in the file that ``device`` names.
+    of the federation, or empty. ``trace``: the devices in the file that ``device`` names. ``folder``: holds the
+    ``ctx.state_dir`` of each client; None if they have none.
     """
 
     job: FederatedJob
@@ -114,6 +117,7 @@ class Plan:
     settings: Settings
     baseline: str = ""
     trace: Trace | None = None
+    folder: Path | None = None
 
     @cached_property
     def typical_seconds(self) -> float:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from umbel.cli.errors import CliError
+from umbel.cli.running import versions
 from umbel.energy import settings as energy
 from umbel.files import replace
 
@@ -22,9 +23,10 @@ FACTS = "run.json"
 
 @dataclass(slots=True)
 class Facts:
-    """What a resumed run needs besides the manifest.
+    """What a resumed run and a report need besides the manifest.
 
     ``source``: the folder of the original manifest. ``data``: path of each dataset. ``eligibility``: file of each silo.
+    ``versions``: of the software when the run began. ``partitions``: their digests, in a simulation.
     """
 
     uid: str
@@ -33,6 +35,8 @@ class Facts:
     eligibility: dict[str, str] = field(default_factory=dict)
     outcome: str = ""
     reason: str = ""
+    versions: dict[str, str] = field(default_factory=dict)
+    partitions: list[str] = field(default_factory=list)
 
 
 class RunDirectory:
@@ -72,6 +76,7 @@ class RunDirectory:
             raise CliError(f"{path} cannot be made: {error.strerror}; choose another with --out") from error
         files, rules = ({name: str(p.resolve()) for name, p in of.items()} for of in (data, eligibility or {}))
         run = cls(path.resolve(), Facts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
+        run.facts.versions = versions.installed()
         run.save()
         return run
 

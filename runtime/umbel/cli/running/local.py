@@ -20,7 +20,7 @@ from umbel.cli.running.processes import Commands
 from umbel.cli.running.progress import NOTHING, Presenter
 from umbel.cli.running.status import Status
 from umbel.cli.running.supervisor import Result, Supervisor
-from umbel.cli.units import short
+from umbel.cli.units import as_best, short
 from umbel.job import FederatedJob
 
 
@@ -116,7 +116,7 @@ def _copy_best(run: RunDirectory, status: Status | None) -> str:
     if not best or not Path(best["path"]).is_file():
         return ""
     _copy(Path(best["path"]), run.best)
-    return f"round {best['round']}, {best['metric']} {best['value']:.4g}"
+    return as_best(best)
 
 
 def _copy(source: Path, target: Path) -> None:

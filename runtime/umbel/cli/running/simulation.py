@@ -19,10 +19,14 @@ from umbel.cli.running.directory import RunDirectory
 from umbel.cli.running.measuring import measuring
 from umbel.cli.running.progress import Presenter
 from umbel.cli.running.status import Status
+from umbel.cli.units import as_best
 from umbel.client.loader import LoadError, imports_from, load
+from umbel.partition import parts
 from umbel.server import tensors
+from umbel.server.best_model import BestModel
 from umbel.server.initial_model import InitialModelError
 from umbel.server.model_uri import ModelUriError
+from umbel.server.round_record import RoundRecord
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
@@ -43,7 +47,8 @@ class Ended:
     """How a simulation ended.
 
     ``outcome``: Complete, Failed or Stopped. ``rounds``: number of committed rounds. ``recent``: the last records.
-    ``seconds``: real time. ``simulated``: virtual time in seconds.
+    ``seconds``: real time. ``simulated``: virtual time in seconds. ``best``: round and metric of the best model; empty
+    if none was kept.
     """
 
     outcome: str
@@ -52,6 +57,7 @@ class Ended:
     recent: tuple[records.Record, ...]
     seconds: float
     simulated: float
+    best: str = ""
 
 
 def simulate(
@@ -70,9 +76,11 @@ def simulate(
     log, source = run.path / "clients.log", run.facts.source
     with _logged(log), imports_from(source), run.history.open("a", encoding="utf-8") as file:
         try:
+            parts.recent_digests.clear()
             app = load(plan.job.spec.app.client, [source])
             there = replace(machines, source=source, log=str(log))
             simulator = create_simulator(app, plan, run.path, _Faults(presenter, told), there)
+            run.facts.partitions = list(simulator.clients.partitions)
             with contextlib.closing(simulator.clients), measuring(run):
                 ended = _Progress(run, plan, simulator, presenter).run(file)
         except (ClientError, LoadError, InitialModelError, ModelUriError, LayoutError) as error:
@@ -111,12 +119,15 @@ class _Progress:
         self._unseen = 0
         self._shown = 0.0
         self._last: records.Record | None = None
+        self._judge = BestModel(plan.job, run.path)
+        self._best: dict[str, Any] = {}
 
     def run(self, history: Any) -> Ended:
         began, simulator = time.monotonic(), self._simulator
         stopped = False
         try:
             for made in simulator.run():
+                self._keep_if_best(made)
                 record = made.to_json()
                 history.write(json.dumps(record, separators=(",", ":")) + "\n")
                 self._take(records.parse(record))
@@ -128,7 +139,15 @@ class _Progress:
         outcome = end.outcome if end and not stopped else STOPPED
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""
         seconds = time.monotonic() - began
-        return Ended(outcome, reason, simulator.version, tuple(self._recent), seconds, simulator.now)
+        return Ended(
+            outcome, reason, simulator.version, tuple(self._recent), seconds, simulator.now, as_best(self._best)
+        )
+
+    def _keep_if_best(self, record: RoundRecord) -> None:
+        """The simulator still has this round's model."""
+        if value := self._judge.better(record.evaluate, self._best):
+            tensors.write_model(self._run.best, self._simulator.layout, self._simulator.model)
+            record.best = self._best = {"round": record.round, **value}
 
     def _take(self, record: records.Record) -> None:
         self._recent.append(record)
