@@ -20,7 +20,7 @@ from umbel_operator.agent.backends.kubernetes import diagnosis
 from umbel_operator.agent.backends.local import restarts
 from umbel_operator.agent.backends.slurm import backend as slurm
 from umbel_operator.agent.backends.slurm import queue
-from umbel_operator.hub import admin, orphans, plan, reconcile, server_pod, silo_registry, timing
+from umbel_operator.hub import admin, job_stage, orphans, plan, reconcile, server_pod, silo_registry, timing
 from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.settings import HubSettings
@@ -106,6 +106,10 @@ TIMES = {
     "A job's server: Its node is silent.": [s(pod.NODE_SECONDS), s(reconcile.NODE_LOST_SECONDS)],
     "A job's server: Its disk is full or broken.": [f"**{len(SAVE_PAUSES)}**", s(sum(SAVE_PAUSES))],
     "A job's server: It ends with exit code 2: wrong settings or a damaged checkpoint.": [f"**{server_pod.TRIES}**"],
+    "A job's server: It ends with exit code 0 and does not answer the operator again.": [
+        s(job_stage.SILENT_SECONDS),
+        s(job_stage.SILENT_SECONDS),
+    ],
     "The hub's operator: It stays away.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT), h(RENEWED_LEFT)],
     "The hub's operator: It does not hear what it watches.": [
         s(health.BEAT_SECONDS),

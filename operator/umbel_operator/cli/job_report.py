@@ -32,7 +32,7 @@ async def read_report(kube: Kube, volume: Volume, live: Object | None, image: st
 
 def _outcome(volume: Volume, live: Object | None) -> tuple[str, str]:
     if live is None:
-        return ("Complete" if volume.round is not None else "Failed"), ""
+        return ("Complete" if volume.has_final_model else "Failed"), ""
     conditions: list[Any] = (live.get("status") or {}).get("conditions") or []
     for outcome in ("Complete", "Failed"):
         if is_true(conditions, outcome):

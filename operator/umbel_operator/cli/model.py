@@ -124,6 +124,7 @@ def get(
     async def work(kube: Kube) -> volumes.Volume:
         where = namespace or kube.access.namespace
         found = await finished(kube, where, job, uid)
+        found = await volumes.with_final_model(kube, found, image or found.image)
         found = the_best(found) if best else found
         await volumes.fetch(kube, found, out, image or found.image)
         return found
@@ -150,7 +151,7 @@ async def finished(kube: Kube, namespace: str, job: str, uid: str | None) -> vol
         waits = True
         await asyncio.sleep(volumes.LOOK_SECONDS)
         found = await volume_of(kube, namespace, job, found.uid)
-    if found.round is None:
+    if not found.has_final_model:
         raise CliError(await _why_none(kube, found))
     return found
 
@@ -159,7 +160,7 @@ async def _being_released(kube: Kube, volume: volumes.Volume) -> bool:
     """Whether the job is Complete and its server still exists."""
     conditions = _conditions(await job_of(kube, volume))
     stopped = find(conditions, "ServerReady").get("reason") == "Ended"
-    return is_true(conditions, "Complete") and not (stopped and volume.round is not None)
+    return is_true(conditions, "Complete") and not (stopped and volume.has_final_model)
 
 
 async def _why_none(kube: Kube, volume: volumes.Volume) -> str:
@@ -169,7 +170,7 @@ async def _why_none(kube: Kube, volume: volumes.Volume) -> str:
         state = f"has failed ({find(conditions, 'Failed').get('reason')}) and has no final model"
     else:
         state = "has no final model yet"
-    earlier = [v for v in await volumes.find(kube, namespace, job) if v.round is not None]
+    earlier = [v for v in await volumes.find(kube, namespace, job) if v.has_final_model]
     listed = f"; of earlier jobs of that name there are {_listed(earlier)}: name one with --uid" if earlier else ""
     return f"{job}: {state}; `kubectl get fj {job} -n {namespace}` tells where it stands{listed}"
 
@@ -217,7 +218,7 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
         raise CliError(f"{job}: has no model volume (yet){others}")
     if not found:
         raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model ls -A` lists all")
-    with_model = [volume for volume in found if volume.round is not None] or found
+    with_model = [volume for volume in found if volume.has_final_model] or found
     if len(with_model) > 1:
         raise CliError(f"{job}: several jobs had that name: {_listed(with_model)}; name one with --uid")
     return with_model[0]

@@ -8,7 +8,7 @@ import hashlib
 import json
 import secrets
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -31,12 +31,18 @@ while idle < {IDLE_SECONDS}:
     idle = 0 if others else idle + 10
 """
 LOOK_SECONDS = 0.3
+CHECKPOINTS = "job/checkpoints"  # below the root of the volume
+PRINT_NEWEST_STATE = """
+import pathlib, sys
+newest = max(pathlib.Path(sys.argv[1]).glob("checkpoint-*"), key=lambda path: int(path.name.split("-")[1]))
+print((newest / "state.json").read_text())
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """``round``: None if the job has not become Complete, so that there is no final model. ``best``: round, digest and
-    path of the model that evaluated best; {} if the job keeps none."""
+    """``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the
+    final model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none."""
 
     name: str
     namespace: str
@@ -48,6 +54,10 @@ class Volume:
     digest: str = ""
     path: str = ""
     best: Mapping[str, Any] = field(default_factory=dict)
+
+    @property
+    def has_final_model(self) -> bool:
+        return self.round is not None or bool(self.finished)
 
 
 async def find(kube: Kube, namespace: str | None, job: str | None = None) -> list[Volume]:
@@ -75,6 +85,26 @@ def _volume(item: dict[str, Any]) -> Volume:
     )
 
 
+async def with_final_model(kube: Kube, volume: Volume, image: str) -> Volume:
+    """Returns the volume of a Complete job with round, digest and path of its model. If the server did not report them,
+    they are read from the newest checkpoint. Raises CliError or ApiError."""
+    if volume.round is not None:
+        return volume
+    text = await _output(kube, volume, ["python3", "-c", PRINT_NEWEST_STATE, f"/model/{CHECKPOINTS}"], image)
+    try:
+        found = json.loads(text)
+        best = found["state"]["board"].get("best")
+        return replace(
+            volume,
+            round=found["round"],
+            digest=f"sha256:{found['sha256']['model.safetensors']}",
+            path=f"{CHECKPOINTS}/checkpoint-{found['round']:06d}/model.safetensors",
+            best={**best, "path": best["path"].removeprefix("/state/")} if best else {},
+        )
+    except (ValueError, KeyError, TypeError):
+        raise CliError(f"{volume.name}: the newest checkpoint in {CHECKPOINTS} is damaged; restore it") from None
+
+
 async def fetch(kube: Kube, volume: Volume, out: Path, image: str) -> None:
     """Copies the final model to ``out``, as a whole and with the recorded digest, or not at all."""
     digest = hashlib.sha256()
@@ -92,8 +122,12 @@ async def fetch(kube: Kube, volume: Volume, out: Path, image: str) -> None:
 
 async def read_file(kube: Kube, volume: Volume, path: str, image: str) -> bytes:
     """Returns the content of a file on the volume. Raises ApiError if there is none."""
+    return await _output(kube, volume, ["cat", f"/model/{path}"], image)
+
+
+async def _output(kube: Kube, volume: Volume, command: list[str], image: str) -> bytes:
     async with _reader(kube, volume, image) as pod:
-        blocks = read(kube, volume.namespace, pod, READER, ["cat", f"/model/{path}"])
+        blocks = read(kube, volume.namespace, pod, READER, command)
         return b"".join([block async for block in blocks])
 
 

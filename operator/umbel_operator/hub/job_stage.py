@@ -10,11 +10,12 @@ from umbel_operator import names
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, Observed
-from umbel_operator.hub.server_pod import PodState
+from umbel_operator.hub.server_pod import NODE_LOST_SECONDS, PodState
 
 LINGER_SECONDS = 90.0  # a server waits at most 60 s for its silos to fetch the final model
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
-SILENT_SECONDS = 300.0  # the operator ends an overdue job itself only after its server has been silent for so long
+SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server has been silent for so long
+ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,17 +44,35 @@ def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState,
     started = seconds(status["startTime"]) if status.get("startTime") and not _was_kept(obj, observed) else now
     outcome = recorded_outcome(status) or _reached(obj, observed, pod, now)
     overdue = started + job.spec.active_deadline_seconds + DEADLINE_SLACK
-    if outcome is None and not suspended and not pod.completed:
-        overdue = max(overdue, _answer_due(observed, now))
-        if now > overdue:
-            limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
-            outcome = JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
+    if outcome is None and not suspended:
+        # A complete job does not wait for its deadline, because the exit code is lost when the pod is replaced.
+        overdue = _answer_due(observed, now) if pod.completed else max(overdue, _answer_due(observed, now))
+        if now > overdue or _exit_code_would_be_lost(observed, pod, now):
+            outcome = _without_an_answer(job, pod, now)
     if outcome is not None:
         lingering = lingers(outcome, observed, pod, now)
         return JobStage(outcome, started, lingering, "Running" if lingering else "Finished", 1.0 if lingering else None)
     if suspended:
         return JobStage(None, None, False, "Suspended")
-    return JobStage(None, started, True, "Running", overdue - now if now <= overdue else SILENT_SECONDS)
+    return JobStage(None, started, True, "Running", overdue - now)
+
+
+def _exit_code_would_be_lost(observed: Observed, pod: PodState, now: float) -> bool:
+    """Whether the pod of a silent server that has completed its job is about to be deleted by force."""
+    lost = observed.pod_node_lost
+    return pod.completed and observed.server.status is None and lost is not None and now >= lost + NODE_LOST_SECONDS
+
+
+def _without_an_answer(job: FederatedJob, pod: PodState, now: float) -> JobOutcome:
+    """Returns the outcome of a job whose server stays silent. A server exits with 0 only if its job is complete."""
+    if pod.completed:
+        message = (
+            "the server exited with status 0 and does not answer, so this status may lack the last rounds; "
+            "`umbel model get` reads the final model from the volume"
+        )
+        return JobOutcome("Complete", reasons.SERVER_EXITED, message, now)
+    limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
+    return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
 
 
 def _was_kept(obj: Object, observed: Observed) -> bool:
@@ -118,7 +137,7 @@ def lingers(outcome: JobOutcome, observed: Observed, pod: PodState, now: float) 
     """Whether the server still hands the final model to the silos. It does not if the operator ended the job itself."""
     answer = (observed.server.status or {}).get("phase")
     by_itself = outcome.reason == reasons.DEADLINE_EXCEEDED and answer not in ("Complete", "Failed")
-    if by_itself or outcome.reason in (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN):
+    if by_itself or outcome.reason in ENDED_BY_OPERATOR:
         return False
     # After a crash and a restart, the pod also shows an earlier end, which does not count.
     has_ended = pod.ended is not None and pod.ended >= int(outcome.at)

@@ -13,9 +13,8 @@ from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.observed import Key, Object, key
 from umbel_operator.hub.plan import Action, Apply, Delete, RecordEvent
+from umbel_operator.hub.server_pod import NODE_LOST_SECONDS
 from umbel_operator.hub.view import JobView
-
-NODE_LOST_SECONDS = 300.0
 
 
 def wanted_objects(view: JobView) -> list[Object]:
@@ -71,14 +70,18 @@ def _server_objects(view: JobView) -> Iterator[Object]:
 
 def _on_the_volume(view: JobView) -> Mapping[str, str]:
     """Returns the annotations from which `umbel model` finds the final model. They are written before the job's status
-    says Complete, because the job may be deleted at any time from then on."""
+    says Complete, because the job may be deleted at any time from then on. If the server has not reported its final
+    model, they say only that there is one."""
     outcome, model = view.stage.outcome, view.model
-    if outcome is None or outcome.type != "Complete" or not model:
+    if outcome is None or outcome.type != "Complete":
         return {}
+    finished = {names.IMAGE: view.job.spec.app.image or "", names.FINISHED: timestamp(outcome.at)}
+    if not model:
+        return finished
     said = json.dumps(
         {name: model[name] for name in ("round", "digest", "path", "best") if name in model}, sort_keys=True
     )
-    return {names.MODEL: said, names.IMAGE: view.job.spec.app.image or "", names.FINISHED: timestamp(outcome.at)}
+    return {names.MODEL: said, **finished}
 
 
 def _clients(view: JobView) -> Iterator[Object]:
@@ -127,6 +130,8 @@ def lost_pod(view: JobView) -> Iterator[Action]:
     lost, found = view.observed.pod_node_lost, view.observed.pod
     if lost is None or found is None or view.now < lost + NODE_LOST_SECONDS:
         return
+    if view.stage.outcome is not None and "completionTime" not in (view.obj.get("status") or {}):
+        return  # the pod's exit code may be the only evidence of the outcome, so the status is written first
     meta = found["metadata"]
     if is_terminating(meta) and meta.get("deletionGracePeriodSeconds") == 0:
         return  # it has been deleted by force already

@@ -22,6 +22,9 @@ WAITING_FOR_SILOS: Final = "WaitingForSilos"
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
 TOO_FEW_SILOS: Final = "TooFewSilos"  # the job's selector does not match enough silos
 
+# The reason of Complete, besides those of the round engine.
+SERVER_EXITED: Final = "ServerExited"  # only the server's exit code has told that the job is complete
+
 # Reasons of Failed, besides those of the round engine.
 NAME_TAKEN: Final = "NameTaken"  # also of Reconciled, for a running job
 INVALID_SPEC: Final = "InvalidSpec"

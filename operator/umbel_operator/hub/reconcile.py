@@ -20,7 +20,7 @@ from umbel_operator.hub import objects, reasons, server_pod, status
 from umbel_operator.hub.endpoint import endpoint
 from umbel_operator.hub.job_stage import has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.manifests.common import JobIdentity
-from umbel_operator.hub.objects import NODE_LOST_SECONDS, is_terminating
+from umbel_operator.hub.objects import is_terminating
 from umbel_operator.hub.observed import Object, Observed, ServerTerms, key
 from umbel_operator.hub.participants import SiloStatus, selected, silo_statuses
 from umbel_operator.hub.plan import (
@@ -35,7 +35,7 @@ from umbel_operator.hub.plan import (
     SetStatus,
 )
 from umbel_operator.hub.running_spec import running_spec
-from umbel_operator.hub.server_pod import PodState
+from umbel_operator.hub.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.view import JobView
 
@@ -70,7 +70,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     stage = job_stage(obj, job, observed, pod, now)
     silos = _silo_statuses(job, identity, observed, settings)
     url, waiting = endpoint(job, observed, (obj.get("status") or {}).get("endpoint") or "")
-    model = status.released_model(obj, job, observed.server)
+    model = status.released_model(obj, job, observed.server, stage)
     view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now)
     wanted = objects.wanted_objects(view)
     settled = objects.settled_objects(view, wanted)

@@ -14,6 +14,7 @@ PULL_ERRORS = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "Invalid
 FINISHED = (exit_codes.DONE, exit_codes.FAILED)
 TRIES = 3  # ends with status 2 in a row before the job fails, because an object store may have been late
 STEADY_SECONDS = 60.0  # after the server has run for so long, its earlier ends do not count any more
+NODE_LOST_SECONDS = 300.0  # the pod is deleted by force after its node has been silent for so long
 
 
 @dataclass(frozen=True, slots=True)

@@ -240,8 +240,10 @@ def _metrics(phases: Mapping[str, Mapping[str, float]]) -> list[dict[str, Any]]:
     ]
 
 
-def released_model(obj: Object, job: FederatedJob, server: ServerAnswer) -> Mapping[str, Any]:
-    """Returns where the newest released model is; empty if there is none."""
+def released_model(obj: Object, job: FederatedJob, server: ServerAnswer, stage: JobStage) -> Mapping[str, Any]:
+    """Returns where the newest released model is; empty if there is none, or if that is not known."""
+    if stage.outcome is not None and stage.outcome.reason == reasons.SERVER_EXITED:
+        return {}  # the model that the server reported last must not pass for the final one
     answer = server.status or {}
     model = answer.get("model") or {}
     if not model or model["round"] != _committed(answer, model["round"]):

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import os
+import subprocess
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from unit.server import disk, things
 
 from umbel.cli.errors import CliError
 from umbel.energy.settings import Energy
+from umbel.server.released_rounds import ReleasedRounds
 from umbel_operator import names
 from umbel_operator.cli import job_report, model, volumes
 from umbel_operator.kube import ApiError
@@ -80,6 +85,30 @@ async def test_the_best_model(api: Api) -> None:
     annotate(api)
     with pytest.raises(CliError, match="kept no best model"):
         model.the_best(await finished(api))
+
+
+async def test_a_model_that_was_not_reported_is_found_in_the_checkpoints(
+    api: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def output(kube: Any, volume: Any, command: list[str], image: str) -> bytes:
+        here = [word.replace("/model/", f"{tmp_path}/") for word in command]
+        return await asyncio.to_thread(subprocess.check_output, here)
+
+    monkeypatch.setattr(volumes, "_output", output)
+    best = {"round": 3, "digest": "sha256:1", "path": "/state/job/best/model-000003.safetensors"}
+    state = things.Stage(tmp_path, ReleasedRounds(best=best).to_json()).publication.state({}, None)
+    store = disk.store(tmp_path / "job/checkpoints")
+    for number in (6, 7):
+        store.save(number, disk.model(number), disk.LAYOUT, {}, state)
+    job(api, "Complete", stopped=True)
+    api.one("PersistentVolumeClaim", "digits-model")["metadata"]["annotations"] = {names.FINISHED: "2027-01-01"}
+    found = await volumes.with_final_model(api, await finished(api), "image")
+    file = tmp_path / found.path
+    assert (found.round, found.digest) == (7, f"sha256:{hashlib.sha256(file.read_bytes()).hexdigest()}")
+    assert model.the_best(found).path == "job/best/model-000003.safetensors"
+    file.with_name("state.json").write_text("{")
+    with pytest.raises(CliError, match="the newest checkpoint in job/checkpoints is damaged"):
+        await volumes.with_final_model(api, await finished(api), "image")
 
 
 async def test_the_model_of_a_complete_job_is_waited_for(api: Api, capsys: pytest.CaptureFixture[str]) -> None:

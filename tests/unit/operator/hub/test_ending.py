@@ -230,6 +230,34 @@ def test_a_job_whose_server_ended_with_status_0_does_not_fail_at_its_deadline() 
     assert not world.has("Failed"), world.condition("Failed")
 
 
+@pytest.mark.parametrize("deadline", [100, 86_400])
+def test_a_job_is_complete_if_its_server_ended_with_status_0_and_stays_silent(deadline: int) -> None:
+    world = started(activeDeadlineSeconds=deadline)
+    world.serve(rounds=1)
+    world.settle()
+    world.ends(exit_codes.DONE)
+    world.now = NOW + 300
+    world.settle()
+    assert not world.has("Complete")
+    assert world.plan().again == 1
+    world.now += 1
+    world.settle()
+    assert world.said("Complete") == ("True", "ServerExited")
+    assert (world.replicas, set(world.desired().values())) == (0, {"Finished"})
+    annotations = world.objects[VOLUME]["metadata"]["annotations"]
+    assert annotations[names.FINISHED] == timestamp(world.now)
+    assert names.MODEL not in annotations, "the model of round 1 is not the final one"
+    assert "model" not in world.status
+
+
+def test_a_job_is_complete_before_the_pod_of_a_lost_node_takes_the_exit_code_away() -> None:
+    world = started()
+    world.ends(exit_codes.DONE)
+    world.pod_node_lost = NOW - 300
+    world.one_pass()
+    assert (world.said("Complete"), world.deleted) == (("True", "ServerExited"), [])
+
+
 def test_a_server_that_has_trained_is_given_three_starts_again() -> None:
     """Its volume was late twice. Then it trained for days, until the volume was away for a moment."""
     world = started()

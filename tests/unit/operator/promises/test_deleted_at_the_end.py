@@ -106,3 +106,21 @@ def test_one_missed_answer_does_not_lose_the_model_of_a_deleted_job() -> None:
         await next_operator_finds_the_model(story, uid)
 
     play(work)
+
+
+def test_a_job_whose_admin_port_is_blocked_for_good_ends_and_keeps_its_model() -> None:
+    async def blocked(*_: str) -> Any:
+        raise Unreachable("a timeout")
+
+    async def work(story: Story) -> None:
+        uid = await training_job(story)
+        story.api.put({"kind": "Node", "metadata": {"name": "a"}})
+        story.admin.status = blocked  # type: ignore[method-assign]
+        await until(story, lambda: uid in story.complete and not story.cluster.processes, 320)
+        story.api.delete_now(("FederatedJob", "default", NAME))
+        await until(story, lambda: story.job(NAME) is None)
+        found = await story.model_of(NAME, uid)
+        assert isinstance(found, volumes.Volume), found
+        assert found.round is None, "it has to be read from the volume"
+
+    play(work)
