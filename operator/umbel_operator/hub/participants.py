@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -62,17 +62,20 @@ def silo_statuses(
     silos: Mapping[str, SiloState],
     clients: Mapping[str, Object],
     write_failures: Mapping[str, str],
+    refused: Collection[str],
 ) -> list[SiloStatus]:
     """``clients``: the job's FederatedClients. ``write_failures``: why some cannot be written. Both are by the silo's
-    name."""
+    name. ``refused``: the silos whose certificate requests the hub does not sign."""
     return [
-        _silo_status(p, namespace, silos.get(p.name), clients.get(p.name), write_failures.get(p.name, ""))
+        _silo_status(
+            p, namespace, silos.get(p.name), clients.get(p.name), write_failures.get(p.name, ""), p.name in refused
+        )
         for p in participants
     ]
 
 
 def _silo_status(
-    participant: Participant, namespace: str, silo: SiloState | None, client: Object | None, trouble: str
+    participant: Participant, namespace: str, silo: SiloState | None, client: Object | None, trouble: str, refused: bool
 ) -> SiloStatus:
     def away(reason: str, message: str, present: bool = False) -> SiloStatus:
         return SiloStatus(participant, present, False, False, reason, message)
@@ -91,6 +94,8 @@ def _silo_status(
         reason, is_ready = accepted["reason"], False
     elif not silo.alive:
         reason, is_ready = reasons.NEVER_SEEN if silo.alive is None else reasons.AGENT_SILENT, False
+    elif refused:  # whatever the agent reports, the client cannot connect without a valid certificate
+        reason, is_ready = reasons.CERTIFICATE_REFUSED, False
     else:
         reason, is_ready = ready.get("reason") or reasons.NO_REPORT, ready.get("status") == "True"
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.

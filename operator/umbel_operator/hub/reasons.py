@@ -45,6 +45,7 @@ NEVER_SEEN: Final = "NeverSeen"
 AGENT_SILENT: Final = "AgentSilent"
 NOT_CREATED: Final = "NotCreated"  # the FederatedClient cannot be made: the silo's namespace is missing, or refuses it
 SILO_SUSPENDED: Final = "SiloSuspended"
+CERTIFICATE_REFUSED: Final = "CertificateRefused"
 NO_REPORT: Final = "NoReport"
 
 # Reasons that an agent gives while the silo's scheduler has not started the client yet.

@@ -87,7 +87,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
 def _silo_statuses(
     job: FederatedJob, identity: JobIdentity, observed: Observed, settings: HubSettings
 ) -> list[SiloStatus]:
-    clients, write_failures = {}, {}
+    clients, write_failures, refused = {}, {}, set()
     for silo in (participant.name for participant in job.spec.silos):
         name = names.client(settings.trust_domain, identity.namespace, identity.name, silo)
         if (found := observed.clients.get(name)) is not None:
@@ -96,7 +96,8 @@ def _silo_statuses(
             write_failures[silo] = trouble.message
         elif (fault := observed.request_faults.get(name)) is not None:
             write_failures[silo] = f"its certificate request is refused: {fault}"
-    return silo_statuses(job.spec.silos, identity.namespace, observed.silos, clients, write_failures)
+            refused.add(silo)
+    return silo_statuses(job.spec.silos, identity.namespace, observed.silos, clients, write_failures, refused)
 
 
 # ---- the manifest

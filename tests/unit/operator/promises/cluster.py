@@ -34,6 +34,7 @@ class Training:
     epoch: int = 0
     phase: str = "Training"
     released: bool = False  # its silos had the time to take the final model
+    cohorts: list[set[str]] = field(default_factory=list)  # the silos that trained in each round
 
 
 @dataclass(slots=True)
@@ -150,7 +151,8 @@ class Cluster:
             if since >= LINGER_SECONDS:
                 state.released = True
                 self.ends(pod, 0)
-        elif since >= ROUND_SECONDS and len(list(self._training_silos(state.uid, process.told))) >= QUORUM:
+        elif since >= ROUND_SECONDS and len(cohort := set(self._training_silos(state.uid, process.told))) >= QUORUM:
+            state.cohorts.append(cohort)
             state.rounds, process.runs = state.rounds + 1, now
             if state.rounds >= (process.told.total if process.told else process.total):
                 state.phase = "Complete"
