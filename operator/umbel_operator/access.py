@@ -1,11 +1,17 @@
 """How to reach an API server, from a kubeconfig or from the pod's service account.
 
-The `kubernetes` package reads the service account. Its reader of kubeconfigs is not used, for these reasons:
+The `kubernetes` package reads the service account, and the certificates, keys and settings of credential plugins in a
+kubeconfig. The rest is done here, because version 37 of the package gets it wrong:
 
-- Of several files it takes the last one's current context. kubectl takes the first one's.
-- It reads no UTF-16, which PowerShell writes.
-- It leaves private keys in temporary files until the process ends.
-- It goes on without credentials after a credential plugin has failed, and waits for ever for one that hangs.
+- `KubeConfigMerger` takes the last file's current context, where kubectl takes the first one's. It reads no UTF-16,
+  which PowerShell writes.
+- `KubeConfigLoader` keeps private keys in temporary files until the process ends, and cannot load again if they are
+  removed. It goes on without credentials after a plugin has failed, drops a plugin's certificate if there is a token
+  too, and keeps the line break at the end of a token file.
+- `ExecProvider.run` waits for ever for a plugin that hangs or writes much to standard error. If it is cancelled, the
+  plugin keeps running.
+
+The package is imported only when it is needed, because that takes half a second.
 """
 
 from __future__ import annotations
@@ -22,6 +28,10 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from umbel.errors import UmbelError
+from umbel.imports import without_collection
+from umbel.manifest import document
+from umbel.manifest.errors import JobError
 from umbel.manifest.text import read_text
 from umbel.wire import proxies
 
@@ -32,7 +42,7 @@ POD_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 EXEC_SECONDS = 60
 
 
-class AccessError(Exception):
+class AccessError(UmbelError):
     """The message is one line that names the file, what is wrong with it, and what would be right."""
 
 
@@ -91,6 +101,9 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
     """Returns the access of a context, by default the current one. If several files define an entry, the first one
     counts. ``foreign``: others have written the file, so it must not run programs or name files here. Raises
     AccessError."""
+    with without_collection():
+        from kubernetes.aio.config.config_exception import ConfigException
+
     listed = (paths,) if isinstance(paths, Path) else paths
     told = ", ".join(map(str, listed))
     try:
@@ -114,7 +127,9 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
         raise AccessError(f"{error.filename}: no such file; name a kubeconfig, or set KUBECONFIG") from None
     except OSError as error:
         raise AccessError(f"{told}: cannot be read ({error.strerror}); name a kubeconfig") from None
-    except (KeyError, TypeError, ValueError, AttributeError, yaml.YAMLError) as error:
+    except JobError as error:
+        raise AccessError(str(error)) from None
+    except (KeyError, TypeError, ValueError, AttributeError, ConfigException) as error:
         raise AccessError(f"{told}: is not a kubeconfig ({type(error).__name__}: {error}); name a kubeconfig") from None
 
 
@@ -126,7 +141,8 @@ class _Config:
         self._entries: dict[tuple[str, str], dict[str, Any]] = {}
 
     def add(self, path: Path) -> None:
-        said = yaml.safe_load(read_text(path))
+        # A kubeconfig with many clusters may be larger than `document.read` allows.
+        said = document.parse(str(path), read_text(path), yaml.SafeLoader)
         self.current = self.current or said.get("current-context") or ""
         for group in ("clusters", "users", "contexts"):
             for entry in said.get(group) or ():
@@ -165,9 +181,11 @@ def usual_proxy(server: str) -> str | None:
 
 
 def _data(entry: Mapping[str, Any], name: str) -> str | None:
-    if entry.get(f"{name}-data"):
-        return base64.b64decode(entry[f"{name}-data"]).decode()
-    return Path(entry[name]).read_text() if entry.get(name) else None
+    """Returns the PEM that the entry holds, or whose file it names."""
+    from kubernetes.aio.config.kube_config import FileOrData
+
+    encoded = FileOrData({field: value for field, value in entry.items() if value}, name).as_data()
+    return None if encoded is None else base64.b64decode(encoded).decode()
 
 
 def _credentials(user: Mapping[str, Any]) -> dict[str, str | None]:
@@ -182,13 +200,16 @@ def _credentials(user: Mapping[str, Any]) -> dict[str, str | None]:
 
 def _from_plugin(plugin: Mapping[str, Any]) -> dict[str, str | None]:
     """Runs a cloud's credential plugin, which prints a token, a client certificate, or both."""
-    info = {"apiVersion": plugin["apiVersion"], "kind": "ExecCredential", "spec": {"interactive": False}}
-    environment = {entry["name"]: entry["value"] for entry in plugin.get("env") or []}
-    command = [plugin["command"], *(plugin.get("args") or [])]
+    from kubernetes.aio.config.exec_provider import ExecProvider
+    from kubernetes.aio.config.kube_config import ConfigNode
+
+    provider = ExecProvider(ConfigNode("exec", plugin))
+    command = provider.args
+    info = {"apiVersion": provider.api_version, "kind": "ExecCredential", "spec": {"interactive": False}}
     try:
         done = subprocess.run(
             command,
-            env={**os.environ, **environment, "KUBERNETES_EXEC_INFO": json.dumps(info)},
+            env={**provider.env, "KUBERNETES_EXEC_INFO": json.dumps(info)},
             capture_output=True,
             timeout=EXEC_SECONDS,
             check=True,

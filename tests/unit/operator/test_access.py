@@ -14,7 +14,7 @@ import yaml
 from aiohttp import web
 from unit.operator.tls_server import PEM, pair, pem, serving
 
-from umbel_operator import kube
+from umbel_operator import access, kube
 from umbel_operator.access import Access, AccessError, default_kubeconfig, kubeconfig, pod_account
 
 PROXY = "http://proxy.example.org:3128"
@@ -79,6 +79,37 @@ def test_a_credential_plugin_may_give_a_certificate(tmp_path: Path) -> None:
         kubeconfig(written(tmp_path / "c", plugin({})))
     with pytest.raises(AccessError, match=r"the credential plugin .* failed: run: aws sso login"):
         kubeconfig(written(tmp_path / "c", plugin(status, "sys.exit('run: aws sso login')")))
+
+
+def test_a_plugin_gets_its_environment_and_may_write_much_and_give_both(tmp_path: Path) -> None:
+    status = {"token": "t", "clientCertificateData": "certificate", "clientKeyData": "key"}
+    user = plugin(status, "import os; sys.stderr.write(os.environ['PROFILE'] * 10**6)")
+    user["exec"]["env"] = [{"name": "PROFILE", "value": "x"}, {"name": "EMPTY", "value": ""}]
+    found = kubeconfig(written(tmp_path / "c", user))
+    assert (found.certificate, found.token) == ("certificate", "t")
+
+
+def test_a_plugin_that_hangs_or_has_no_command_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(access, "EXEC_SECONDS", 0.1)
+    with pytest.raises(AccessError, match="timed out"):
+        kubeconfig(written(tmp_path / "c", plugin({}, "import signal; signal.pause()")))
+    with pytest.raises(AccessError, match="missing key 'command'"):
+        kubeconfig(written(tmp_path / "c", {"exec": {"apiVersion": "v1"}}))
+
+
+def test_a_certificate_may_be_in_a_file_beside_the_kubeconfig(tmp_path: Path) -> None:
+    path = written(tmp_path / "c", **{"certificate-authority": "ca.crt", "certificate-authority-data": ""})
+    with pytest.raises(AccessError, match=r"ca\.crt: no such file"):
+        kubeconfig(path)
+    (tmp_path / "ca.crt").write_text("PEM")
+    assert kubeconfig(path).authorities == "PEM"
+
+
+def test_broken_yaml_is_reported_in_one_line_without_the_token(tmp_path: Path) -> None:
+    (tmp_path / "c").write_text("token: a.b.c: [")
+    with pytest.raises(AccessError, match=r"^.*: line 1, column 13: .*$") as caught:
+        kubeconfig(tmp_path / "c")
+    assert "a.b.c" not in str(caught.value)
 
 
 def test_a_pod_uses_its_service_account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
