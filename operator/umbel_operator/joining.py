@@ -15,6 +15,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from umbel.errors import UmbelError
+from umbel.manifest import document
 from umbel.manifest.text import read_text
 
 JOIN_PATH, RENEW_PATH = "/v1/join", "/v1/renew"
@@ -34,7 +36,7 @@ THROTTLED = "Throttled"
 UNAVAILABLE = "Unavailable"
 
 
-class BundleError(Exception):
+class BundleError(UmbelError):
     """The message is one line that names the file and the field, what is wrong, and what would be right."""
 
 
@@ -68,10 +70,10 @@ class Bundle:
 def read_bundle(path: Path) -> Bundle:
     """Raises BundleError."""
     try:
-        found = yaml.safe_load(read_text(path))
+        found = document.parse(str(path), read_text(path), yaml.SafeLoader)
     except OSError as error:
         raise BundleError(f"{path}: cannot be read ({error.strerror}); name the file of `umbel silo invite`") from None
-    except (ValueError, yaml.YAMLError):
+    except ValueError:
         raise BundleError(f"{path}: is not YAML; name the file of `umbel silo invite`") from None
     if not isinstance(found, dict) or found.get("kind") != BUNDLE_KIND:
         raise BundleError(f"{path}: kind: is not {BUNDLE_KIND}; name the file of `umbel silo invite`")

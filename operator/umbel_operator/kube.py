@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import aiohttp
 
 from umbel.backoff import Backoff
+from umbel.errors import UmbelError
 from umbel.files import stamp
 from umbel_operator import access, logs
 from umbel_operator.connection import JSON, ApiConnection
@@ -90,7 +91,7 @@ def kind_of(obj: Mapping[str, Any]) -> Kind:
     return KINDS[obj["apiVersion"], obj["kind"]]
 
 
-class ApiError(Exception):
+class ApiError(UmbelError):
     """An error of the API server. ``status``: 0 if the server could not be reached. ``fields``: those that are invalid.
     A policy of the cluster refuses an object with the same status as an invalid one, but names no field."""
 

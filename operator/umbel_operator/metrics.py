@@ -23,6 +23,8 @@ from prometheus_client import (
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from umbel.errors import UmbelError
+
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", "Suspended", "Complete", "Failed")
 WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos")
@@ -81,7 +83,7 @@ MetricValues = Mapping[tuple[str, tuple[str, ...]], float]
 """The values of one job's metrics, by the metric's name and the values of its labels."""
 
 
-class UndeclaredLabel(ValueError):
+class UndeclaredLabel(UmbelError, ValueError):
     """A metric or a label's value is not declared."""
 
 

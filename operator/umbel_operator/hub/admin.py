@@ -9,6 +9,7 @@ from typing import Any
 
 import aiohttp
 
+from umbel.errors import UmbelError
 from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ServerTerms
 
@@ -16,7 +17,7 @@ SECONDS = 3.0
 READ = ("uid", "epoch", "phase", "reason", "message", "history", "metrics", "model", "output")  # others always change
 
 
-class Unreachable(Exception):
+class Unreachable(UmbelError):
     """The server does not answer, or not as expected. The message is one line."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Protocol
 
+from umbel.errors import UmbelError
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.plan import ClientPlan
@@ -14,7 +15,7 @@ UNREACHABLE = "SiloUnreachable"
 TROUBLE_SECONDS = 20.0
 
 
-class BackendError(Exception):
+class BackendError(UmbelError):
     """A backend could not do what it was told. ``reason``: a constant for the hub. ``message``: also for the hub, so it
     must not reveal anything about the silo; the cause is in the agent's log. ``patience``: seconds in which the trouble
     may pass by itself before the hub is told."""

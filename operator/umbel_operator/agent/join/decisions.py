@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass, replace
 
+from umbel.errors import UmbelError
 from umbel_operator import joining
 from umbel_operator.agent.identity import new_key
 from umbel_operator.joining import Bundle
 
 
-class JoinError(Exception):
+class JoinError(UmbelError):
     """The message is one line that says what is wrong and what would be right. ``temporary``: a later try may
     succeed."""
 

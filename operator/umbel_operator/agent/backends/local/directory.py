@@ -25,6 +25,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from umbel.errors import UmbelError
 from umbel.files import write_private
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 
@@ -38,7 +39,7 @@ READ_BYTES = 1 << 20
 LOG_BYTES = 16 << 20  # a larger log is moved aside, and a new one begins
 
 
-class DirectoryError(Exception):
+class DirectoryError(UmbelError):
     """The state directory cannot be used. The message is one line for the administrator."""
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
+from umbel import backoff
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchError, BatchJob, BatchScheduler
 
 FIRST_SECONDS = 5.0
@@ -25,6 +26,7 @@ class Queue:
         self._first, self._longest = min(FIRST_SECONDS, longest), longest
         self._clock = clock
         self._pause = self._first
+        self._same_looks = 0  # how many looks in a row have had the same result
         self._looked: float | None = None
         self._seen: Sequence[BatchJob] | BatchError = ()
 
@@ -42,7 +44,8 @@ class Queue:
             fails = isinstance(self._seen, BatchError)
             changed = first or (self._seen != before and not (fails and isinstance(before, BatchError)))
             longest = min(self._longest, FAILED_SECONDS) if fails else self._longest
-            self._pause = self._first if changed else min(2 * self._pause, longest)
+            self._same_looks = 1 if changed else self._same_looks + 1
+            self._pause = backoff.pause(self._same_looks, self._first, longest, fixed=1.0)
         if isinstance(self._seen, BatchError):
             raise type(self._seen)(*self._seen.args)  # a new object: a raised one collects tracebacks
         return self._seen

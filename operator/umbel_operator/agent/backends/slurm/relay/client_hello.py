@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from umbel.errors import UmbelError
+
 MOST_BYTES = 1 << 14  # maximal length of a ClientHello with the headers of its records
 HANDSHAKE, CLIENT_HELLO, SERVER_NAME, HOST_NAME = 22, 1, 0, 0
 
 
-class Incomplete(Exception):
+class Incomplete(UmbelError):
     """These bytes may be the beginning of a ClientHello, and more are needed."""
 
 

@@ -6,10 +6,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from umbel.errors import UmbelError
 from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
 
 
-class BatchError(Exception):
+class BatchError(UmbelError):
     """The scheduler did not do what it was told. The message is for the silo's administrator."""
 
 

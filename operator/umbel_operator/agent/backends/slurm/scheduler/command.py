@@ -9,17 +9,19 @@ import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from umbel.errors import UmbelError
+
 # The variables with which a scheduler's commands find their configuration, their libraries and the user. SLURM_* and
 # SBATCH_* variables of the agent must not be passed on, because they would become options of the jobs.
 KEPT = ("HOME", "LD_LIBRARY_PATH", "LOGNAME", "PATH", "SLURM_CONF", "SLURM_CONF_SERVER", "TZ", "USER")
 FIXED = {"LC_ALL": "C", "SLURM_TIME_FORMAT": "%s"}
 
 
-class TimedOut(Exception):
+class TimedOut(UmbelError):
     """The command was killed, with everything that it had started."""
 
 
-class NotInstalled(Exception):
+class NotInstalled(UmbelError):
     """The program is not on the PATH."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 
+from umbel.errors import UmbelError
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 from umbel_operator.agent.backends.slurm.scheduler.job_status import PHASES, JobPhase
 
@@ -43,7 +44,7 @@ NOTHING = {"", "(null)", "N/A", "None", "Unknown", "None assigned"}
 OURS = "umbel-"  # the beginning of the names of all clients' jobs
 
 
-class NotUnderstood(ValueError):
+class NotUnderstood(UmbelError, ValueError):
     """The output of a command does not have the requested form."""
 
 
