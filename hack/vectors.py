@@ -17,7 +17,7 @@ import xxhash
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from umbel.wire import codecs, frames, http_upload
+from umbel.wire import codecs, frames, http_upload, zstd
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.layout import Layout
 
@@ -54,6 +54,7 @@ def vectors() -> dict[str, Any]:
             : -len(frames.PADDING)
         ].hex(),
         "encoded updates": [_encoded(codec) for codec in codecs.CODECS],
+        "compressed update": _compressed(),
     }
 
 
@@ -81,6 +82,14 @@ def _encoded(codec: str) -> dict[str, Any]:
     buffer[len(buffer) - len(encoded) :] = np.frombuffer(encoded, np.uint8)
     codecs.decode(codec, layout, buffer)
     return {"codec": codec, "bytes": encoded.hex(), "values": [round(float(v), 6) for v in buffer.view("<f4")]}
+
+
+def _compressed() -> dict[str, Any]:
+    """A tensor of 64 values. ``int8``: the frame's content. Another compressor may make another frame of it."""
+    values = np.resize(np.array([127, 0, 0, -64], "<f4") / 128, 64)
+    content = codecs.encoded(codecs.INT8, Layout.of({"w": values}), values.view(np.uint8))
+    frame = b"".join(zstd.compress([content.data], len(content)))
+    return {"codec": zstd.CODEC, "bytes": frame.hex(), "int8": content.tobytes().hex(), "values": values.tolist()}
 
 
 def text() -> str:

@@ -8,6 +8,7 @@ import re
 import ssl
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from umbel.wire import pki
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.process
 CANARY, HOST = "canary-zebra-7", "canary-host-okapi"
 SILOS = (CANARY, "silo-2", "silo-3", "silo-4")
 NEEDLE = 8 * PATTERN
+AS_INT8 = (np.frombuffer(PATTERN, np.float32) / 127).tobytes() + 28 * b"\x7f"  # how each block begins
 # MALLOC_PERTURB_ overwrites what is freed, except what goes to glibc's cache of small pieces: there must be none.
 SURROUNDINGS = {
     "UMBEL_TEST_DUMPABLE": "1",
@@ -93,14 +95,16 @@ def assert_unnamed(texts: dict[str, bytes]) -> None:
     assert {name: told.findall(data) for name, data in texts.items() if told.search(data)} == {}
 
 
-@pytest.fixture(params=["grpc", "http"])
+@pytest.fixture(params=[("grpc", "None"), ("http", "None"), ("http", "Int8")], ids="-".join)
 def planted(run: Run, request: pytest.FixtureRequest) -> Run:
     """Round 1 is open: the canary's update has been taken, and silo-2's is missing. Round 2 will stay open."""
     run.control.order(f"fit.1.{CANARY}", "plant")
     run.control.order("fit.1.silo-2", "hold")
     run.control.order("fit.2", "hold")
     app = {"client": "controlled:app", "config": {"size": SIZE, "scale": 0}}
-    job = manifest(SILOS, app=app, rounds={"total": 2}, server={"transports": [request.param]})
+    transport, updates = request.param
+    wire = {"server": {"transports": [transport]}, "compression": {"updates": updates}}
+    job = manifest(SILOS, app=app, rounds={"total": 2}, **wire)
     run.start(job, launcher=SURROUNDINGS)
     wait_for(lambda: "round 1: update accepted" in run.client_log(CANARY), "the canary's update to be taken")
     return run
@@ -114,6 +118,7 @@ def test_a_canary_is_found_nowhere(planted: Run) -> None:
     run.released(1)
     run.control.await_all(SILOS, "fit", 2)
     wait_for(lambda: not in_memory(server, NEEDLE), f"the update to be gone: {in_memory(server, NEEDLE)}", patience=5)
+    assert not in_memory(server, AS_INT8)
     assert_unnamed({"status": status(run), "metrics": metrics(run), **written(run)})
 
     (run.control.folder / "do" / f"fit.2.{CANARY}").write_text("raise")

@@ -37,11 +37,16 @@ def test_encoded_updates_give_the_model_that_a_simulation_gives(
     assert (real.path / "model.safetensors").read_bytes() == (virtual.path / "model.safetensors").read_bytes()
     for run in (real, virtual):
         for row in run.history:
-            assert row["bytesUp"] == pytest.approx(row["full"] * 9640 / part, rel=0.01)
+            encoded = row["full"] * 9640 / part
+            if updates == "Auto":  # what zstd saves depends on the values; a simulation need not count it
+                assert 0.5 * encoded <= row["bytesUp"] <= (0.95 if run is real else 1.01) * encoded
+            else:
+                assert row["bytesUp"] == pytest.approx(encoded, rel=0.01)
     told = [records.read(RunDirectory.open(run.path).history) for run in (real, virtual)]
     for one, other in zip(*told, strict=True):
         assert (one.bytes_saved > 0) == (one.counts["full"] > 0)
-        assert (one.bytes_saved, one.update_error) == (other.bytes_saved, pytest.approx(other.update_error, rel=0.01))
+        assert one.bytes_up + one.bytes_saved == other.bytes_up + other.bytes_saved == one.counts["full"] * 9640
+        assert one.update_error == pytest.approx(other.update_error, rel=0.01)
     assert (told[0][-1].update_error > 0) == (updates != "TopK")
     received = {"Int8": 0.26, "BFloat16": 0.51, "None": 1.01}[model] * 9640 * 3
     assert 0 < real.history[0]["bytesDown"] <= 2 * received  # the initial model, and the next one for its evaluation

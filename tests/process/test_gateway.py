@@ -88,6 +88,6 @@ async def test_clients_of_both_transports_dial_one_address(processes: Processes,
     for line in (tmp_path / "state/history.jsonl").read_text().splitlines():
         record = json.loads(line)
         if record["full"]:
-            assert record["bytesUp"] == 2 * WHOLE + INT8, "only the device encodes its update"
-            assert record["bytesSaved"] == WHOLE - INT8
+            assert 0 < record["bytesUp"] - 2 * WHOLE < INT8, "only the device encodes and compresses its update"
+            assert record["bytesSaved"] == 3 * WHOLE - record["bytesUp"]
             assert record["updateError"] is None, "it would be of the device alone"

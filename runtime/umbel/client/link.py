@@ -11,10 +11,14 @@ from umbel.wire.transport import Connection, Session
 
 @dataclass(eq=False)
 class Link:
-    """One session and its connection. Messages are sent one at a time, because a stream allows no two writers."""
+    """One session and its connection. Messages are sent one at a time, because a stream allows no two writers.
+
+    ``features``: those in its Welcome. The server of the next session may be of another version.
+    """
 
     connection: Connection
     session: Session
+    features: frozenset[str] = frozenset()
     _sending: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def send(self, message: pb.ClientMessage) -> None:

@@ -195,6 +195,7 @@ class Member:
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
         await link.send(declare(self._code.examples))
+        link.features = frozenset(welcome.features)
         self._link.set(link)
         log.info("%s: connected, %d examples declared", welcome.job, self._code.examples)
 

@@ -20,7 +20,7 @@ from umbel.client.messages import declare
 from umbel.client.usercode.process import Fault
 from umbel.client.usercode.remote import UserCode
 from umbel.client.work import Key, Work
-from umbel.wire import codecs
+from umbel.wire import codecs, zstd
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
 
@@ -214,6 +214,8 @@ class TaskRunner:
             return True
         if reply.update is not None:
             header = reply.update
+            if header.codec == codecs.INT8 and zstd.FEATURE in link.features and work.compressed is None:
+                await self._compress(work, header)
             ack = await link.connection.put_update(header, lambda: self._frames(work, header.gradients))
             if ack.code == pb.ACCEPTED:
                 self._code.transfer.accepted(work.key, gradients=header.gradients)
@@ -223,6 +225,12 @@ class TaskRunner:
         if ack.code == pb.REJECTED:
             self._report_refusal(work, explanations.refused(ack.reason, self._code.max_abs))
         return _settled(work, ack)
+
+    async def _compress(self, work: Work, header: pb.UpdateHeader) -> None:
+        """This is done once for an update, so that an upload that broke off goes on with the same bytes."""
+        work.compressed = await self._code.transfer.compressed(gradients=header.gradients)
+        if work.compressed:
+            header.codec, header.length = zstd.CODEC, sum(map(len, work.compressed))
 
     def _report_refusal(self, work: Work, why: str) -> None:
         what = "update" if work.task.phase == pb.TRAIN else "evaluation"
@@ -238,7 +246,7 @@ class TaskRunner:
                 await link.send(declare(self._code.examples))
 
     async def _frames(self, work: Work, gradients: bool) -> AsyncIterator[memoryview]:
-        for frame in self._code.transfer.frames(gradients=gradients):
+        for frame in work.compressed or self._code.transfer.frames(gradients=gradients):
             yield frame
         work.sent = True
 

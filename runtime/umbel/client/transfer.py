@@ -1,16 +1,17 @@
 """The received model, and the update to send.
 
 The update is computed from the received model and the trained one while it is sent, frame by frame. So no third copy of
-the model is needed.
+the model is needed. Only a compressed update is made beforehand, because an upload begins with its length.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 
 from umbel.client.difference import Difference, Flat
 from umbel.client.feedback import Feedback
-from umbel.wire import codecs
+from umbel.wire import codecs, zstd
 from umbel.wire.layout import Layout
 
 
@@ -41,6 +42,15 @@ class Transfer:
         if self._feedback is not None:
             frames = self._feedback.add(frames)
         return codecs.encode(self.codec, self.up, frames) if self.codec else frames
+
+    async def compressed(self, *, gradients: bool) -> list[memoryview]:
+        """Returns an int8 update in pieces, compressed with zstd; no pieces if it is not shorter so."""
+        pieces = []
+        for piece in zstd.compress(self.frames(gradients=gradients), self.length):
+            if piece:
+                pieces.append(memoryview(piece))
+            await asyncio.sleep(0)  # the session must go on meanwhile
+        return pieces if sum(map(len, pieces)) < self.length else []
 
     def accepted(self, task: object, *, gradients: bool) -> None:
         """Note that the server has accepted the update for a task. It may say so more than once."""

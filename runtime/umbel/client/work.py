@@ -30,7 +30,8 @@ class Reply:
 @dataclass(eq=False)
 class Work:
     """``deadline`` is a time on the event loop's clock. ``stopping``: the user's code has to return soon. ``dropped``:
-    nobody wants the result any more. ``sent``: the whole update was sent, and the server has not answered yet."""
+    nobody wants the result any more. ``sent``: the whole update was sent, and the server has not answered yet.
+    ``compressed``: the update in pieces, once zstd has been tried; empty if that did not make it shorter."""
 
     task: pb.Task
     deadline: float
@@ -38,6 +39,7 @@ class Work:
     stopping: bool = False
     dropped: bool = False
     sent: bool = False
+    compressed: list[memoryview] | None = None
     _tell: Callable[[], None] = lambda: None
 
     def listen(self, tell: Callable[[], None]) -> None:

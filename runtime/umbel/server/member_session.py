@@ -18,7 +18,7 @@ from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.sessions import Channel, Sessions
 from umbel.server.traffic import Traffic
-from umbel.wire import codecs
+from umbel.wire import codecs, zstd
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.layout import HALF_PRECISION, Layout
 
@@ -86,7 +86,10 @@ class MemberSession:
     def _welcome(self, version: int) -> pb.ServerMessage:
         epoch, scalars = self._driver.engine.epoch, self._driver.strategy.scalars
         config = self._settings.of(self._silo)
-        return messages.welcome(version, self._job, self._uid, epoch, config, self._layouts, scalars)
+        message = messages.welcome(version, self._job, self._uid, epoch, config, self._layouts, scalars)
+        if message.welcome.update_codec == codecs.INT8:
+            message.welcome.features.append(zstd.FEATURE)
+        return message
 
     async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | None:
         """Returns the protocol version that both sides speak, or the reason to refuse the client; None if it said

@@ -19,9 +19,9 @@ from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import Arrival, EngineDriver
 from umbel.server.traffic import Traffic
-from umbel.server.uploads import TRY_AGAIN, IncomingUpdate, NothingHeld, Upload, Uploads
+from umbel.server.uploads import TRY_AGAIN, Buffer, IncomingUpdate, NothingHeld, Upload, Uploads
 from umbel.server.worker import SMALL_BYTES
-from umbel.wire import codecs
+from umbel.wire import codecs, zstd
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.frames import FrameError
 from umbel.wire.layout import Layout
@@ -83,9 +83,12 @@ class UpdateReceiver:
             self._driver.feed(ev.UpdateSpoiled(silo, view.round, view.attempt, "MALFORMED"))
 
     def _fault_of_header(self, header: pb.UpdateHeader) -> str | None:
-        if header.codec not in ("", codecs.named(self._job.spec.compression.updates)):
+        compressed = header.codec == zstd.CODEC
+        codec = codecs.INT8 if compressed else header.codec
+        if codec not in ("", codecs.named(self._job.spec.compression.updates)):
             return "MALFORMED"
-        if header.length != codecs.encoded_length(header.codec, self._layout):
+        length = codecs.encoded_length(codec, self._layout)
+        if not (0 < header.length < length if compressed else header.length == length):
             return "WRONG_LENGTH"
         if header.steps_planned and header.steps_done > header.steps_planned:
             return "MALFORMED"
@@ -140,11 +143,12 @@ class UpdateReceiver:
         """Check the values of a complete update, and give it to the engine. Returns the answer to the silo."""
         buffer = update.buffer
         loop = asyncio.get_running_loop()
-        errors = 0.0
+        errors: float | None = 0.0
         if header.codec:
             update.decoded()
-            decoding = loop.run_in_executor(self._executor, codecs.decode, header.codec, self._layout, buffer)
-            errors = await to_the_end(decoding)
+            errors = await to_the_end(loop.run_in_executor(self._executor, self._decode, header, buffer))
+        if errors is None:
+            return self._refuse(upload, header, "MALFORMED")
         limit = self._job.spec.limits.max_abs
         if len(buffer) <= SMALL_BYTES:
             examined = checks.examine(buffer, self._layout, limit)
@@ -167,6 +171,15 @@ class UpdateReceiver:
             await asyncio.wrap_future(arrival.fold)
         assert arrival.ack is not None, "the engine answers every arrival"
         return arrival.ack
+
+    def _decode(self, header: pb.UpdateHeader, buffer: Buffer) -> float | None:
+        """Returns the same as `codecs.decode`; None if the bytes cannot be decoded."""
+        if header.codec != zstd.CODEC:
+            return codecs.decode(header.codec, self._layout, buffer)
+        try:
+            return zstd.decode(self._layout, buffer, header.length)
+        except FrameError:
+            return None
 
     def _refuse(self, upload: Upload, header: pb.UpdateHeader, fault: str) -> pb.Ack:
         """Set the answer before the engine learns of the fault.

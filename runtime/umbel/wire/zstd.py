@@ -1,0 +1,60 @@
+"""Compresses int8 updates with zstd, which changes no value.
+
+A compressed update is one zstd frame. Its length depends on its values, but the length of its content follows from the
+layout. So the server knows how much may come out before it inflates a byte.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+import zstandard
+
+from umbel.wire import codecs
+from umbel.wire.frames import FrameError
+from umbel.wire.layout import Layout
+
+FEATURE = "zstd"  # in Welcome, if the server takes such updates
+CODEC = "int8+zstd"  # in UpdateHeader
+LEVEL = 1  # the gain comes from how often each byte occurs, so a longer search for repetitions finds little
+MAX_WINDOW_BYTES = 8 * 1024 * 1024  # what RFC 8878 asks every decoder to support
+
+
+def compress(pieces: Iterable[memoryview], length: int) -> Iterator[bytes]:
+    """Yields the frame in parts, which may be empty. ``pieces``: of an int8 update with ``length`` bytes."""
+    compressor = zstandard.ZstdCompressor(level=LEVEL).compressobj(size=length)
+    for piece in pieces:
+        yield compressor.compress(piece)
+    yield compressor.flush()
+
+
+def decode(layout: Layout, buffer: codecs.Flat, length: int) -> float:
+    """Decode a compressed update in place, like `codecs.decode`. It is in the last ``length`` bytes of ``buffer``.
+
+    Raises FrameError. Parts of the update may then be anywhere in the buffer.
+    """
+    start = len(buffer) - codecs.encoded_length(codecs.INT8, layout)
+    # The frame has to make way for its content. Unless the model has few float32 weights, the buffer holds both.
+    frame = buffer[:length] if length <= min(start, len(buffer) // 2) else np.empty(length, np.uint8)
+    frame[:] = buffer[len(buffer) - length :]
+    try:
+        _inflate(frame.data, buffer[start:].data)
+    except zstandard.ZstdError:
+        raise FrameError("the bytes are not a zstd frame") from None
+    finally:
+        frame.fill(0)
+    return codecs.decode(codecs.INT8, layout, buffer)
+
+
+def _inflate(frame: memoryview, into: memoryview) -> None:
+    """Fills ``into``. A frame that states a wrong length of its content gets no more room than that either."""
+    stated = zstandard.get_frame_parameters(frame)
+    if stated.content_size != len(into):
+        raise FrameError("a zstd frame has to state the length of the int8 update")
+    if stated.window_size > MAX_WINDOW_BYTES:
+        raise FrameError("the window of a zstd frame may have 8 MiB at most")
+    # The decompressor is not used again, because it keeps some bytes of the update until it is freed.
+    with zstandard.ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES).stream_reader(frame) as reader:
+        if reader.readinto(into) != len(into) or reader.read(1):
+            raise FrameError("the content of a zstd frame does not have the length that it states")
