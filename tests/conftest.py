@@ -25,9 +25,11 @@ def pytest_collection_finish() -> None:
 
 # Neither an example nor making one up is timed: that depends on what else the machine does. Fixtures that are made once
 # for all examples of a test are meant so. The examples are the same in every run, unless others are asked for.
+# UMBEL_TEST_EXAMPLES asks for a longer run of the tests that do not set their own number.
 settings.register_profile(
     "umbel",
     derandomize="UMBEL_TEST_RANDOM" not in os.environ,
+    max_examples=int(os.environ.get("UMBEL_TEST_EXAMPLES") or 100),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
 )

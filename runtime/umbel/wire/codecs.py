@@ -195,8 +195,8 @@ def _decode_bfloat16(data: Flat, into: NDArray[Any]) -> float:
     for start in range(0, len(into), BLOCK * BLOCK):
         piece = data[2 * start : 2 * (start + BLOCK * BLOCK)].copy()
         values = piece.view("bfloat16").astype(np.float32)
-        into[start : start + BLOCK * BLOCK] = values
         with np.errstate(all="ignore"):  # the server refuses what is not finite
+            into[start : start + BLOCK * BLOCK] = values
             squares += float(np.dot(values, values)) * BFLOAT16_SQUARES
         for copy in (piece, values):
             copy.fill(0)
@@ -226,7 +226,7 @@ def _decode_largest(data: Flat, into: NDArray[Any], size: int) -> float:
     blocks[wrong.any(axis=1), 0] = np.nan
     with np.errstate(all="ignore"):
         into[:] = blocks.reshape(-1)
-    for copy in (data, values, blocks):
+    for copy in (data, places, values, blocks):
         copy.fill(0)
     return 0.0
 
