@@ -1,6 +1,6 @@
 # Values of umbel-hub: every one of them, with its default. Made by `make charts` from values.schema.json.
 
-# Of a chart that has this one in it; nothing here is read.
+# The global values of a parent chart. This chart reads none of them.
 global: {}
 
 # The image of the operator, and of the test and the uninstall hook.
@@ -39,7 +39,7 @@ uninstall:
   # How long it waits for jobs, servers and silos to be gone before it goes on without.
   timeoutSeconds: 240
 
-# Of the operator's container.
+# The resources of the operator's container.
 resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
   # requests: What the scheduler keeps free.
   # limits: What it may use.
@@ -132,7 +132,7 @@ servers:
     # Their externalTrafficPolicy; empty: the cluster's default.
     externalTrafficPolicy: ""
 
-# Of the operator, never of a job's server: a server that is moved goes on where it was.
+# A disruption budget for the operator. Servers get none, because a moved server goes on where it was.
 podDisruptionBudget:
   # Whether the chart makes one.
   enabled: false
@@ -229,9 +229,9 @@ alerts:
     for: "5m"
     # Its label severity.
     severity: "warning"
-    # Of all updates that arrived.
+    # The share of rejected updates among all that arrived.
     ratio: 0.2
-    # Over which it is counted; longer than a round.
+    # The time over which they are counted; longer than a round.
     window: "1h"
   # UmbelWaitingForSilos: No round of fl_namespace/fl_job can open.
   waitingForSilos:
@@ -249,7 +249,7 @@ alerts:
     for: "1m"
     # Its label severity.
     severity: "critical"
-    # Of the longest that a round of the job may be.
+    # The allowed age, in rounds of the longest possible duration.
     rounds: 2
   # UmbelJobFailed: fl_namespace/fl_job has failed.
   jobFailed:

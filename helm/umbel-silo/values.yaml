@@ -1,6 +1,6 @@
 # Values of umbel-silo: every one of them, with its default. Made by `make charts` from values.schema.json.
 
-# Of a chart that has this one in it; nothing here is read.
+# The global values of a parent chart. This chart reads none of them.
 global: {}
 
 # The site file: the silo's name, what may run here, its data sets. docs/site.md explains it.
@@ -84,12 +84,12 @@ fixedUser: true
 
 # The hook that runs before the chart is uninstalled: it removes the clients. State that is to be retained stays.
 uninstall:
-  # Whether it runs. Without it the clients go on, with nobody who minds them.
+  # Whether it runs. Without it the clients go on, but nothing manages them.
   enabled: true
   # How long it waits for the clients' pods to be gone.
   timeoutSeconds: 240
 
-# Of the agent's container.
+# The resources of the agent's container.
 resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {memory: 256Mi}}
   # requests: What the scheduler keeps free.
   # limits: What it may use.

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 
-from umbel_monitoring import alerts, fleet, one, rule
+from umbel_monitoring import alerts, fleet, job_page, rule
 from umbel_monitoring.pages import JOB, JOBS
 
 CHART = Path(__file__).parents[2] / "helm/umbel-hub"
@@ -15,7 +15,7 @@ CHART = Path(__file__).parents[2] / "helm/umbel-hub"
 def files() -> dict[str, str]:
     """Path in the chart -> content."""
     encoder = JSONEncoder(sort_keys=True, indent=2)
-    pages = {JOBS: fleet.build(), JOB: one.build()}
+    pages = {JOBS: fleet.build(), JOB: job_page.build()}
     found = {f"dashboards/{uid}.json": encoder.encode(built.build()) + "\n" for uid, built in pages.items()}
     head = "# Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.\n"
     found["rules/umbel.yaml"] = head + rule.template(alerts.GROUPS)

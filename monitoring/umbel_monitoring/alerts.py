@@ -72,8 +72,8 @@ sum {PER_JOB} (increase(fl_client_updates_rejected_total[<<window>>]))
                 "refused. fl_client_updates_rejected_total has the reasons."
             ),
             parameters={
-                "ratio": (REJECTED_RATIO, "Of all updates that arrived."),
-                "window": ("1h", "Over which it is counted; longer than a round."),
+                "ratio": (REJECTED_RATIO, "The share of rejected updates among all that arrived."),
+                "window": ("1h", "The time over which they are counted; longer than a round."),
             },
         ),
         Alert(
@@ -105,7 +105,7 @@ and {PER_JOB.replace("by", "on")}
                 f"The last checkpoint of {JOB} is {{{{ $value | humanizeDuration }}}} old, longer than <<rounds>> "
                 "rounds may take. A server that restarts now falls back to it."
             ),
-            parameters={"rounds": (CHECKPOINT_ROUNDS, "Of the longest that a round of the job may be.")},
+            parameters={"rounds": (CHECKPOINT_ROUNDS, "The allowed age, in rounds of the longest possible duration.")},
         ),
         Alert(
             name="UmbelJobFailed",

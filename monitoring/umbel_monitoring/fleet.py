@@ -45,7 +45,7 @@ def _now() -> Sequence[Panel]:
         ),
         number(
             "First certificate ends in",
-            "Of all jobs that go on. A certificate lives 24 h and is renewed at two thirds.",
+            "Covers all running jobs. A certificate lives 24 h and is renewed at two thirds.",
             "s",
             Query(f"min({by_job(EARLIEST, 'min')}) - time()"),
             steps=[(None, BAD), (CERTIFICATE_HOURS * HOUR, GOOD)],
@@ -130,7 +130,7 @@ def _rounds() -> Sequence[Panel]:
         ),
         graph(
             "Members connected",
-            "Of each job, to its server.",
+            "How many members are connected to each job's server.",
             "none",
             Query(by_job("fl_silos", where='state="connected"'), A_JOB),
             link=to_job(),
@@ -197,7 +197,7 @@ def _hub() -> Sequence[Panel]:
     return [
         graph(
             "Silos by state",
-            "Of the hub. `kubectl get silos` names them.",
+            "The hub's silos. `kubectl get silos` names them.",
             "none",
             Query('sum by (state) (fl_silos{fl_job=""})', "{{state}}"),
             width=6,

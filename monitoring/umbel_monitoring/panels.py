@@ -13,13 +13,13 @@ from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 SOURCE = common_models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 GOOD, SOON, BAD = "green", "orange", "red"
-COLORS = {  # of names that mean something, in every graph
+COLORS = {  # these names have the same colour in every graph
     **dict.fromkeys(("full", "committed", "Ready", "connected", "Complete", "accepted"), GOOD),
     **dict.fromkeys(("partial", "declined", "Progressing"), "blue"),
     **dict.fromkeys(("timed_out", "absent", "Suspended", "refused"), SOON),
     **dict.fromkeys(("lost", "abandoned", "Unknown", "Failed", "unidentified"), BAD),
 }
-COLUMNS = 24  # of Grafana's grid
+COLUMNS = 24  # the width of Grafana's grid
 
 Panel = timeseries.Panel | stat.Panel | table.Panel | statetimeline.Panel
 Step = tuple[float | None, str]  # from which value on; None: the lowest

@@ -20,7 +20,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import FuncFormatter, MaxNLocator
 
-from umbel_monitoring.asking import Line, Source
+from umbel_monitoring.queries import Line, Source
 from umbel_monitoring.units import size, written
 
 CHART = Path(__file__).parents[2] / "helm/umbel-hub/dashboards"
@@ -131,7 +131,7 @@ def _clock(axes: Axes, source: Source) -> None:
 
 
 def _legend(axes: Axes, lines: list[Line], *, stacked: bool) -> None:
-    """Of those that are not zero throughout, as many as there is room for; of bars that are not there, none."""
+    """Draws a legend of at most six lines that are not always zero. A graph of empty bars gets none."""
     handles, labels = axes.get_legend_handles_labels()
     alive = {line.name for line in lines if any(line.values)} or (set() if stacked else {lines[0].name})
     kept = [(handle, label) for handle, label in zip(handles, labels, strict=True) if label in alive][:6]

@@ -20,7 +20,7 @@ def written(value: float, unit: str) -> str:
 
 
 def size(value: float, unit: str) -> float:
-    """Of the unit in which `written` writes a value, in that of the value: 60 for minutes."""
+    """Returns the size of the unit that `written` chooses, in the value's own unit: 60 for minutes."""
     if unit == "s":
         return next((one for one, _ in SECONDS if abs(value) >= one), 1e-3)
     if unit in ("bytes", "Bps", "short"):

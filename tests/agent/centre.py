@@ -9,8 +9,8 @@ from agent.federation import Agent, Federation, process_site, slurm_site, until
 from umbel_slurm.processes import PATH
 from umbel_slurm.site import Site
 
-HPC, DESKS = "hpc", ["desk-2", "desk-3"]
-SILOS = [HPC, *DESKS]
+HPC, DESKTOPS = "hpc", ["desktop-2", "desktop-3"]
+SILOS = [HPC, *DESKTOPS]
 
 
 def hpc(job: Federation, cluster: Site, **slurm: Any) -> Agent:
@@ -20,10 +20,10 @@ def hpc(job: Federation, cluster: Site, **slurm: Any) -> Agent:
     return job.add(HPC, site, "--backend=slurm", environment=surroundings)
 
 
-def desks(job: Federation) -> None:
-    for number, silo in enumerate(DESKS, 2):
+def add_desktops(job: Federation) -> None:
+    for number, silo in enumerate(DESKTOPS, 2):
         job.add(silo, {"datasets": {f"digits-{number}-of-3": {}}, **process_site()}, "--backend=process")
-    for silo in DESKS:
+    for silo in DESKTOPS:
         job.await_condition(silo, "Ready", "Running")
 
 

@@ -54,7 +54,7 @@ def until(true: Callable[[], T | None], what: str, told: Callable[[], str] = lam
 
 @dataclass
 class Agent:
-    """One silo's agent. ``options``: of `umbel agent run`. ``within``: a command that becomes the agent's command."""
+    """One silo's agent. ``options``: for `umbel agent run`. ``within``: a command that becomes the agent's command."""
 
     silo: str
     folder: Path

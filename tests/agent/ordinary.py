@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from umbel_cluster.tools import installed
 
-# Whoever runs the test owns the files, but has there another number than root's, and none of its powers.
+# The test's user still owns the files, but has an ordinary user id and none of root's powers.
 USER = 1000
 ORDINARY = [installed("unshare"), "--user", f"--map-user={USER}", f"--map-group={USER}", "--"]

@@ -15,7 +15,7 @@ from umbel_operator.agent.policy import WORDS
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
-SILO = "desk-asked"
+SILO = "desktop-asked"
 PATTERN, NOTE = "registry.example.org/acme/exam*", "not before the ethics board has met"
 WHO = "ada-of-radiology"
 OTHER_FLOORS = {"minCohort": 4, "minExamples": 11}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from agent.centre import SILOS, desks, hpc
+from agent.centre import SILOS, add_desktops, hpc
 from agent.federation import federation, until
 from umbel_cluster.api import Api
 from umbel_slurm.site import Site
@@ -20,7 +20,7 @@ def test_code_behaves_as_in_its_own_script(api: Api, cluster: Site, tmp_path: Pa
     spec = {"app": {"client": "scripted:app"}, "rounds": {"total": 1, "timeoutSeconds": 300}, "metrics": []}
     with federation(api, tmp_path, SILOS, **spec) as job:
         agent = hpc(job, cluster)
-        desks(job)
+        add_desktops(job)
         for silo in SILOS:
             job.await_condition(silo, "Finished", "ModelKept")
         until(lambda: job.server_exit() is not None, "the server ends", job.server_log)

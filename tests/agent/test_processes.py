@@ -14,7 +14,7 @@ from umbel_cluster.api import Api
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
-SILOS = ["desk-1", "desk-2", "desk-3"]
+SILOS = ["desktop-1", "desktop-2", "desktop-3"]
 
 
 def datasets(number: int) -> dict[str, Any]:
@@ -58,26 +58,26 @@ def test_digits_trains_to_the_end_and_only_the_state_is_left(api: Api, tmp_path:
 def test_an_agent_killed_and_started_again_finds_its_client(api: Api, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         all_join(job)
-        agent = job.agents["desk-2"]
+        agent = job.agents["desktop-2"]
         (before,) = running(agent.state_dir)
         agent.end(signal.SIGKILL)
         until(lambda: job.rounds() >= 2, "rounds without the agent", job.server_log)
         agent.start()
-        job.change("desk-2", privacy={"minCohort": 4, "minExamples": 11})
-        generation = job.client("desk-2")["metadata"]["generation"]
+        job.change("desktop-2", privacy={"minCohort": 4, "minExamples": 11})
+        generation = job.client("desktop-2")["metadata"]["generation"]
         until(
-            lambda: job.client("desk-2")["status"]["observedGeneration"] == generation,
+            lambda: job.client("desktop-2")["status"]["observedGeneration"] == generation,
             "the agent has seen it",
             agent.log,
         )
         assert running(agent.state_dir) == [before]
-        assert job.condition("desk-2", "Ready")["reason"] == "Running"
+        assert job.condition("desktop-2", "Ready")["reason"] == "Running"
 
 
 def test_a_client_that_ended_while_the_agent_was_dead_is_started_again(api: Api, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         all_join(job)
-        agent = job.agents["desk-3"]
+        agent = job.agents["desktop-3"]
         (before,) = running(agent.state_dir)
         agent.end(signal.SIGKILL)
         os.kill(before, signal.SIGKILL)
@@ -85,35 +85,35 @@ def test_a_client_that_ended_while_the_agent_was_dead_is_started_again(api: Api,
         agent.start()
         (after,) = until(lambda: running(agent.state_dir), "another client", agent.log)
         assert after != before
-        job.await_condition("desk-3", "Ready", "Running")
+        job.await_condition("desktop-3", "Ready", "Running")
 
 
 def test_a_client_gets_a_reduced_environment_and_is_stopped_with_its_children(api: Api, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         all_join(job)
-        agent = job.agents["desk-1"]
+        agent = job.agents["desktop-1"]
         (client,) = running(agent.state_dir)
         surroundings = Path(f"/proc/{client}/environ").read_bytes()
         assert b"OMP_NUM_THREADS=1" in surroundings.split(b"\0")
         assert b"SECRET_OF_THE_AGENT" not in surroundings
-        job.change("desk-1", desiredState="Suspended")
-        job.await_condition("desk-1", "Ready", "Suspended")
+        job.change("desktop-1", desiredState="Suspended")
+        job.await_condition("desktop-1", "Ready", "Suspended")
         until(lambda: not running(agent.state_dir), "it is stopped", agent.log)
         exit_ = agent.client_folder() / "exit"  # written by who waits for it, a moment after its end
         until(lambda: exit_.exists() and exit_.read_text().strip() == "75", "it can go on from there", agent.log)
-        job.change("desk-1", desiredState="Running")
+        job.change("desktop-1", desiredState="Running")
         until(lambda: running(agent.state_dir), "it goes on", agent.log)
-        job.await_condition("desk-1", "Ready", "Running")
+        job.await_condition("desktop-1", "Ready", "Running")
 
 
 def test_a_failure_of_the_users_code_is_reported(api: Api, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         right = datasets(1)
         wrong = {**right, "process": {**right["process"], "appPath": []}}
-        agent = job.add("desk-1", wrong, "--backend=process")
-        said = job.await_condition("desk-1", "Ready", "Refused")
+        agent = job.add("desktop-1", wrong, "--backend=process")
+        said = job.await_condition("desktop-1", "Ready", "Refused")
         assert "exit code 2" in said["message"]
         agent.end()
         agent.site = {**agent.site, **right}
         agent.start()
-        job.await_condition("desk-1", "Ready", "Running")
+        job.await_condition("desktop-1", "Ready", "Running")

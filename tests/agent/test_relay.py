@@ -13,7 +13,7 @@ from umbel_slurm.site import Site
 
 from .federation import ENDLESS, federation, until
 from .island import island
-from .test_slurm import HPC, SILOS, all_gone, desks, hpc, mine
+from .test_slurm import HPC, SILOS, add_desktops, all_gone, hpc, mine
 
 pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 ROUNDS = 20
@@ -31,7 +31,7 @@ def test_nodes_without_a_route_out_train_also_after_a_restart_of_the_agent(
         assert not nodes.reaches(server.hostname, server.port)
         python = nodes.python(tmp_path / "python")
         agent = hpc(job, cluster, python=str(python), relay={"listen": f"{nodes.host}:0"})
-        desks(job)
+        add_desktops(job)
         until(lambda: bool(job.client(HPC)) and job.rounds() >= 2, "rounds through the relay", job.server_log)
         before, port = mine(cluster, agent), (agent.state_dir / "relay.port").read_text()
         agent.end(signal.SIGKILL)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from agent.centre import HPC, SILOS, all_gone, attempt, desks, hpc, mine, running_job, whole_log
+from agent.centre import HPC, SILOS, add_desktops, all_gone, attempt, hpc, mine, running_job, whole_log
 from agent.federation import ENDLESS, federation, running, slurm_site, until
 from safetensors import safe_open
 from umbel_cluster.api import Api
@@ -21,7 +21,7 @@ def test_digits_trains_to_the_end_on_slurm_and_machines(api: Api, cluster: Site,
     with federation(api, tmp_path, SILOS, rounds={"total": 5, "timeoutSeconds": 300}) as job:
         agent = hpc(job, cluster)
         job.await_condition(HPC, "Ready", "Running")
-        desks(job)
+        add_desktops(job)
         for silo in SILOS:
             assert job.await_condition(silo, "Finished", "ModelKept")["status"] == "True"
             assert job.client(silo)["status"]["finalModel"] == {"round": 5}
@@ -37,7 +37,7 @@ def test_digits_trains_to_the_end_on_slurm_and_machines(api: Api, cluster: Site,
 def test_a_client_comes_back_after_preemption_requeue_and_time_limit(api: Api, cluster: Site, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, partition="spare")
-        desks(job)
+        add_desktops(job)
         job.await_condition(HPC, "Ready", "Running")
         ((first, _),) = mine(cluster, agent)
         wrap = "--wrap=sleep 20"
@@ -102,7 +102,7 @@ def test_queued_and_impossible_jobs_are_reported(api: Api, cluster: Site, tmp_pa
 def test_a_short_outage_of_the_controller_is_not_reported(api: Api, cluster: Site, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster)
-        desks(job)
+        add_desktops(job)
         job.await_condition(HPC, "Ready", "Running")
         before = mine(cluster, agent)
         until(job.rounds, "it trains: without a controller `srun` could not begin", job.server_log)
@@ -155,7 +155,7 @@ def test_a_refused_job_is_reported_without_the_silos_details(api: Api, cluster: 
 def test_a_lost_node_costs_at_most_one_attempt(api: Api, cluster: Site, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, options={"nodelist": "n1"})
-        desks(job)
+        add_desktops(job)
         job.await_condition(HPC, "Ready", "Running")
         ((first, _),) = mine(cluster, agent)
         cluster.lose_node("n1")
@@ -175,7 +175,7 @@ def test_a_client_of_two_nodes(api: Api, cluster: Site, tmp_path: Path) -> None:
     with federation(api, tmp_path, SILOS, **ENDLESS) as job:
         agent = hpc(job, cluster, rankHost="127.0.0.1", environment=LOOPBACK)
         job.await_condition(HPC, "Ready", "Running")
-        desks(job)
+        add_desktops(job)
         job.ask(HPC, resources={"limits": {"umbel.dev/nodes": "2"}})
 
         def nodes() -> bool:

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from api.asking import Answer
+from api.resource_writer import Answer
 from api.specs import put
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError

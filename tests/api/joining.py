@@ -95,7 +95,7 @@ class Agent:
         self.folder = folder / f"agent-{silo}"
         self.folder.mkdir(exist_ok=True)
         self.state = self.folder / "state"
-        self.python = str(ROOT / ".venv/bin/python")  # of its clients
+        self.python = str(ROOT / ".venv/bin/python")  # its clients run with this Python
         self.process: subprocess.Popen[bytes] | None = None
 
     @property

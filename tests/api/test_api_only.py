@@ -14,7 +14,7 @@ pytestmark = pytest.mark.api
 def test_a_service_account_has_only_its_permissions(api: Api) -> None:
     api.kubectl("create", "namespace", "bare")
     api.kubectl("create", "serviceaccount", "reader", "-n", "bare")
-    # Of its own: those that an API server comes with are put together by a controller, a while after it is ready.
+    # The test makes its own role, because a controller fills the built-in ones only a while after the start.
     api.kubectl("create", "role", "reader", "-n", "bare", "--verb=list", "--resource=serviceaccounts")
     api.kubectl("create", "rolebinding", "reader", "-n", "bare", "--role=reader", "--serviceaccount=bare:reader")
     mine = str(api.kubeconfig_for("bare", "reader"))

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from api.asking import Asker, asking
 from api.crds import CRDS, applied, empty_namespace, job, words
+from api.resource_writer import ResourceWriter, resource_writer
 from api.specs import put
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError, kubernetes
@@ -26,9 +26,9 @@ def crds(api: Api) -> Api:
 
 
 @pytest.fixture(scope="module")
-def jobs(crds: Api) -> Iterator[Asker]:
-    with asking(crds.kubeconfig, "federatedjobs", empty_namespace(crds, "rules")) as asker:
-        yield asker
+def jobs(crds: Api) -> Iterator[ResourceWriter]:
+    with resource_writer(crds.kubeconfig, "federatedjobs", empty_namespace(crds, "rules")) as writer:
+        yield writer
 
 
 def test_they_can_be_applied_twice_without_a_warning(crds: Api) -> None:
@@ -99,7 +99,7 @@ SAME: list[dict[str, Any]] = [
 
 
 @pytest.mark.parametrize("fields", SAME, ids=str)
-def test_errors_about_several_fields_equal_those_of_the_runtime(jobs: Asker, fields: dict[str, Any]) -> None:
+def test_errors_about_several_fields_equal_those_of_the_runtime(jobs: ResourceWriter, fields: dict[str, Any]) -> None:
     data = job(**fields)
     with pytest.raises(JobError) as caught:
         resolve(parse(data))
@@ -141,11 +141,11 @@ OWN: list[tuple[dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("fields", "text"), OWN, ids=[text[:60] for _, text in OWN])
-def test_other_errors(jobs: Asker, fields: dict[str, Any], text: str) -> None:
+def test_other_errors(jobs: ResourceWriter, fields: dict[str, Any], text: str) -> None:
     assert text in words(jobs.create(job(**fields)))
 
 
-def test_the_largest_job_stays_within_the_cost_limit_of_rules(jobs: Asker) -> None:
+def test_the_largest_job_stays_within_the_cost_limit_of_rules(jobs: ResourceWriter) -> None:
     amounts = {f"example.org/{n}": 1 for n in range(8)}
     silos = [{"name": f"s{n}", "dataset": "d", "resources": {"limits": amounts}} for n in range(1001)]
     metrics = [{"name": f"m{n}", "min": 0, "max": 1} for n in range(16)]
@@ -157,7 +157,7 @@ def test_the_largest_job_stays_within_the_cost_limit_of_rules(jobs: Asker) -> No
 
 
 @pytest.mark.parametrize("name", ["a" * 41, "a.b"])
-def test_a_job_has_a_short_name(jobs: Asker, name: str) -> None:
+def test_a_job_has_a_short_name(jobs: ResourceWriter, name: str) -> None:
     (text,) = words(jobs.create(job(name)))
     assert text in {
         "metadata.name: has 41 characters; use at most 40",
@@ -177,7 +177,7 @@ CONDITION: dict[str, Any] = {
 
 
 class TestStatus:
-    def test_the_columns_of_a_job(self, crds: Api, jobs: Asker) -> None:
+    def test_the_columns_of_a_job(self, crds: Api, jobs: ResourceWriter) -> None:
         jobs.create(job("story"), dry_run=False)
         status = {
             "conditions": [CONDITION],
@@ -191,7 +191,7 @@ class TestStatus:
         assert line.split()[:4] == ["story", "RoundOpen", "12/30", "3/4"]
         assert "grpcs://10.0.0.1:8443" in line
 
-    def test_the_history_is_short_and_unknown_fields_are_dropped(self, crds: Api, jobs: Asker) -> None:
+    def test_the_history_is_short_and_unknown_fields_are_dropped(self, crds: Api, jobs: ResourceWriter) -> None:
         jobs.create(job("history"), dry_run=False)
         entry = {
             "round": 1,
@@ -234,18 +234,18 @@ def client(**fields: Any) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def clients(crds: Api) -> Iterator[Asker]:
-    with asking(crds.kubeconfig, "federatedclients", empty_namespace(crds, "umbel-silo-hospital-a")) as asker:
-        yield asker
+def clients(crds: Api) -> Iterator[ResourceWriter]:
+    with resource_writer(crds.kubeconfig, "federatedclients", empty_namespace(crds, "umbel-silo-hospital-a")) as writer:
+        yield writer
 
 
-def changed(clients: Asker, old: dict[str, Any], new: dict[str, Any]) -> list[str]:
+def changed(clients: ResourceWriter, old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     new["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"]
     return words(clients.replace(new))
 
 
 class TestFederatedClient:
-    def test_the_owner_of_a_client_never_changes(self, clients: Asker) -> None:
+    def test_the_owner_of_a_client_never_changes(self, clients: ResourceWriter) -> None:
         old = dict(clients.create(client(), dry_run=False).body)
         assert old["spec"]["resources"] == {"requests": {}, "limits": {}}
         assert changed(clients, old, client(silo="hospital-b")) == [
@@ -271,19 +271,19 @@ class TestFederatedClient:
         ],
         ids=str,
     )
-    def test_invalid_clients_are_refused(self, clients: Asker, fields: dict[str, Any]) -> None:
+    def test_invalid_clients_are_refused(self, clients: ResourceWriter, fields: dict[str, Any]) -> None:
         assert not clients.create(client(**fields)).accepted
 
-    def test_the_columns_of_a_client(self, crds: Api, clients: Asker) -> None:
+    def test_the_columns_of_a_client(self, crds: Api, clients: ResourceWriter) -> None:
         clients.create(client(), dry_run=False)  # a list of nothing has no head
         header = crds.kubectl("get", "fc", "-n", "umbel-silo-hospital-a").splitlines()[0]
         assert header.split() == ["NAME", "JOB", "SILO", "READY", "REASON", "AGE"]
 
 
 @pytest.fixture(scope="module")
-def silos(crds: Api) -> Iterator[Asker]:
-    with asking(crds.kubeconfig, "silos", None) as asker:
-        yield asker
+def silos(crds: Api) -> Iterator[ResourceWriter]:
+    with resource_writer(crds.kubeconfig, "silos", None) as writer:
+        yield writer
 
 
 class TestSilo:
@@ -292,11 +292,11 @@ class TestSilo:
             {"spec": spec} if spec else {}
         )
 
-    def test_a_silo_needs_only_a_name(self, silos: Asker) -> None:
+    def test_a_silo_needs_only_a_name(self, silos: ResourceWriter) -> None:
         assert silos.create(self.silo()).body["spec"] == {"suspend": False, "allowedNamespaces": []}
         assert silos.create(self.silo("a" * 50, suspend=True, allowedNamespaces=["research"])).accepted
 
-    def test_a_silos_name_is_a_short_dns_label(self, silos: Asker) -> None:
+    def test_a_silos_name_is_a_short_dns_label(self, silos: ResourceWriter) -> None:
         assert words(silos.create(self.silo("a" * 51))) == ["metadata.name: has 51 characters; use at most 50"]
         assert words(silos.create(self.silo("a.b"))) == [
             "metadata.name: is not a DNS label; "
@@ -306,5 +306,5 @@ class TestSilo:
     @pytest.mark.parametrize(
         "namespaces", [["A"], ["a", "a"], [f"n{n}" for n in range(257)]], ids=["A", "twice", "many"]
     )
-    def test_a_silos_namespaces_are_checked(self, silos: Asker, namespaces: list[str]) -> None:
+    def test_a_silos_namespaces_are_checked(self, silos: ResourceWriter, namespaces: list[str]) -> None:
         assert not silos.create(self.silo(allowedNamespaces=namespaces)).accepted

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from api.asking import Asker, asking
 from api.crds import applied, empty_namespace, job, words
+from api.resource_writer import ResourceWriter, resource_writer
 from api.specs import FIELDS, put, removed
 from umbel_cluster.api import Api
 
@@ -99,19 +99,19 @@ def mutable(path: str) -> bool:
     return any(f"spec.{path}.".startswith(f"{field}.") for field in MUTABLE)
 
 
-def after(jobs: Asker, old: dict[str, Any], new: dict[str, Any]) -> list[str]:
+def after(jobs: ResourceWriter, old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     new["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"]
     return words(jobs.replace(new))
 
 
 @pytest.fixture(scope="module")
-def jobs(api: Api) -> Iterator[Asker]:
-    with asking(api.kubeconfig, "federatedjobs", empty_namespace(applied(api), "changes")) as asker:
-        yield asker
+def jobs(api: Api) -> Iterator[ResourceWriter]:
+    with resource_writer(api.kubeconfig, "federatedjobs", empty_namespace(applied(api), "changes")) as writer:
+        yield writer
 
 
 @pytest.fixture(scope="module")
-def full(jobs: Asker) -> dict[str, Any]:
+def full(jobs: ResourceWriter) -> dict[str, Any]:
     fields = {path.replace(".", "__"): before for path, (before, _) in CHANGES.items()}
     answer = jobs.create(job("full", **copy.deepcopy(fields)), dry_run=False)
     assert answer.accepted, answer.causes
@@ -119,7 +119,7 @@ def full(jobs: Asker) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def bare(jobs: Asker) -> dict[str, Any]:
+def bare(jobs: ResourceWriter) -> dict[str, Any]:
     return dict(jobs.create(job("bare"), dry_run=False).body)
 
 
@@ -129,11 +129,11 @@ class TestWhatMayChange:
         whole = (*APART, "server.expose.gatewayRef", "model.keep")
         assert {path for path in fields - CHANGES.keys() if not path.startswith(whole)} == NOT_SEEN
 
-    def test_an_unchanged_job_is_accepted(self, jobs: Asker, full: dict[str, Any]) -> None:
+    def test_an_unchanged_job_is_accepted(self, jobs: ResourceWriter, full: dict[str, Any]) -> None:
         assert jobs.replace(full).accepted
 
     @pytest.mark.parametrize("path", CHANGES)
-    def test_a_changed_field_is_named(self, jobs: Asker, full: dict[str, Any], path: str) -> None:
+    def test_a_changed_field_is_named(self, jobs: ResourceWriter, full: dict[str, Any], path: str) -> None:
         new = copy.deepcopy(full)
         put(new["spec"], tuple(path.split(".")), CHANGES[path][1])
         said = after(jobs, full, new)
@@ -143,7 +143,7 @@ class TestWhatMayChange:
 
     @pytest.mark.parametrize("path", [path for path in CHANGES if path not in ("app.image", "app.client", "silos")])
     def test_a_removed_or_added_field_is_named(
-        self, jobs: Asker, full: dict[str, Any], bare: dict[str, Any], path: str
+        self, jobs: ResourceWriter, full: dict[str, Any], bare: dict[str, Any], path: str
     ) -> None:
         steps = tuple(path.split("."))
         less = {**copy.deepcopy(full), "spec": removed(copy.deepcopy(full["spec"]), steps)}
@@ -155,7 +155,7 @@ class TestWhatMayChange:
         assert (f"spec.{path}: {CANNOT}" in after(jobs, bare, more)) == (not mutable(path) and later != default)
 
     @pytest.mark.parametrize("path", APART)
-    def test_fields_in_other_sections_are_named(self, jobs: Asker, path: str) -> None:
+    def test_fields_in_other_sections_are_named(self, jobs: ResourceWriter, path: str) -> None:
         before, later = APART[path]
         rest: dict[str, Any] = {"rounds__quorum": 3, **BESIDE[path.split(".")[0]]}
         rest[path.replace(".", "__")] = before

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pytest
-from api.asking import Answer, Asker, asking
 from api.crds import applied, job
+from api.resource_writer import Answer, ResourceWriter, resource_writer
 from api.specs import FIELDS, ODD, right, with_one_thing_wrong
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
@@ -22,9 +22,9 @@ pytestmark = pytest.mark.api
 
 
 @pytest.fixture(scope="module")
-def jobs(api: Api) -> Iterator[Asker]:
-    with asking(applied(api).kubeconfig, "federatedjobs") as asker:
-        yield asker
+def jobs(api: Api) -> Iterator[ResourceWriter]:
+    with resource_writer(applied(api).kubeconfig, "federatedjobs") as writer:
+        yield writer
 
 
 def manifest(spec: Any) -> dict[str, Any]:
@@ -72,7 +72,7 @@ def hold_equal(data: Mapping[str, Any], answer: Answer) -> None:
 
 @settings(max_examples=400)
 @given(spec=right() | with_one_thing_wrong())
-def test_any_job(jobs: Asker, spec: dict[str, Any]) -> None:
+def test_any_job(jobs: ResourceWriter, spec: dict[str, Any]) -> None:
     data = manifest(spec)
     if differs(data):
         return
@@ -82,7 +82,7 @@ def test_any_job(jobs: Asker, spec: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(FIELDS), ids=".".join)
-def test_anything_at_a_field(jobs: Asker, path: tuple[str, ...]) -> None:
+def test_anything_at_a_field(jobs: ResourceWriter, path: tuple[str, ...]) -> None:
     for value in ODD:
         data = job(**{"__".join(path): value})
         if not differs(data):
@@ -90,7 +90,7 @@ def test_anything_at_a_field(jobs: Asker, path: tuple[str, ...]) -> None:
 
 
 @pytest.mark.parametrize("name", rules.BUILT_IN)
-def test_every_parameter_at_its_bounds(jobs: Asker, name: str) -> None:
+def test_every_parameter_at_its_bounds(jobs: ResourceWriter, name: str) -> None:
     needed = {"clientLearningRate": 1} if name == "q-FedAvg" else {}
     known = {key: rule for other in rules.BUILT_IN.values() for key, rule in other.parameters.items()}
     for key, rule in known.items():
@@ -101,7 +101,7 @@ def test_every_parameter_at_its_bounds(jobs: Asker, name: str) -> None:
 
 @given(chosen=st.sampled_from(ODD), key=st.sampled_from(["a", "x" * 63]))
 @settings(max_examples=60)
-def test_any_value_of_config(jobs: Asker, chosen: Any, key: str) -> None:
+def test_any_value_of_config(jobs: ResourceWriter, chosen: Any, key: str) -> None:
     if chosen not in (None, [None]):
         silos = [{"name": name, "dataset": "d", "config": {key: chosen}} for name in "abc"]
         for data in (job(app__config={key: chosen}), job(silos=silos)):
@@ -109,13 +109,13 @@ def test_any_value_of_config(jobs: Asker, chosen: Any, key: str) -> None:
 
 
 @pytest.mark.parametrize("value", [2**63 - 1024, 2**63 - 1023, -(2**63), -1e19, 9.3e18, "é" * 4096, "é" * 4097, 0.1])
-def test_the_bounds_of_config(jobs: Asker, value: Any) -> None:
+def test_the_bounds_of_config(jobs: ResourceWriter, value: Any) -> None:
     data = job(app__config={"a": value})
     hold_equal(data, jobs.create(data))
 
 
 @pytest.mark.parametrize("length", [317, 318])
-def test_the_length_of_keys(jobs: Asker, length: int) -> None:
+def test_the_length_of_keys(jobs: ResourceWriter, length: int) -> None:
     key = "x" * length
     silos = [{"name": name, "dataset": "d"} for name in "abc"]
     for part in ("requests", "limits"):
@@ -130,7 +130,7 @@ def test_the_length_of_keys(jobs: Asker, length: int) -> None:
 
 
 @pytest.mark.parametrize("name", ["a", "a" * 40, "a" * 41, "a.b", "A", "-a", "1-2"])
-def test_the_name(jobs: Asker, name: str) -> None:
+def test_the_name(jobs: ResourceWriter, name: str) -> None:
     data = job() | {"metadata": {"name": name}}
     hold_equal(data, jobs.create(data))
 
@@ -139,7 +139,7 @@ class TestWhatDiffers:
     """If the API server accepts a job that the runtime refuses, the operator ends the job as Failed with the runtime's
     message."""
 
-    def test_a_job_on_a_cluster_needs_an_image(self, jobs: Asker) -> None:
+    def test_a_job_on_a_cluster_needs_an_image(self, jobs: ResourceWriter) -> None:
         data = job(app={"client": "a:b"})
         assert jobs.create(data).causes == ["spec.app.image: Required value"]
         assert not isinstance(read(data), JobError)
@@ -154,18 +154,18 @@ class TestWhatDiffers:
             {"server__expose__annotations": {"a b": "c"}},
         ],
     )
-    def test_the_keys_of_some_maps_are_not_checked(self, jobs: Asker, fields: dict[str, Any]) -> None:
+    def test_the_keys_of_some_maps_are_not_checked(self, jobs: ResourceWriter, fields: dict[str, Any]) -> None:
         data = job(**fields)
         assert jobs.create(data).accepted
         assert "the key" in str(read(data))
 
     @pytest.mark.parametrize("inside", [None, "x" * 4097, 2**63, "x" * 4096])
-    def test_content_and_size_of_settings_are_not_checked(self, jobs: Asker, inside: Any) -> None:
+    def test_content_and_size_of_settings_are_not_checked(self, jobs: ResourceWriter, inside: Any) -> None:
         data = job(app__config={"a": {"b": [inside] * 4}})
         assert jobs.create(data).accepted
         assert str(read(data)).startswith("spec.app.config")
 
-    def test_the_api_server_drops_null_in_a_map(self, jobs: Asker) -> None:
+    def test_the_api_server_drops_null_in_a_map(self, jobs: ResourceWriter) -> None:
         data = job(app__config={"a": None, "b": 1})
         assert jobs.create(data).body["spec"]["app"]["config"] == {"b": 1}
         assert "is nothing (null)" in str(read(data))

@@ -27,7 +27,7 @@ from .installed import HUB, SILOS, SYSTEM, Installed
 pytestmark = pytest.mark.cluster
 
 JOB = "watched"
-JOIN_PORT, COLLECTOR_PORT = 30844, 4318  # of the node
+JOIN_PORT, COLLECTOR_PORT = 30844, 4318  # ports on the node
 HEADERS = "authorization=Bearer%20of-the-collector"
 LAST = SILOS[-1]
 CLIENTS = "sum by (state) (fl_agent_clients)"
@@ -55,7 +55,7 @@ Object = dict[str, Any]
 @dataclass
 class Scene:
     """``hub``, ``silo``: the Prometheus of each. ``traces``: a folder of what was sent to the collector. ``start``,
-    ``end``: of the time that was watched."""
+    ``end``: when the watching ended."""
 
     installed: Installed
     hub: Prometheus

@@ -56,7 +56,7 @@ def collector(node: Cluster, folder: Path, port: int) -> Iterator[None]:
 
 
 def addresses(node: Cluster, monitor: Object) -> set[str]:
-    """Of a ServiceMonitor, the Services that it selects; of a PodMonitor the pods; each with the port that it names."""
+    """Returns the addresses of the Services or pods that a monitor selects, each with the port that it names."""
     spec, pods = monitor["spec"], monitor["kind"] == "PodMonitor"
     where = ["-A"] if spec.get("namespaceSelector", {}).get("any") else ["-n", monitor["metadata"]["namespace"]]
     selector = ",".join(f"{key}={value}" for key, value in spec["selector"]["matchLabels"].items())

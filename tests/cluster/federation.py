@@ -244,7 +244,7 @@ class Job:
         return self.finished(silo) == "ModelKept"
 
     def _conditions(self, silo: str) -> list[Object]:
-        """Of its FederatedClient."""
+        """Returns the conditions of the silo's FederatedClient."""
         return list((self.clients().get(silo, {}).get("status") or {}).get("conditions") or ())
 
     def until(self, true: Callable[[Job], Any], what: str, seconds: float = PATIENCE) -> Any:

@@ -21,10 +21,10 @@ from umbel_slurm.site import Site
 
 from .federation import PATIENCE, ROOT, TROUBLED, UMBEL, Federation, Job, Object, unasked
 
-KUBERNETES, SECOND, DESK = "silo-1", "silo-2", "desk"
+KUBERNETES, SECOND, DESKTOP = "silo-1", "silo-2", "desktop"
 CENTRES = ("hpc-1", "hpc-2")
-SILOS = (KUBERNETES, *CENTRES, DESK)
-PARTS = {KUBERNETES: 1, SECOND: 2, "hpc-1": 9, "hpc-2": 6, DESK: 5}
+SILOS = (KUBERNETES, *CENTRES, DESKTOP)
+PARTS = {KUBERNETES: 1, SECOND: 2, "hpc-1": 9, "hpc-2": 6, DESKTOP: 5}
 DATASETS = {silo: f"digits-{number}-of-10" for silo, number in PARTS.items()}
 RUNTIME: dict[str, Any] = {
     "python": str(ROOT / ".venv/bin/python"),
@@ -103,7 +103,7 @@ class Mixed:
 
     def __init__(self, federation: Federation, sites: dict[str, Site]) -> None:
         self.federation = federation
-        self.silos = {name: Silo(federation, name, sites.get(name)) for name in (*CENTRES, DESK)}
+        self.silos = {name: Silo(federation, name, sites.get(name)) for name in (*CENTRES, DESKTOP)}
 
     def start(self) -> None:
         told = ("get", "cm", "umbel-join", "-n", "umbel-system", "--ignore-not-found", "-o", "name")

@@ -16,7 +16,7 @@ class Scrape:
         }
 
     def value(self, name: str, **labels: str) -> float:
-        """Of the one series whose labels are these, apart from those that all have in common."""
+        """Returns the value of the one series with these labels, apart from those that all have in common."""
         wanted = labels.items()
         found = [value for (n, own), value in self._samples.items() if n == name and wanted <= set(own)]
         assert len(found) == 1, f"{name} {labels}: {len(found)} series"

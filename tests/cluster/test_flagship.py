@@ -17,7 +17,7 @@ from safetensors.numpy import load_file
 from umbel_cluster.processes import until
 
 from .federation import IMAGE, OUT_SECONDS, PATIENCE, Federation, Job, Object
-from .mixed import CENTRES, DESK, DIGITS, KUBERNETES, SECOND, SILOS, Mixed, Silo, mixed
+from .mixed import CENTRES, DESKTOP, DIGITS, KUBERNETES, SECOND, SILOS, Mixed, Silo, mixed
 from .test_kills import history_is_whole
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slurm]
@@ -44,7 +44,7 @@ def test_one_job_to_complete_over_kubernetes_slurm_and_a_bare_machine(silos: Mix
 
 
 def test_the_server_knows_who_waits_for_its_turn_at_its_site(silos: Mixed) -> None:
-    members = (*CENTRES, DESK)
+    members = (*CENTRES, DESKTOP)
     with ExitStack() as before_it:
         before_it.enter_context(occupied(silos.silos[CENTRES[0]]))
         digits = {"image": IMAGE, "client": "client:app", "config": DIGITS}
@@ -60,11 +60,11 @@ def test_the_server_knows_who_waits_for_its_turn_at_its_site(silos: Mixed) -> No
 
 
 def test_members_and_the_authority_change_in_mid_round(silos: Mixed) -> None:
-    desk, leaving = silos.silos[DESK], silos.silos[CENTRES[1]]
+    desktop, leaving = silos.silos[DESKTOP], silos.silos[CENTRES[1]]
     members = (*SILOS, SECOND)
     with silos.job("changing", members) as job:
         job.until(lambda j: taken_in(latest(j)) == len(members), "all are in a round")
-        with suspended(desk, job):
+        with suspended(desktop, job):
             job.until(lambda j: taken_in(latest(j)) == len(members) - 1, "a round without it")
         job.until(lambda j: taken_in(latest(j)) == len(members), "it is back in a round")
 
@@ -72,7 +72,7 @@ def test_members_and_the_authority_change_in_mid_round(silos: Mixed) -> None:
         job.until(lambda j: taken_in(latest(j)) == len(members) - 1, "rounds go on without it")
 
         rotate_authority(job, silos)
-        with suspended(desk, job):
+        with suspended(desktop, job):
             job.until(lambda j: taken_in(latest(j)) == len(members) - 2, "a round without it")
         job.until(lambda j: taken_in(latest(j)) == len(members) - 1, "it is back, by a new certificate")
         ended(job, silos, [silo for silo in members if silo != leaving.name])
@@ -148,7 +148,7 @@ def rotate_authority(job: Job, silos: Mixed) -> None:
 
 
 def running(job: Job, silos: Mixed) -> dict[str, object]:
-    """Of server and clients: what would be another, if one had been started again."""
+    """Returns identifiers of the server and the clients, which change if one of them is restarted."""
     pods = [job.server_pod(), *(pod for silo in (KUBERNETES, SECOND) for pod in job.client_pods(silo))]
     found: dict[str, object] = {}
     for pod in pods:
@@ -204,7 +204,7 @@ def its_part_counted(silo: Silo, job: Job) -> None:
 
 
 def issuer(job: Job) -> str:
-    """Who signed the certificate that the job's server is to show."""
+    """Returns the issuer of the certificate that the job's server is to show."""
     kubectl = job.federation.hub.kubectl
     secret = json.loads(kubectl("get", "secret", f"{job.name}-server-tls", "-o", "json"))
     return x509.load_pem_x509_certificate(b64decode(secret["data"]["tls.crt"])).issuer.rfc4514_string()

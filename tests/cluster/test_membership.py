@@ -1,4 +1,4 @@
-"""Who is no longer of the job is out at once: its session ends, whatever its client and its agent do."""
+"""A silo that is removed from a job is out at once: its session ends, whatever its client and its agent do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is late costs a round no more than was promised, and is told apart: partial, timed out, lost."""
+"""A late silo delays a round no more than was promised, and is counted as partial, timed out or lost."""
 
 from __future__ import annotations
 

@@ -37,12 +37,12 @@ def blocks(language: str) -> list[Block]:
 
 
 def links(page: Path) -> list[str]:
-    """Of the page's text, without its code."""
+    """Returns the links in the page's text, without its code."""
     return LINK.findall(FENCE.sub("", page.read_text("utf-8")))
 
 
 def anchors(page: Path) -> set[str]:
-    """Of the page's headings, as they are made where repositories are shown."""
+    """Returns the anchors of the page's headings, as sites that show repositories make them."""
     titles = HEADING.findall(FENCE.sub("", page.read_text("utf-8")))
     plain = (re.sub(r"[`*]|\[([^\]]*)\]\([^)]*\)", r"\1", title).strip().lower() for title in titles)
     return {re.sub(r"[^\w\- ]", "", title).replace(" ", "-") for title in plain}

@@ -55,7 +55,7 @@ class Scene:
     middle: float = 0.0
     late: float = 0.0
     end: float = 0.0
-    texts: dict[str, bytes] = field(default_factory=dict)  # of /metrics, by process
+    texts: dict[str, bytes] = field(default_factory=dict)  # the text of /metrics, by process
     fired: list[str] = field(default_factory=list)
 
     def alarm(self, name: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from . import conftest as _paths  # noqa: F401  # isort: skip
 
 from umbel_monitoring import preview
-from umbel_monitoring.asking import Source
+from umbel_monitoring.queries import Source
 
 from .course import played
 

@@ -59,7 +59,7 @@ ENDS = {
 
 
 def without_clock(expr: str) -> str:
-    """Of a time since or until something, when that something is: the clock moves whether it does or not."""
+    """Turns a time since or until an event into the time of the event, which does not move with the clock."""
     return CLOCK.sub("", expr)
 
 

@@ -25,7 +25,7 @@ Series = list[tuple[dict[str, str], list[tuple[float, float]]]]
 
 
 class Prometheus:
-    """``port``: of loopback, by which it is asked."""
+    """``port``: where it answers on loopback."""
 
     def __init__(self, folder: Path, port: int) -> None:
         self.url = f"http://127.0.0.1:{port}"
@@ -67,7 +67,7 @@ class Prometheus:
         return len({frozenset(found) for found in shown.values()}) > 1
 
     def value(self, expr: str) -> float | None:
-        """Of an expression with one series; None while there is none."""
+        """Returns the value of an expression with one series; None while there is none."""
         found = [points[0][1] for _, points in self.instant(expr) if points]
         return found[0] if found else None
 

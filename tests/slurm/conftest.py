@@ -16,7 +16,7 @@ from process import harness  # noqa: E402
 from umbel_slurm import site  # noqa: E402
 from umbel_slurm.site import Site  # noqa: E402
 
-from .desk import Desk  # noqa: E402
+from .user import SlurmUser  # noqa: E402
 
 
 @pytest.fixture(scope="session")
@@ -32,14 +32,14 @@ def large() -> Iterator[Site]:
 
 
 @pytest.fixture
-def desk(small: Site, tmp_path: Path) -> Iterator[Desk]:
-    with Desk.at(small, tmp_path) as made:
+def user(small: Site, tmp_path: Path) -> Iterator[SlurmUser]:
+    with SlurmUser.at(small, tmp_path) as made:
         yield made
 
 
 @pytest.fixture
-def large_desk(large: Site, tmp_path: Path) -> Iterator[Desk]:
-    with Desk.at(large, tmp_path) as made:
+def large_site_user(large: Site, tmp_path: Path) -> Iterator[SlurmUser]:
+    with SlurmUser.at(large, tmp_path) as made:
         yield made
 
 

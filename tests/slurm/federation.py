@@ -15,7 +15,7 @@ from umbel.wire import pki
 
 SILO = "site"
 DOMAIN = "example.org"
-ALONE = {"privacy": {"minCohort": 1, "minExamples": 1, "allowSmallCohort": True}}  # of a job with a single silo
+ALONE = {"privacy": {"minCohort": 1, "minExamples": 1, "allowSmallCohort": True}}  # for a job with a single silo
 
 
 class Federation:

@@ -9,37 +9,37 @@ from process.harness import APP, Control, Processes, manifest
 
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase, unasked_status
 
-from .desk import Desk
 from .federation import ALONE, SILO, Federation, worked
+from .user import SlurmUser
 
 pytestmark = pytest.mark.slurm
 
 
 @pytest.mark.parametrize("how", ["signalled", "cancelled", "preempted", "limited"])
 async def test_a_client_that_is_told_to_end_sends_its_partial_update(
-    desk: Desk, processes: Processes, tmp_path: Path, how: str
+    user: SlurmUser, processes: Processes, tmp_path: Path, how: str
 ) -> None:
     control = Control(tmp_path / "control")
     control.order("fit.1", "slow")  # at its third step, until WrapUp
     job = manifest([SILO], **ALONE, rounds={"total": 2, "timeoutSeconds": 600}, evaluation={"everyRounds": 0})
     federation = Federation(processes, tmp_path, job, APP)
     command = federation.client("--stop-seconds", "60", UMBEL_TEST_CONTROL=control.folder)
-    id = await desk.submit(command, site={"partition": "fl"}, cpus_per_task=4, term_seconds=30)
-    await desk.until(id, lambda job, found: control.at(SILO, "fit", 1) is not None)
+    id = await user.submit(command, site={"partition": "fl"}, cpus_per_task=4, term_seconds=30)
+    await user.until(id, lambda job, found: control.at(SILO, "fit", 1) is not None)
     if how == "signalled":
-        await desk.slurm.cancel(id, "TERM")
+        await user.slurm.cancel(id, "TERM")
     elif how == "cancelled":
-        await desk.slurm.cancel(id)
+        await user.slurm.cancel(id)
     elif how == "preempted":
-        await desk.submit(["true"], name="umbel-hi", site={"partition": "hi"}, cpus_per_task=4)
+        await user.submit(["true"], name="umbel-hi", site={"partition": "hi"}, cpus_per_task=4)
     elif how == "limited":
-        desk.site.run("scontrol", "update", f"JobId={id}", "TimeLimit=1")
-    ended, found = await desk.until_phase(id, JobPhase.ENDED)
-    assert "round 1: update accepted (3 steps)" in desk.said()
+        user.site.run("scontrol", "update", f"JobId={id}", "TimeLimit=1")
+    ended, found = await user.until_phase(id, JobPhase.ENDED)
+    assert "round 1: update accepted (3 steps)" in user.said()
     reasons = {"signalled": "Stopped", "cancelled": "Cancelled", "preempted": "Preempted", "limited": "TimeLimit"}
     assert found.reason in {reasons[how], "Stopped"}
     assert (unasked_status(ended, notice=30).reason == "StoppedEarly") == (how == "signalled")
-    again = await desk.submit(command)  # the next attempt trains the next round
-    _, found = await desk.until_phase(again, JobPhase.ENDED)
+    again = await user.submit(command)  # the next attempt trains the next round
+    _, found = await user.until_phase(again, JobPhase.ENDED)
     assert found.reason == "Completed"
     assert worked(federation.history()) == [(1, 0), (0, 1)]

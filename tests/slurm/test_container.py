@@ -20,9 +20,9 @@ from umbel_operator.agent.federatedclient import ServerAddress
 
 from .apptainer import shim
 from .conftest import ROOT
-from .desk import Desk
 from .federation import ALONE, DOMAIN, SILO, Federation
 from .test_ranks import LOOPBACK, completed
+from .user import SlurmUser
 
 pytestmark = [pytest.mark.slurm, pytest.mark.frameworks]
 EXAMPLE = ROOT / "examples/mnist-torch"
@@ -65,16 +65,16 @@ def request(federation: Federation, folder: Path, **resources: Any) -> SlurmJob:
 
 
 async def test_two_ranks_in_containers_train_as_one_client_does_alone(
-    large_desk: Desk, processes: Processes, tmp_path: Path
+    large_site_user: SlurmUser, processes: Processes, tmp_path: Path
 ) -> None:
     """The same model, but for the order in which floating point numbers are added."""
     folder = tmp_path / "together"
     federation = federation_of(processes, folder)
     made = request(federation, folder, **{"umbel.dev/tasks": "2", "umbel.dev/nodes": "2"})
-    id = await large_desk.slurm.submit(made.script(TOKEN), made.options("umbel-site-attempt-1", "umbel silo=test"))
+    id = await large_site_user.slurm.submit(made.script(TOKEN), made.options("umbel-site-attempt-1", "umbel silo=test"))
     log = folder / "client.log"
-    await completed(large_desk, id)
-    assert large_desk.nodes(id) == 2, log.read_text()
+    await completed(large_site_user, id)
+    assert large_site_user.nodes(id) == 2, log.read_text()
     assert log.read_text().count("rank 1 of 2: ready") == 1
     assert [(record["outcome"], record["full"]) for record in federation.history()] == [("Committed", 1)] * 2
     notes = [json.loads(line) for line in (folder / "apptainer.notes").read_text().splitlines()]
@@ -87,7 +87,7 @@ async def test_two_ranks_in_containers_train_as_one_client_does_alone(
         assert "SLURM_JOB_NAME" not in inside, "nothing but what the ranks need"
 
     alone = federation_of(processes, tmp_path / "alone")
-    await completed(large_desk, await large_desk.submit(alone.client("--rank-host", "127.0.0.1", **LOOPBACK)))
+    await completed(large_site_user, await large_site_user.submit(alone.client("--rank-host", "127.0.0.1", **LOOPBACK)))
     models = [load_file(each.folder / "state/model.safetensors") for each in (federation, alone)]
     for name, array in models[1].items():
         np.testing.assert_allclose(models[0][name], array, atol=1e-3)

@@ -10,8 +10,8 @@ from umbel_slurm.processes import is_alive
 
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
 
-from .desk import Desk
 from .federation import ALONE, SILO, Federation, worked
+from .user import SlurmUser
 
 pytestmark = pytest.mark.slurm
 
@@ -54,9 +54,9 @@ app = Adding()
 '''
 
 
-async def completed(desk: Desk, id: str) -> None:
-    _, found = await desk.until_phase(id, JobPhase.ENDED)
-    assert found.reason == "Completed", desk.said()
+async def completed(user: SlurmUser, id: str) -> None:
+    _, found = await user.until_phase(id, JobPhase.ENDED)
+    assert found.reason == "Completed", user.said()
 
 
 def step(folder: Path, rank: int) -> int:
@@ -76,40 +76,42 @@ def adding(processes: Processes, folder: Path, **rounds: int) -> Federation:
 
 @pytest.mark.parametrize("how", ["TERM", "WrapUp"])
 async def test_both_nodes_stop_at_the_same_step(
-    large_desk: Desk, processes: Processes, tmp_path: Path, how: str
+    large_site_user: SlurmUser, processes: Processes, tmp_path: Path, how: str
 ) -> None:
     """Without agreement the second rank, a step ahead, would wait for the first in a reduction for ever."""
     pace = {"timeoutSeconds": 120, "graceSeconds": 60} if how == "WrapUp" else {}
     federation = adding(processes, tmp_path, total=2, **pace)
     command = federation.client("--rank-host", "127.0.0.1", "--stop-seconds", "60", **LOOPBACK)
-    id = await large_desk.submit(command, tasks=2, nodes=2)
-    await large_desk.until(id, lambda *_: step(tmp_path, 1) == 6)
+    id = await large_site_user.submit(command, tasks=2, nodes=2)
+    await large_site_user.until(id, lambda *_: step(tmp_path, 1) == 6)
     if how == "TERM":
-        await large_desk.slurm.cancel(id, "TERM")
-        found, standing = await large_desk.until_phase(id, JobPhase.ENDED)
-        assert (standing.reason, found.exit_code) == ("Stopped", 75), large_desk.said()
-        assert "round 1: update accepted (6 steps)" in large_desk.said()
-    await large_desk.until(id, lambda *_: bool(federation.history()))
+        await large_site_user.slurm.cancel(id, "TERM")
+        found, standing = await large_site_user.until_phase(id, JobPhase.ENDED)
+        assert (standing.reason, found.exit_code) == ("Stopped", 75), large_site_user.said()
+        assert "round 1: update accepted (6 steps)" in large_site_user.said()
+    await large_site_user.until(id, lambda *_: bool(federation.history()))
     assert step(tmp_path, 0) == step(tmp_path, 1) == 6
     (tmp_path / "go").touch()
-    last = await large_desk.submit(command, tasks=2, nodes=2) if how == "TERM" else id
-    await completed(large_desk, last)
+    last = await large_site_user.submit(command, tasks=2, nodes=2) if how == "TERM" else id
+    await completed(large_site_user, last)
     assert worked(federation.history()) == [(1, 0), (0, 1)]
 
 
-async def test_a_node_that_is_lost_ends_all_ranks(large_desk: Desk, processes: Processes, tmp_path: Path) -> None:
+async def test_a_node_that_is_lost_ends_all_ranks(
+    large_site_user: SlurmUser, processes: Processes, tmp_path: Path
+) -> None:
     """Nobody waits in a reduction for one that is gone; the next attempt trains the round."""
     federation = adding(processes, tmp_path, total=1)
     command = federation.client("--rank-host", "127.0.0.1", **LOOPBACK)
-    id = await large_desk.submit(command, tasks=2, nodes=2)
-    await large_desk.until(id, lambda *_: step(tmp_path, 1) == 6)
-    here = large_desk.site.processes(id)
-    large_desk.site.lose_node("n2")
-    await large_desk.until_phase(id, JobPhase.ENDED)
-    assert "rank 1: the other rank has gone" in large_desk.said()
+    id = await large_site_user.submit(command, tasks=2, nodes=2)
+    await large_site_user.until(id, lambda *_: step(tmp_path, 1) == 6)
+    here = large_site_user.site.processes(id)
+    large_site_user.site.lose_node("n2")
+    await large_site_user.until_phase(id, JobPhase.ENDED)
+    assert "rank 1: the other rank has gone" in large_site_user.said()
     assert not any(is_alive(pid) for pid in here)
-    large_desk.site.start_daemon("n2")
-    large_desk.site.await_nodes("n1", "n2")
+    large_site_user.site.start_daemon("n2")
+    large_site_user.site.await_nodes("n1", "n2")
     (tmp_path / "go").touch()
-    await completed(large_desk, await large_desk.submit(command, tasks=2, nodes=2))
+    await completed(large_site_user, await large_site_user.submit(command, tasks=2, nodes=2))
     assert (federation.history()[-1]["outcome"], federation.history()[-1]["full"]) == ("Committed", 1)

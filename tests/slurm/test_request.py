@@ -13,11 +13,11 @@ from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
 from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES
 from umbel_operator.agent.federatedclient import ServerAddress
 
-from .desk import Desk
+from .user import SlurmUser
 
 pytestmark = pytest.mark.slurm
 
-# In place of python: says what it has. Of the step, as the controller has it.
+# Stands in for python. It prints its resources, and the controller's record of its step.
 RANK = """#!/bin/sh
 echo "rank $SLURM_PROCID: GPU $CUDA_VISIBLE_DEVICES"
 [ "$SLURM_PROCID" = 1 ] || scontrol show step "$SLURM_JOB_ID.$SLURM_STEP_ID"
@@ -36,20 +36,20 @@ def request(folder: Path, **limits: str) -> SlurmJob:
     return SlurmJob(client(resources={"limits": limits}), site, site.slurm, server, folder, {"PATH": PATH})
 
 
-async def test_every_rank_has_its_processors_and_a_gpu_of_its_own(large_desk: Desk, tmp_path: Path) -> None:
+async def test_every_rank_has_its_processors_and_a_gpu_of_its_own(large_site_user: SlurmUser, tmp_path: Path) -> None:
     made = request(tmp_path, **{"umbel.dev/nodes": "1", "umbel.dev/tasks": "2", "cpu": "2", "nvidia.com/gpu": "1"})
-    id = await large_desk.slurm.submit(made.script("t-1"), made.options("umbel-a", "umbel silo=a"))
-    _, found = await large_desk.until_phase(id, JobPhase.ENDED)
+    id = await large_site_user.slurm.submit(made.script("t-1"), made.options("umbel-a", "umbel silo=a"))
+    _, found = await large_site_user.until_phase(id, JobPhase.ENDED)
     said = (tmp_path / "client.log").read_text()
-    assert (found.reason, large_desk.nodes(id)) == ("Completed", 1), said
+    assert (found.reason, large_site_user.nodes(id)) == ("Completed", 1), said
     assert {"rank 0: GPU 0", "rank 1: GPU 1"} <= set(said.splitlines())
     assert "TresPerStep=cpu:4" in said, "srun knows that it is two for each, and binds them so"
     assert "TresPerTask=cpu:2,gres:gpu:1" in said
 
 
 @pytest.mark.parametrize("option", sorted(CLASHES))
-def test_what_a_site_may_not_add_is_what_sbatch_does_not_take(large_desk: Desk, option: str) -> None:
+def test_what_a_site_may_not_add_is_what_sbatch_does_not_take(large_site_user: SlurmUser, option: str) -> None:
     asked = ["--output=/dev/null", "--wrap=true", "--ntasks=1", "--cpus-per-task=1", "--gpus-per-task=1", "--mem=64M"]
-    large_desk.site.run("sbatch", *asked)
+    large_site_user.site.run("sbatch", *asked)
     with pytest.raises(SlurmError, match="mutually exclusive"):
-        large_desk.site.run("sbatch", *asked, f"--{option}=1")
+        large_site_user.site.run("sbatch", *asked, f"--{option}=1")

@@ -16,7 +16,7 @@ MOST = 50
 class Layout:
     name: str
     number: int
-    port: int  # of its API server on the host's loopback
+    port: int  # its API server listens there, on the host's loopback
 
     @property
     def folder(self) -> Path:

@@ -72,17 +72,19 @@ class Authority:
 
     def kubeconfig(self, path: Path, url: str, user: str, group: str | None = None) -> Path:
         certificate, key = self.issue(user, group=group)
-        who = {"client-certificate-data": _base64(certificate), "client-key-data": _base64(key)}
-        return write_kubeconfig(path, url, self.certificate, who)
+        credentials = {"client-certificate-data": _base64(certificate), "client-key-data": _base64(key)}
+        return write_kubeconfig(path, url, self.certificate, credentials)
 
 
-def write_kubeconfig(path: Path, url: str, authority: Path, who: dict[str, str], namespace: str = "default") -> Path:
+def write_kubeconfig(
+    path: Path, url: str, authority: Path, credentials: dict[str, str], namespace: str = "default"
+) -> Path:
     """JSON, which every reader of YAML reads."""
     content: dict[str, Any] = {
         "apiVersion": "v1",
         "kind": "Config",
         "clusters": [{"name": "it", "cluster": {"server": url, "certificate-authority-data": _base64(authority)}}],
-        "users": [{"name": "it", "user": who}],
+        "users": [{"name": "it", "user": credentials}],
         "contexts": [{"name": "it", "context": {"cluster": "it", "user": "it", "namespace": namespace}}],
         "current-context": "it",
     }

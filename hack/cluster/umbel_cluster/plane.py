@@ -151,7 +151,7 @@ class ControlPlane:
 
 
 def administrator(authority: Authority, address: str, port: int) -> Client:
-    """Of a control plane that has a kubeconfig already."""
+    """Returns an administrator's client for a control plane that has a kubeconfig already."""
     certificate, key = authority.issue(ADMINISTRATOR)
     return Client(address, port, authority.certificate, certificate, key)
 

@@ -28,7 +28,7 @@ def prepare(of: Layout) -> None:
 
 
 def commands(of: Layout) -> dict[str, list[str]]:
-    """Whoever is on this machine may use the database: nothing but the test's own jobs is in it."""
+    """Every user of this machine may use the database, which holds only the test's own jobs."""
     assert of.accounting is not None
     listen = ("--bind-address=127.0.0.1", f"--port={of.accounting[1]}", f"--socket={socket(of)}")
     pid = f"--pid-file={of.folder}/mariadbd.pid"

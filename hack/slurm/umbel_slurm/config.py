@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-GRACE_SECONDS = 10  # of a preempted job
+GRACE_SECONDS = 10  # the time that a preempted job has to end
 KILL_SECONDS = 5  # between TERM and KILL otherwise
 SILENCE_SECONDS = 10  # until a node that does not answer is down
 DEVICES = ("/dev/null", "/dev/zero")  # stand for a node's GPUs: every machine has them, and nobody can break them
@@ -15,7 +15,7 @@ DEVICES = ("/dev/null", "/dev/zero")  # stand for a node's GPUs: every machine h
 @dataclass(frozen=True)
 class Layout:
     """``cluster``: unlike that of every other site of the machine, as it marks what runs there. ``accounting``: the
-    ports of slurmdbd and of its database; none: nothing is remembered. ``gpus``: of each node, two at most.
+    ports of slurmdbd and of its database; none: nothing is remembered. ``gpus``: GPUs per node, two at most.
     ``forget_seconds``: how long the controller knows of a job that has ended."""
 
     cluster: str

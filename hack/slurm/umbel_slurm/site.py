@@ -26,7 +26,7 @@ MUNGE = "munged"
 class Site:
     """``name``: short; ``nodes``: how many slurmd; ``within``: words before every command, for a site in a network
     namespace of its own. They have to become the command itself, as `nsenter` does. ``accounting``: it has some.
-    ``more``: of the layout."""
+    ``more``: other fields of the layout."""
 
     def __init__(
         self, name: str, nodes: int = 1, *, within: Sequence[str] = (), accounting: bool = False, **more: Any
@@ -126,7 +126,7 @@ class Site:
         until(settled, f"{', '.join(nodes)} {state} ({self._daemons.tail(CONTROLLER, 3)})")
 
     def processes(self, job: str) -> list[int]:
-        """Of a job's steps, as long as they live: all that was started with its id in the environment."""
+        """Returns the living processes of a job's steps, which have the job's id in their environment."""
         ours = marked(f"SLURM_CLUSTER_NAME={self.layout.cluster}")
         return sorted(ours & marked(f"SLURM_JOB_ID={job}"))
 

@@ -20,9 +20,9 @@ updatesRejected:
   enabled: true
   for: 5m
   severity: warning
-  # Of all updates that arrived.
+  # The share of rejected updates among all that arrived.
   ratio: 0.2
-  # Over which it is counted; longer than a round.
+  # The time over which they are counted; longer than a round.
   window: 1h
 # UmbelWaitingForSilos: No round of fl_namespace/fl_job can open
 waitingForSilos:
@@ -34,7 +34,7 @@ checkpointOld:
   enabled: true
   for: 1m
   severity: critical
-  # Of the longest that a round of the job may be.
+  # The allowed age, in rounds of the longest possible duration.
   rounds: 2
 # UmbelJobFailed: fl_namespace/fl_job has failed
 jobFailed:

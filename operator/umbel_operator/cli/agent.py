@@ -48,7 +48,7 @@ for command in (
 @click.option(
     "--state-dir",
     type=click.Path(path_type=Path),
-    help="Of clients that are no pods, and of a silo that joined. Default: ~/.local/state/umbel/SILO.",
+    help="Folder for clients outside pods and for the keys from joining. Default: ~/.local/state/umbel/SILO.",
 )
 @click.option(
     "--hub-secret",

@@ -33,7 +33,7 @@ def model() -> None:
 
 
 @model.command("ls")
-@click.option("-A", "--all-namespaces", is_flag=True, help="Of every namespace.")
+@click.option("-A", "--all-namespaces", is_flag=True, help="List the volumes of all namespaces.")
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT

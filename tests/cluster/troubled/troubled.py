@@ -18,7 +18,7 @@ GREED = 2**30  # bytes; more than any pod here is to have
 class Troubled(umbel.Client):
     """config: ``hangs``, the silo whose `fit` never returns; ``slow``, the one whose `fit` goes on until WrapUp;
     ``exits``, the one whose process ends before it has joined; ``greedy``, the one that takes too much memory in round
-    ``greedyRound``. Of everybody's `fit`: ``steps``, and of each of them the ``pause`` and the ``work``, seconds of
+    ``greedyRound``. Every `fit` takes ``steps`` steps. ``pause`` and ``work`` are each step's seconds of
     sleep and of CPU time.
 
     ``head.rounds`` counts the rounds that a silo has trained in: as a private parameter, in that silo alone.

@@ -60,7 +60,7 @@ class Cluster(World):
                 yield Seen(words, uid, cpus, container["image"])
 
 
-class Desk(Machine):
+class ProcessSilo(Machine):
     def __init__(self, folder: Path, site: Object) -> None:
         super().__init__(folder, **site, process=PROCESS)
         self.starts: dict[str, StartProcess] = {}
@@ -98,14 +98,14 @@ def _uid(folder: Path) -> str:
     return folder.name.removeprefix(f"{NAME}-")
 
 
-KINDS: list[type[Cluster] | type[Desk] | type[Centre]] = [Cluster, Desk, Centre]
+KINDS: list[type[Cluster] | type[ProcessSilo] | type[Centre]] = [Cluster, ProcessSilo, Centre]
 
 # ---- what the silo allows
 
 TAG, ELSEWHERE = "registry.example.org/acme/ct:1", "evil.example.org/x@sha256:" + "0" * 64
 OTHER_IMAGE, AROUND = IMAGE[:-1] + "1", "registry.example.org/acme/../x@sha256:" + "0" * 64
 AMOUNTS = {"1": 1, "2": 2, "3": 3, "1Gi": 1, "4Gi": 4, "5Gi": 5}
-UNREADABLE = {"../x", "Hibernating", "many", "86400", AROUND}  # of any field
+UNREADABLE = {"../x", "Hibernating", "many", "86400", AROUND}  # invalid in any field
 BASE: Object = {
     "silo": "hospital-a",
     "policy": {

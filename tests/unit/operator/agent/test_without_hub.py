@@ -32,7 +32,7 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def running(tmp_path: Path, **policy: Any) -> tuple[World, FolderStore]:
-    """A silo with a running client, whose request is stored as approved. ``policy``: of the site file that the next
+    """A silo with a running client, whose request is stored as approved. ``policy``: in the site file that the next
     agent reads."""
     world, store = World(tmp_path, site_file(policy=MANUAL)), FolderStore(tmp_path)
     await store.write_requests(requests_text({NAME: request_of(client())}))

@@ -43,7 +43,7 @@ class Api:
     ("told", "refused"),
     [
         ([event(NOW + 1, "another error: earlier"), event(NOW + 9, SAID)], FORBIDDEN),
-        ([event(NOW - 60, SAID)], ""),  # of an earlier job of that name
+        ([event(NOW - 60, SAID)], ""),  # the Event is about an earlier job of that name
         ([], ""),
         (ApiError(403, "Forbidden", "events"), ""),  # the chart's role is of an earlier version
     ],

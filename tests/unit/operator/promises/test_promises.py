@@ -30,7 +30,7 @@ EXAMPLES = int(os.environ.get("UMBEL_EXAMPLES", "15"))
 CLOCKED = (controller, executor, handlers, loop, reader, silo_registry, model)
 SILOS = ("hospital-a", "hospital-b", "hospital-c", "hospital-d")
 JOBS = ("digits", "triton")
-DEADLINE = 900  # of every job
+DEADLINE = 900  # every job's activeDeadlineSeconds
 HUBS_OWN = ("FederatedJob", "Silo", "Event", "Lease")  # whose status, and which Events, it writes by right
 
 

@@ -56,7 +56,7 @@ def _now() -> Sequence[Panel]:
         ),
         number(
             "Round's deadline in",
-            "Of the open round's training or evaluation. Nothing while none is open.",
+            "The time left for the open round's training or evaluation. Empty while no round is open.",
             "s",
             Query(f"({by_job('fl_round_deadline_timestamp_seconds')} > 0) - time()"),
             steps=[(None, BAD), (0, "text")],
@@ -76,7 +76,7 @@ def _now() -> Sequence[Panel]:
         ),
         number(
             "First certificate ends in",
-            "Of the connected silos, and the server's own. Renewed at two thirds of their life.",
+            "Covers the connected silos and the server. Certificates are renewed at two thirds of their life.",
             "s",
             Query(f"{by_job('fl_silo_certificate_earliest_expiry_timestamp_seconds', 'min')} - time()", "silos"),
             Query(f"{by_job('fl_server_certificate_expiry_timestamp_seconds', 'min')} - time()", "server"),
@@ -166,7 +166,7 @@ def _members() -> Sequence[Panel]:
     return [
         graph(
             "Members",
-            "Of the job, by whether they are connected to its server.",
+            "The job's members, by whether they are connected to its server.",
             "none",
             Query(by_job("fl_silos", "max", "state"), "{{state}}"),
             stacked=True,
@@ -243,13 +243,13 @@ def _server() -> Sequence[Panel]:
         ),
         graph(
             "Memory",
-            "Of the server's process.",
+            "The memory that the server's process uses.",
             "bytes",
             Query(f"max(process_resident_memory_bytes and {OF_SERVER})", "resident"),
         ),
         graph(
             "Processor",
-            "Of the server's process, in cores.",
+            "The cores that the server's process uses.",
             "none",
             Query(f"sum(rate(process_cpu_seconds_total[$__rate_interval]) and {OF_SERVER})", "used"),
         ),

@@ -1,4 +1,4 @@
-"""A page's queries put to a Prometheus, with Grafana's variables filled in."""
+"""Sends a page's queries to a Prometheus, with Grafana's variables filled in."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Source:
-    """``url``: of the Prometheus; ``start``, ``end``: Unix time; ``step``: seconds between two points."""
+    """``url``: the address of Prometheus; ``start``, ``end``: Unix time; ``step``: seconds between two points."""
 
     url: str
     start: float
@@ -35,7 +35,7 @@ class Source:
     variables: Mapping[str, str]
 
     def lines(self, target: Mapping[str, Any]) -> list[Line]:
-        """Of one query; at the end of the range alone where the panel asks for an instant."""
+        """Returns the lines of one query. An instant query is evaluated only at the end of the range."""
         expr = target["expr"]
         for name, value in self.variables.items():
             expr = expr.replace(f"${name}", value)

@@ -38,7 +38,7 @@ class Answer:
         return [f"{cause.get('field')}: {cause['message']}" for cause in causes if NOT_CHECKED not in cause["message"]]
 
 
-class Asker:
+class ResourceWriter:
     """``namespace``: None for a cluster-scoped resource."""
 
     def __init__(self, kubeconfig: Path, plural: str, namespace: str | None = "default") -> None:
@@ -52,10 +52,10 @@ class Asker:
 
     def create(self, obj: Mapping[str, Any], *, dry_run: bool = True) -> Answer:
         """Refuses unknown fields, as kubectl does."""
-        return self._ask("POST", "", obj, dry_run)
+        return self._send("POST", "", obj, dry_run)
 
     def replace(self, obj: Mapping[str, Any], *, dry_run: bool = True) -> Answer:
-        return self._ask("PUT", f"/{obj['metadata']['name']}", obj, dry_run)
+        return self._send("PUT", f"/{obj['metadata']['name']}", obj, dry_run)
 
     def close(self) -> None:
         self._connection.close()
@@ -63,7 +63,7 @@ class Asker:
     def _connect(self) -> http.client.HTTPSConnection:
         return http.client.HTTPSConnection(str(self._url.hostname), self._url.port, context=self._tls, timeout=30)
 
-    def _ask(self, method: str, name: str, obj: Mapping[str, Any], dry_run: bool) -> Answer:
+    def _send(self, method: str, name: str, obj: Mapping[str, Any], dry_run: bool) -> Answer:
         path = f"{self._path}{name}?fieldValidation=Strict" + "&dryRun=All" * dry_run
         self._connection.request(method, path, json.dumps(_as_kubectl(obj)), {"Content-Type": "application/json"})
         response = self._connection.getresponse()
@@ -89,9 +89,9 @@ def _tls(cluster: Mapping[str, str], user: Mapping[str, str]) -> ssl.SSLContext:
 
 
 @contextlib.contextmanager
-def asking(kubeconfig: Path, plural: str, namespace: str | None = "default") -> Iterator[Asker]:
-    asker = Asker(kubeconfig, plural, namespace)
+def resource_writer(kubeconfig: Path, plural: str, namespace: str | None = "default") -> Iterator[ResourceWriter]:
+    writer = ResourceWriter(kubeconfig, plural, namespace)
     try:
-        yield asker
+        yield writer
     finally:
-        asker.close()
+        writer.close()

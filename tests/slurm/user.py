@@ -22,7 +22,7 @@ from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 PATIENCE = 240.0
 
 
-class Desk:
+class SlurmUser:
     def __init__(self, site: Site, folder: Path) -> None:
         self.site = site
         self.folder = folder
@@ -32,12 +32,12 @@ class Desk:
 
     @classmethod
     @contextlib.contextmanager
-    def at(cls, site: Site, folder: Path) -> Iterator[Desk]:
-        desk = cls(site, folder)
+    def at(cls, site: Site, folder: Path) -> Iterator[SlurmUser]:
+        user = cls(site, folder)
         try:
-            yield desk
+            yield user
         finally:
-            desk.leave()
+            user.leave()
 
     def leave(self) -> None:
         """The next test finds the site as this one did."""
