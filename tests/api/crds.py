@@ -10,6 +10,7 @@ from typing import Any
 
 from api.resource_writer import Answer
 from api.specs import put
+from manifests import job_manifest, silo_entries
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError
 
@@ -39,11 +40,11 @@ def applied(api: Api) -> Api:
 
 def job(name: str = "digits", **fields: Any) -> dict[str, Any]:
     """Returns a valid job whose fields are set by path: ``rounds__quorum=3``."""
-    silos = [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, 6)]
+    silos = silo_entries((f"silo-{n}" for n in range(1, 6)), "d")
     spec: dict[str, Any] = {"app": {"image": "a", "client": "a:b"}, "silos": silos}
     for path, value in fields.items():
         put(spec, tuple(path.split("__")), value)
-    return {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}
+    return job_manifest(name, spec)
 
 
 def words(answer: Answer) -> list[str]:

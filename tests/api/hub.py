@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from commands import umbel
+from manifests import job_manifest, silo_entries
 from umbel_cluster import charts, rest, tools
 from umbel_cluster.api import Api
 
@@ -59,17 +60,13 @@ class Operator:
 
 
 def manifest(name: str, silos: list[str], namespace: str = "default", **spec: Any) -> dict[str, Any]:
-    return {
-        "apiVersion": "umbel.dev/v1alpha1",
-        "kind": "FederatedJob",
-        "metadata": {"name": name, "namespace": namespace},
-        "spec": {
-            "app": {"image": "registry.local/umbel-digits:dev", "client": "client:app"},
-            "rounds": {"total": 5},
-            "silos": [{"name": silo, "dataset": "digits"} for silo in silos],
-            **spec,
-        },
+    sections = {
+        "app": {"image": "registry.local/umbel-digits:dev", "client": "client:app"},
+        "rounds": {"total": 5},
+        "silos": silo_entries(silos, "digits"),
+        **spec,
     }
+    return job_manifest(name, sections, namespace=namespace)
 
 
 def install(api: Api, silos: list[str]) -> None:

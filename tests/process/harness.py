@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 import psutil
 import yaml
+from manifests import job_manifest, silo_entries
 
 HERE = Path(__file__).parent
 APP = HERE / "app"
@@ -40,15 +41,10 @@ def manifest(silos: Sequence[str] = ("silo-1", "silo-2", "silo-3"), **spec: Any)
         "seed": 7,
         "rounds": {"total": 3, "timeoutSeconds": 120},
         "metrics": [{"name": "draw", "min": 0, "max": 1}],
-        "silos": [{"name": name, "dataset": f"data-of-{name}"} for name in silos],
+        "silos": silo_entries(silos, "data-of-{silo}"),
         **spec,
     }
-    return {
-        "apiVersion": "umbel.dev/v1alpha1",
-        "kind": "FederatedJob",
-        "metadata": {"name": "steered", "namespace": "default"},
-        "spec": sections,
-    }
+    return job_manifest("steered", sections, namespace="default")
 
 
 class Control:

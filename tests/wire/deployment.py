@@ -20,6 +20,7 @@ import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from manifests import job_manifest, silo_entries
 from prometheus_client.parser import text_string_to_metric_families
 
 from umbel.wire import pki
@@ -68,15 +69,10 @@ def manifest(silos: Sequence[str], **spec: Any) -> dict[str, Any]:
         },
         "evaluation": {"everyRounds": 0},
         "limits": {"maxAbs": 100},
-        "silos": [{"name": name, "dataset": "none"} for name in silos],
+        "silos": silo_entries(silos, "none"),
         **spec,
     }
-    return {
-        "apiVersion": "umbel.dev/v1alpha1",
-        "kind": "FederatedJob",
-        "metadata": {"name": JOB, "namespace": NAMESPACE},
-        "spec": sections,
-    }
+    return job_manifest(JOB, sections, namespace=NAMESPACE)
 
 
 def certify(authority: pki.Authority, directory: Path, names: Sequence[x509.GeneralName]) -> Credentials:

@@ -6,6 +6,8 @@ import json
 from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
+from manifests import job_manifest, silo_entries
+
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -20,10 +22,10 @@ def job(silos: int = 4, **spec: Any) -> FederatedJob:
     base: dict[str, Any] = {
         "app": {"client": "demo.client:app"},
         "rounds": {"total": 2, "timeoutSeconds": 100, "quorum": 3, **spec.pop("rounds", {})},
-        "silos": [{"name": f"s{i}", "dataset": "d"} for i in range(silos)],
+        "silos": silo_entries((f"s{i}" for i in range(silos)), "d"),
         **spec,
     }
-    manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "demo"}, "spec": base}
+    manifest = job_manifest("demo", base)
     return resolve(parse(manifest))
 
 

@@ -6,6 +6,8 @@ import io
 from pathlib import Path
 from typing import Any
 
+from manifests import job_manifest, silo_entries
+
 from umbel import job as manifest
 from umbel.job import FederatedJob
 from umbel.rounds.actions import RoundOutcomes
@@ -21,21 +23,13 @@ SILOS = ("hospital-a", "hospital-b", "hospital-c")
 
 
 def job(**model: Any) -> FederatedJob:
-    return manifest.resolve(
-        manifest.parse(
-            {
-                "apiVersion": "umbel.dev/v1alpha1",
-                "kind": "FederatedJob",
-                "metadata": {"name": "trial", "namespace": "oncology"},
-                "spec": {
-                    "app": {"client": "app:app"},
-                    "model": model,
-                    "metrics": [{"name": "accuracy", "min": 0, "max": 1}],
-                    "silos": [{"name": name, "dataset": "ct"} for name in SILOS],
-                },
-            }
-        )
-    )
+    sections = {
+        "app": {"client": "app:app"},
+        "model": model,
+        "metrics": [{"name": "accuracy", "min": 0, "max": 1}],
+        "silos": silo_entries(SILOS, "ct"),
+    }
+    return manifest.resolve(manifest.parse(job_manifest("trial", sections, namespace="oncology")))
 
 
 def record(round: int = 1, **changes: Any) -> RoundRecord:

@@ -7,6 +7,8 @@ import math
 from dataclasses import replace
 from typing import Any
 
+from manifests import job_manifest, silo_entries
+
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
 from umbel_operator.digest import AppliedDigest, stored
@@ -29,15 +31,11 @@ SETTINGS = HubSettings()
 def federated_job(**spec: Any) -> Object:
     whole = {
         "app": {"client": "digits.client:app", "image": "registry.example.org/digits:1"},
-        "silos": [{"name": name, "dataset": "digits"} for name in SILOS],
+        "silos": silo_entries(SILOS, "digits"),
         "rounds": {"total": 3, "updates": 3, "quorum": 3},
     }
-    return {
-        "apiVersion": "umbel.dev/v1alpha1",
-        "kind": "FederatedJob",
-        "metadata": {"name": "digits", "namespace": "default", "uid": UID, "generation": 1},
-        "spec": {name: value for name, value in {**whole, **spec}.items() if value is not None},
-    }
+    sections = {name: value for name, value in {**whole, **spec}.items() if value is not None}
+    return job_manifest("digits", sections, namespace="default", uid=UID, generation=1)
 
 
 def record(number: int, **more: Any) -> Object:

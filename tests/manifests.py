@@ -1,0 +1,21 @@
+"""Builds the manifests of FederatedJobs. Each group of tests adds its own defaults."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+
+def job_manifest(name: str, spec: dict[str, Any], **metadata: Any) -> dict[str, Any]:
+    """Returns the manifest unchecked, so that it may be invalid."""
+    return {
+        "apiVersion": "umbel.dev/v1alpha1",
+        "kind": "FederatedJob",
+        "metadata": {"name": name, **metadata},
+        "spec": spec,
+    }
+
+
+def silo_entries(names: Iterable[str], dataset: str) -> list[dict[str, Any]]:
+    """Returns ``spec.silos``. In ``dataset``, ``{silo}`` stands for the silo's name."""
+    return [{"name": name, "dataset": dataset.format(silo=name)} for name in names]
