@@ -2,11 +2,11 @@
 
     python benchmarks/virtual.py [--rounds N] [--profile]
 
-The example `synthetic`, 1,000 clients a round, without evaluation. The lines are measured in turns, a round each, so
-that other work on the machine falls on all of them: 15 million clients, 15 thousand clients, and only the training of
-1,000 clients, without engine, checks and sum. Then the first line with SCAFFOLD, which keeps something for each client,
-and with two processes. The numbers are medians of a round; ``CPU ms`` is that of this process alone. ``--profile`` says
-where the first line's time goes.
+The example `synthetic`, 1,000 clients a round, without evaluation. Clients are eligible by the hour, and rest after a
+round. The lines are measured in turns, a round each, so that other work on the machine falls on all of them: 15 million
+clients, 15 thousand clients, and only the training of 1,000 clients, without engine, checks and sum. Then the first
+line with SCAFFOLD, which keeps something for each client, and with two processes. The numbers are medians of a round;
+``CPU ms`` is that of this process alone. ``--profile`` says where the first line's time goes.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from umbel.simulation.work import Work
 
 EXAMPLE = Path(__file__).parents[1] / "examples" / "synthetic"
 COHORT = 1000
+DEVICE = {"seconds": 30, "eligible": [0.5] * 6 + [0.3] * 18, "restHours": 0.01}  # 15,000 clients are enough for it
 MOST = 500  # rounds
 
 
@@ -38,7 +39,7 @@ def simulator(population: int, workers: int = 1, **spec: object) -> Simulator:
     spec["rounds"] = job.spec.rounds.model_copy(update={"total": MOST})
     spec["evaluation"] = job.spec.evaluation.model_copy(update={"every_rounds": 0})
     job = job.model_copy(update={"spec": job.spec.model_copy(update=spec)})
-    plan = prepare(job, read(EXAMPLE), {"population": population, "cohort": COHORT})
+    plan = prepare(job, read(EXAMPLE), {"population": population, "cohort": COHORT, "device": DEVICE})
     app = load_client(job.spec.app.client, [str(EXAMPLE)])
     made = create_simulator(app, plan, Path("."), print, Machines(workers, source=str(EXAMPLE)))
     assert isinstance(made, Simulator)

@@ -98,19 +98,8 @@ class Population(Membership):
         if self._presence is None:
             drawn = generator.sample(range(self._size), min(self._size, count + len(busy)))
             return [number for number in drawn if self._name(number) not in busy][:count] if busy else drawn
-        asked: set[int] = set()
-        found: list[int] = []
-        while len(found) < count and len(asked) < self._size:
-            if 2 * len(asked) > self._size:  # most of what would be drawn was asked already
-                rest = [client for client in range(self._size) if client not in asked]
-                generator.shuffle(rest)
-            else:
-                rest = [generator.randrange(self._size)]
-            for client in rest:
-                if client not in asked and len(found) < count:
-                    asked.add(client)
-                    if self._presence.is_there(client) and self._name(client) not in busy:
-                        found.append(client)
+        there = self._presence.is_there
+        found = draw(self._size, count, generator, lambda n: there(n) and not (busy and self._name(n) in busy))
         self._presence.selected(found)
         return found
 
@@ -119,6 +108,24 @@ class Population(Membership):
         at_work = {silo: self.sessions[silo] for silo in busy if silo in self.sessions}
         self.sessions = at_work | {silo: Session(SESSION, examples) for silo, examples in cohort.items()}
         self._absent_since.clear()
+
+
+def draw(size: int, count: int, generator: random.Random, is_there: Callable[[int], bool]) -> list[int]:
+    """Returns ``count`` different numbers below ``size`` that are there, or all of them if there are fewer."""
+    asked: set[int] = set()
+    found: list[int] = []
+    while len(found) < count and len(asked) < size:
+        if 2 * len(asked) > size:  # most of what would be drawn was asked already
+            rest = [client for client in range(size) if client not in asked]
+            generator.shuffle(rest)
+        else:
+            rest = [generator.randrange(size)]
+        for client in rest:
+            if client not in asked and len(found) < count:
+                asked.add(client)
+                if is_there(client):
+                    found.append(client)
+    return found
 
 
 def panel_of(size: int, count: int, seed: int) -> list[int]:

@@ -7,7 +7,7 @@ day. A device that was selected is left alone for a while.
 from __future__ import annotations
 
 import hashlib
-from collections import deque
+import heapq
 from collections.abc import Callable, Iterable, Sequence
 
 HOUR = 3600.0
@@ -22,9 +22,9 @@ class Presence:
         self._eligible = eligible
         self._rest = rest
         self._seed = seed
-        self._clock = clock
+        self.clock = clock
         self._resting: set[int] = set()
-        self._rested: deque[tuple[float, int]] = deque()  # when each of them has rested, the first one first
+        self._rested: list[tuple[float, int]] = []  # a heap: when each of them has rested
 
     def count(self, size: int) -> int:
         """Returns about how many of ``size`` clients can be selected now."""
@@ -38,20 +38,22 @@ class Presence:
         share = self._share()
         if share >= 1.0:
             return True
-        hour = int(self._clock() // HOUR)
+        hour = int(self.clock() // HOUR)
         digest = hashlib.blake2b(f"{self._seed}/{client}/{hour}".encode(), digest_size=7).digest()
         return int.from_bytes(digest, "little") / 2**56 < share
 
     def selected(self, clients: Iterable[int]) -> None:
         if self._rest > 0.0:
-            until = self._clock() + self._rest
             for client in clients:
-                self._resting.add(client)
-                self._rested.append((until, client))
+                self.away(client, self._rest)
+
+    def away(self, client: int, seconds: float) -> None:
+        self._resting.add(client)
+        heapq.heappush(self._rested, (self.clock() + seconds, client))
 
     def _share(self) -> float:
-        return self._eligible[int(self._clock() // HOUR) % len(self._eligible)] if self._eligible else 1.0
+        return self._eligible[int(self.clock() // HOUR) % len(self._eligible)] if self._eligible else 1.0
 
     def _wake(self) -> None:
-        while self._rested and self._rested[0][0] <= self._clock():
-            self._resting.discard(self._rested.popleft()[1])
+        while self._rested and self._rested[0][0] <= self.clock():
+            self._resting.discard(heapq.heappop(self._rested)[1])

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from umbel.rounds.actions import SendTask
-from umbel.rounds.presence import HOUR, Presence
-from umbel.simulation.settings import Device, Plan
+from umbel.simulation.settings import Plan
 from umbel.values import value
 
 
@@ -83,10 +82,3 @@ class Devices:
         """Returns two independent random numbers from 0 to 1."""
         digest = hashlib.blake2b(f"{self._seed}/{what}".encode(), digest_size=14).digest()
         return int.from_bytes(digest[:7], "little") / 2**56, int.from_bytes(digest[7:], "little") / 2**56
-
-
-def presence_of(device: Device, seed: int, clock: Callable[[], float]) -> Presence | None:
-    """Returns None if every device can be selected at any time."""
-    if device.eligible is None and device.rest_hours == 0.0:
-        return None
-    return Presence(device.eligible or (), device.rest_hours * HOUR, seed=seed, clock=clock)

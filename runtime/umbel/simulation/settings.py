@@ -185,7 +185,10 @@ def prepare(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, An
         except TraceError as error:
             raise JobError([Fault(f"{field('device.trace')}: {file}", *error.args)]) from None
     faults = [
-        *(Fault(field(it.field), it.fault, it.remedy) for it in (*_misfits(plan), *_beside_trace(plan))),
+        *(
+            Fault(field(it.field), it.fault, it.remedy)
+            for it in (*_misfits(plan), *_beside_trace(plan), *_beside_pool(plan))
+        ),
         *_unsupported(plan),
     ]
     if faults:
@@ -289,6 +292,18 @@ def _beside_trace(plan: Plan) -> Iterator[Fault]:
         for name in ("seconds", "spread", *(["mbit"] if plan.trace.mbit else [])):
             if getattr(plan.device, name):
                 yield Fault(f"device.{name}", "is given, but device.trace says that for each device", "leave one out")
+
+
+def _beside_pool(plan: Plan) -> Iterator[Fault]:
+    """Yields a fault for each setting that the job's pool would override."""
+    if (pool := plan.job.spec.pool) is None:
+        return
+    if (cohort := plan.job.spec.rounds.updates or 0) > pool.waiting:
+        yield Fault("cohort", f"{cohort} is more than spec.pool.waiting ({pool.waiting})", "lower it, or raise that")
+    if plan.settings.evaluators:
+        yield Fault("evaluators", "is given, but in a pool as many evaluate as train", "leave it out")
+    if plan.device.rest_hours:
+        yield Fault("device.restHours", "is given, but the job has a pool", "use spec.pool.restSeconds")
 
 
 def _unsupported(plan: Plan) -> Iterator[Fault]:

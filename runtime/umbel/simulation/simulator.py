@@ -21,13 +21,14 @@ from umbel.manifest.rules import SIMULATED
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.engine import Engine
-from umbel.rounds.population import SESSION, Population
+from umbel.rounds.population import SESSION
 from umbel.rounds.view import View
 from umbel.server.round_record import RoundRecord
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import Clients
-from umbel.simulation.devices import Devices, Visit, presence_of
+from umbel.simulation.devices import Devices, Visit
 from umbel.simulation.errands import Errands, Task
+from umbel.simulation.members import members_of
 from umbel.simulation.methods import Method
 from umbel.simulation.received import Received, Reception
 from umbel.simulation.records import Records
@@ -87,14 +88,7 @@ class Simulator:
         takes_partial = rounds.partial_updates != "Refuse"
         self._devices = Devices(plan, takes_partial=takes_partial, down=received, up=sent)
         self._records = Records(received, sent, up.nbytes - sent, floors_of(job))
-        members = Population(
-            plan.population,
-            name=plan.name,
-            examples=clients.examples,
-            panel=plan.evaluators,
-            seed=job.spec.seed,
-            presence=presence_of(plan.device, job.spec.seed, lambda: self.now),
-        )
+        members = members_of(clients, lambda: self.now)
         self._engine = Engine(job, epoch=EPOCH, snapshot=None, members=members, now=0.0)
         self._tasks: list[do.SendTask] = []
         self._answers: deque[Callable[[], ev.Event]] = deque()

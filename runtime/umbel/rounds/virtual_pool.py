@@ -1,0 +1,75 @@
+"""The members of a simulated job with ``spec.pool``: a server's `Pool`, at which virtual devices arrive.
+
+The pool decides who stays, who is selected, and for how long a device is sent away. This module plays the devices.
+Before each round as many arrive as the pace aims at, or as fill the free places, so the cost does not depend on the
+population. They are drawn from those that are eligible and were not told to stay away.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Collection, Sequence
+
+from umbel.job import FederatedJob
+from umbel.rounds.pool import ARRIVALS, Pool
+from umbel.rounds.population import SESSION, draw
+from umbel.rounds.presence import Presence
+
+
+class VirtualPool(Pool):
+    """``size``, ``name``, ``examples``: see `Population`. ``timed``: rounds take virtual time. If they take none, a
+    device that found no place may come again at once, because its time would never come."""
+
+    def __init__(
+        self,
+        job: FederatedJob,
+        size: int,
+        *,
+        name: Callable[[int], str],
+        examples: Callable[[Sequence[str]], Sequence[int]],
+        presence: Presence,
+        timed: bool,
+    ) -> None:
+        spec, pool = job.spec, job.spec.pool
+        assert pool is not None
+        updates, waiting = spec.rounds.updates or 1, min(size, pool.waiting)
+        super().__init__(pool.name, updates=updates, waiting=waiting, rest=pool.rest_seconds, seed=spec.seed, now=0.0)
+        self._size = size
+        self._name = name
+        self._count = examples
+        self._presence = presence
+        self._timed = timed
+        self._arrivals = random.Random(f"{spec.seed}/arrivals")
+        self._numbers: dict[str, int] = {}  # of the connected devices
+        self._arrive(())
+
+    def is_member(self, silo: str) -> bool:
+        return True
+
+    def send_to_rest(self, busy: Collection[str]) -> None:
+        super().send_to_rest(busy)
+        self._stay_away(heeded=True)
+        for silo in [silo for silo in self.sessions if silo not in busy]:
+            if not self._presence.is_there(self._numbers[silo]):
+                self.leave(silo, SESSION, self._presence.clock())
+        self._arrive(busy)
+
+    def _arrive(self, busy: Collection[str]) -> None:
+        def may_come(number: int) -> bool:
+            silo = self._name(number)
+            return silo not in self.sessions and silo not in busy and self._presence.is_there(number)
+
+        wanted = max(ARRIVALS * self._updates, self._waiting - len(self.sessions))
+        count = min(wanted, self._presence.count(self._size) - len(self.sessions))
+        come = {self._name(number): number for number in draw(self._size, count, self._arrivals, may_come)}
+        self._numbers |= come
+        for silo, examples in zip(come, self._count(list(come)) if come else (), strict=True):
+            self.join(silo, SESSION, examples)
+        self._stay_away(heeded=self._timed)
+        self._numbers = {silo: self._numbers[silo] for silo in self.sessions}
+
+    def _stay_away(self, *, heeded: bool) -> None:
+        """Takes what the pool has told the devices that it sent away."""
+        for told in self.take_dismissed():
+            if heeded:
+                self._presence.away(self._numbers[told.silo], told.away)

@@ -1,0 +1,30 @@
+"""Makes the members of a simulated job, from which the round engine selects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from umbel.rounds.membership import Membership
+from umbel.rounds.population import Population
+from umbel.rounds.presence import HOUR, Presence
+from umbel.rounds.virtual_pool import VirtualPool
+from umbel.simulation.clients import Clients
+
+
+def members_of(clients: Clients, clock: Callable[[], float]) -> Membership:
+    """``clock``: returns the virtual time."""
+    plan, device, seed = clients.plan, clients.plan.device, clients.plan.job.spec.seed
+    presence = Presence(device.eligible or (), device.rest_hours * HOUR, seed=seed, clock=clock)
+    if plan.job.spec.pool:
+        timed = plan.typical_seconds > 0
+        return VirtualPool(
+            plan.job, plan.population, name=plan.name, examples=clients.examples, presence=presence, timed=timed
+        )
+    return Population(
+        plan.population,
+        name=plan.name,
+        examples=clients.examples,
+        panel=plan.evaluators,
+        seed=seed,
+        presence=presence if device.eligible or device.rest_hours else None,
+    )
