@@ -1,4 +1,4 @@
-"""Makes the page of a comparison: a table, and a chart of each metric."""
+"""Makes the page of a comparison: a table, and charts of each metric against rounds and costs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from umbel.cli import report_charts
-from umbel.cli.comparison import Target, Variant, curve, failures, metric_names, table
+from umbel.cli.comparison import Column, Target, Variant, costs, curve, failures, metric_names, spent, table
 from umbel.cli.report_charts import Series
 from umbel.cli.report_parts import figure, header, page, section
 from umbel.cli.report_parts import table as html_table
@@ -33,21 +33,32 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
 
 
 def _curves(variants: Sequence[Variant]) -> Iterator[str]:
-    figures = []
-    for metric in metric_names(variants):
-        series = [_series(variant, f"c-variant-{n}", metric) for n, variant in enumerate(variants, 1)]
-        series = [s for s in series if s.points]
-        if series:
-            figures.append(figure(metric, report_charts.lines(series), [(s.name, s.css) for s in series]))
+    figures = [
+        shown
+        for metric in metric_names(variants)
+        for cost in (None, *costs())
+        if (shown := _figure(variants, metric, cost))
+    ]
     if figures:
-        note = "Means over the seeds, by round. The bands reach from the lowest to the highest seed."
+        note = "Means over the seeds. The bands reach from the lowest to the highest seed."
         yield section("Learning curves", note, figures)
 
 
-def _series(variant: Variant, css: str, metric: str) -> Series:
-    values = list(curve(variant.runs, metric))
-    means = [(round, statistics.fmean(of)) for round, of in values]
-    band = [(round, min(of), max(of)) for round, of in values] if len(variant.runs) > 1 else []
+def _figure(variants: Sequence[Variant], metric: str, cost: Column | None) -> str:
+    """Draws a metric against a cost, or against the rounds. Returns "" if there is nothing to show."""
+    series = [_series(variant, f"c-variant-{n}", metric, cost) for n, variant in enumerate(variants, 1)]
+    series = [s for s in series if s.points and (cost is None or s.points[-1][0] > 0)]
+    if not series:
+        return ""
+    chart = report_charts.lines(series, cost.unit if cost else None)
+    return figure(f"{metric} by {cost.title if cost else 'round'}", chart, [(s.name, s.css) for s in series])
+
+
+def _series(variant: Variant, css: str, metric: str, cost: Column | None) -> Series:
+    places = spent(variant.runs, cost) if cost else {}
+    values = [(places.get(round, round), of) for round, of in curve(variant.runs, metric)]
+    means = [(x, statistics.fmean(of)) for x, of in values]
+    band = [(x, min(of), max(of)) for x, of in values] if len(variant.runs) > 1 else []
     return Series(variant.name, css, means, band)
 
 

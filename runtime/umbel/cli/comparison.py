@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import statistics
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import accumulate
 
 from umbel.cli.footprint import footprint
 from umbel.cli.records import Record, final
@@ -123,13 +125,30 @@ def curve(runs: Sequence[Run], metric: str) -> Iterator[tuple[int, list[float]]]
             yield round, [line[round] for line in going]
 
 
+def costs() -> list[Column]:
+    return [
+        Column("simulated time", _seconds, in_seconds),
+        Column("bytes moved", _bytes, in_bytes),
+        Column("CO2e", _grams, in_grams),
+    ]
+
+
+def spent(runs: Sequence[Run], cost: Column) -> dict[int, float]:
+    """Returns what was spent up to each round, with abandoned attempts. A round costs its mean over the runs that got
+    so far."""
+    rounds: dict[int, dict[int, float]] = defaultdict(lambda: defaultdict(float))
+    for place, run in enumerate(runs):
+        for record in run.records:
+            rounds[record.round][place] += cost.measure(replace(run, records=[record])) or 0.0
+    means = (statistics.fmean(rounds[round].values()) for round in sorted(rounds))
+    return dict(zip(sorted(rounds), accumulate(means), strict=True))
+
+
 def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[Column]:
     for name in metric_names(variants):
         yield Column(name, partial(_final, name), number)
     yield Column("rounds", _rounds, _count)
-    yield Column("simulated time", _seconds, in_seconds)
-    yield Column("bytes moved", _bytes, in_bytes)
-    yield Column("CO2e", _grams, in_grams)
+    yield from costs()
     if target:
         yield Column(f"rounds to {target}", partial(_to, target, _rounds), _count, ratio=True)
         yield Column(f"time to {target}", partial(_to, target, _seconds), in_seconds, ratio=True)

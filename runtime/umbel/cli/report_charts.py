@@ -24,8 +24,8 @@ class Series:
 
     name: str
     css: str
-    points: Sequence[tuple[int, float]]
-    band: Sequence[tuple[int, float, float]] = ()
+    points: Sequence[tuple[float, float]]
+    band: Sequence[tuple[float, float, float]] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,13 +45,14 @@ class Frame:
         return HEIGHT - BOTTOM - (value - self.y0) / ((self.y1 - self.y0) or 1.0) * (HEIGHT - TOP - BOTTOM)
 
 
-def lines(series: Sequence[Series]) -> str:
-    """Draw each series as a line. The y axis covers the range of the data."""
+def lines(series: Sequence[Series], unit: Callable[[float], str] | None = None) -> str:
+    """Draw each series as a line. The y axis covers the range of the data. ``unit``: writes an x that is no round."""
     xs = [x for s in series for x, _ in s.points]
     ys = [y for s in series for _, y in s.points] + [y for s in series for _, *ends in s.band for y in ends]
     ticks = nice_ticks(min(ys), max(ys))
     frame = Frame(WIDTH, min(xs), max(xs), min(ticks[0], *ys), max(ticks[-1], *ys))
-    body = [*_y_axis(frame, ticks, number), *_round_axis(frame, min(xs), max(xs))]
+    below = _x_axis(frame, unit) if unit else _round_axis(frame, int(min(xs)), int(max(xs)))
+    body = [*_y_axis(frame, ticks, number), *below]
     body += [_band(frame, s) for s in series if s.band]
     for s in reversed(series):  # the first one is drawn on top
         points = thin(s.points)
@@ -59,7 +60,8 @@ def lines(series: Sequence[Series]) -> str:
         body.append(f'<polyline class="line {s.css}" points="{path}"/>')
         dots = points if len(points) <= 60 else points[-1:]
         for x, y in dots:
-            tip = html.escape(f"round {x}: {s.name} {y:.4g}")
+            place = unit(x) if unit else f"round {x}"
+            tip = html.escape(f"{place}: {s.name} {y:.4g}")
             at = f'cx="{frame.x(x):.1f}" cy="{frame.y(y):.1f}" r="2.5"'
             body.append(f'<circle class="dot {s.css}" {at}><title>{tip}</title></circle>')
     return _svg(WIDTH, body)
@@ -144,6 +146,13 @@ def _y_axis(frame: Frame, ticks: Sequence[float], unit: Callable[[float], str]) 
         y = frame.y(tick)
         yield f'<line class="grid" x1="{LEFT}" x2="{frame.width - RIGHT}" y1="{y:.1f}" y2="{y:.1f}"/>'
         yield f'<text x="{LEFT - 8}" y="{y + 3.5:.1f}" text-anchor="end">{html.escape(unit(tick))}</text>'
+
+
+def _x_axis(frame: Frame, unit: Callable[[float], str]) -> Iterator[str]:
+    for tick in nice_ticks(frame.x0, frame.x1) if frame.x1 > frame.x0 else [frame.x0]:
+        if frame.x0 <= tick <= frame.x1:
+            anchor = "end" if frame.x(tick) > frame.width - 2 * RIGHT else "middle"
+            yield f'<text x="{frame.x(tick):.1f}" y="{HEIGHT - 6}" text-anchor="{anchor}">{unit(tick)}</text>'
 
 
 def _round_axis(frame: Frame, first: int, last: int) -> Iterator[str]:

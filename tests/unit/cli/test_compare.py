@@ -99,7 +99,8 @@ def test_jobs_are_shown_side_by_side(folder: Path, capsys: pytest.CaptureFixture
 
     page = (out / "comparison.html").read_text()
     assert "<td>0.82 ± 0.01</td>" in page
-    assert page.count("<polyline") == page.count("<polygon") == 4  # two metrics of two variants
+    assert page.count("<polyline") == page.count("<polygon") == 16  # two metrics of two variants, in four ways
+    assert all(f"accuracy by {x}" in page for x in ("round", "simulated time", "bytes moved", "CO2e"))
     assert page.count("<a href=") == 6
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from umbel.cli.compare_jobs import names
 from umbel.cli.compare_page import MOST_VARIANTS
-from umbel.cli.comparison import Run, Target, _grams, curve, ratio, summary
+from umbel.cli.comparison import Run, Target, _grams, costs, curve, ratio, spent, summary
 from umbel.cli.records import Record
 from umbel.cli.report_charts import number
 from umbel.cli.report_style import STYLE
@@ -65,6 +65,13 @@ def test_a_run_that_ends_early_leaves_the_curve_without_a_step() -> None:
     runs = [evaluated({2: 8.0, 4: 6.0, 5: 1.0}), evaluated({2: 6.0, 4: 4.0, 6: 3.0})]
     assert list(curve(runs, "loss")) == [(2, [8.0, 6.0]), (4, [6.0, 4.0]), (6, [3.0])]
     assert list(curve(runs, "accuracy")) == []
+
+
+def test_costs_add_up_over_the_rounds_with_abandoned_attempts() -> None:
+    once = Run(1, [Record(1, 1, True, bytes_up=10), Record(2, 1, True, bytes_up=5)], "")
+    twice = Run(2, [Record(1, 1, False, bytes_up=20), Record(1, 2, True, bytes_up=10)], "")
+    _, moved, _ = costs()
+    assert spent([once, twice], moved) == {1: 20, 2: 25}
 
 
 def test_a_baseline_has_no_server() -> None:
