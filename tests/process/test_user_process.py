@@ -45,3 +45,33 @@ def test_code_that_always_crashes_fails_its_silo(run: Run) -> None:
     run.control.end("fit.5.silo-1")
     run.complete()
     assert "the process of the client's code died 5 times in a row; the last one was killed by SIGSEGV" in run.said()
+
+
+LOADING = """
+import torch
+from torch.utils.data import DataLoader
+import umbel
+
+def train(model, batches):
+    for numbers in batches:
+        model.weight.data += numbers.sum()
+
+def evaluate(model, batches):
+    return {"loss": model.weight.item() / sum(len(numbers) for numbers in batches)}
+
+def examples(ctx):
+    numbers = torch.ones(100, 1)
+    lasting = DataLoader(numbers, 10, shuffle=True, num_workers=2, persistent_workers=True)
+    return lasting, DataLoader(numbers, 50, num_workers=1)
+
+app = umbel.torch.federate(lambda: torch.nn.ParameterDict({"weight": torch.zeros(1)}), train, evaluate, examples)
+"""
+
+
+@pytest.mark.frameworks
+def test_loaders_of_torch_have_workers(run: Run) -> None:
+    """Some stay from round to round, and others are forked for each evaluation."""
+    (run.job.parent / "loading.py").write_text(LOADING)
+    alone = {"minCohort": 1, "allowSmallCohort": True}
+    run.start(manifest(SILOS[:1], app={"client": "loading:app"}, privacy=alone, metrics=[])).complete()
+    assert [record["evaluate"]["loss"] for record in run.history()] == [1, 2, 3], run.client_log("silo-1")

@@ -17,6 +17,7 @@ from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.process import Died, Fault, Process, Start, start
 from umbel.client.usercode.requests import Job, Setup
+from umbel.wire import address
 from umbel.wire.credentials import Credentials
 
 log = logging.getLogger("umbel.client")
@@ -92,7 +93,7 @@ async def follow(setup: Setup, place: Place, credentials: Credentials, start: St
         if (await receive(reader))["kind"] != "welcome":
             raise ChannelError("rank 0 does not welcome this rank")
         log.info("rank %d of %d: ready", place.rank, place.size)
-        rendezvous = f"tcp://{host}:{addresses.free_port}"
+        rendezvous = f"tcp://{address.join(host, addresses.free_port)}"
         process = Process(replace(setup, place=astuple(place), rendezvous=rendezvous), start)
         await Follower(process, reader, writer).serve()
     except ChannelError as error:

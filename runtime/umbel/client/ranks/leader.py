@@ -28,6 +28,7 @@ from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import Died, Fault, Process, Start, start
 from umbel.client.usercode.requests import Declined, Job, Message, Setup, to_message
 from umbel.errors import UmbelError
+from umbel.wire import address
 from umbel.wire.credentials import Credentials
 
 Result = TypeVar("Result")
@@ -251,7 +252,7 @@ async def meet(
     state = Path(setup.state)
     found = meeting.hosts(place, own_host)
     port = meeting.free_port(own_host)
-    rendezvous = f"tcp://{_reachable(found)}:{port}"
+    rendezvous = f"tcp://{address.join(_reachable(found), port)}"
     leader = Leader(Process(replace(setup, place=astuple(place), rendezvous=rendezvous), start), place)
     meeting.remove_old_addresses(state)
     everybody = asyncio.Event()

@@ -2,22 +2,35 @@
 
 from __future__ import annotations
 
+import json
+import math
 from collections.abc import Mapping
 from pathlib import Path
 
 import numpy as np
-from safetensors.numpy import load, save
 
 from umbel.client.usercode import memory
 from umbel.wire.layout import Array
 
 
 def put(descriptor: int, arrays: Mapping[str, Array]) -> int:
-    """Writes the arrays to shared memory. Returns their size in bytes."""
-    data = save({name: np.ascontiguousarray(array) for name, array in arrays.items()}) if arrays else b""
+    """Writes the arrays to shared memory. Returns their size in bytes.
+
+    A line of JSON describes them, and their values follow. safetensors reads bfloat16 only from files.
+    """
+    header = json.dumps([(name, array.dtype.name, array.shape) for name, array in arrays.items()])
+    data = b"".join([header.encode(), b"\n", *(array.tobytes() for array in arrays.values())]) if arrays else b""
     memory.grow(descriptor, len(data))
     memory.view(descriptor, len(data))[:] = np.frombuffer(data, np.uint8)
     return len(data)
+
+
+def _read(data: bytes) -> dict[str, Array]:
+    arrays, offset = {}, data.index(b"\n") + 1
+    for name, dtype, shape in json.loads(data[:offset]):
+        arrays[name] = np.frombuffer(data, dtype, math.prod(shape), offset).reshape(shape).copy()
+        offset += arrays[name].nbytes
+    return arrays
 
 
 class ReceivedState:
@@ -28,7 +41,7 @@ class ReceivedState:
         self._arrays: dict[str, Array] = {}
 
     def take(self, size: int) -> None:
-        self._arrays = load(memory.view(self._descriptor, size).tobytes()) if size else {}
+        self._arrays = _read(memory.view(self._descriptor, size).tobytes()) if size else {}
 
     def has_private(self) -> bool:
         return True
