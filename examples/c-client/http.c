@@ -42,6 +42,7 @@ static bool prepare(struct http *http, struct request *request, const struct cre
     curl_easy_setopt(easy, CURLOPT_SSLCERT, credentials->certificate);
     curl_easy_setopt(easy, CURLOPT_SSLKEY, credentials->key);
     curl_easy_setopt(easy, CURLOPT_CAINFO, credentials->authorities);
+    curl_easy_setopt(easy, CURLOPT_CAPATH, NULL); /* not those of the system as well */
     curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(easy, CURLOPT_CONNECTTIMEOUT, (long)CONNECT_SECONDS);
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
@@ -49,15 +50,30 @@ static bool prepare(struct http *http, struct request *request, const struct cre
     return true;
 }
 
+bool draw_name(char name[NAME]) {
+    uint8_t drawn[NAME / 2];
+    if (RAND_bytes(drawn, sizeof drawn) != 1) {
+        return false;
+    }
+    for (size_t i = 0; i < sizeof drawn; i++) {
+        snprintf(name + 2 * i, 3, "%02x", drawn[i]);
+    }
+    return true;
+}
+
 bool http_open(struct http *http, const char *address, const char *name, const struct credentials *credentials) {
-    char route[URL];
+    char route[URL], device[URL];
     const char *port = strrchr(address, ':');
     *http = (struct http){.multi = curl_multi_init()};
     snprintf(http->base, URL, "https://%s%s/v1", name, port != NULL ? port : "");
     snprintf(route, URL, "::%s", address);
     http->address = curl_slist_append(NULL, route);
     http->headers = curl_slist_append(NULL, "Content-Type: application/octet-stream");
-    return http->multi != NULL && http->address != NULL && http->headers != NULL &&
+    /* The server reads this name only if the certificate is that of a pool. */
+    snprintf(device, URL, "Umbel-Device: ");
+    const bool named = http->headers != NULL && draw_name(device + strlen(device)) &&
+                       curl_slist_append(http->headers, device) != NULL;
+    return http->multi != NULL && http->address != NULL && named &&
            prepare(http, &http->question, credentials) && prepare(http, &http->call, credentials);
 }
 
@@ -164,6 +180,15 @@ void http_drop(struct http *http) {
     if (http->question.running) {
         curl_multi_remove_handle(http->multi, http->question.easy);
         http->question.running = false;
+    }
+}
+
+void http_hang_up(struct http *http) {
+    CURLM *fresh = curl_multi_init();
+    if (fresh != NULL) {
+        http_drop(http);
+        curl_multi_cleanup(http->multi); /* it owns the connections */
+        http->multi = fresh;
     }
 }
 

@@ -6,7 +6,7 @@
 
 #include <curl/curl.h>
 
-enum { URL = 512, LONGEST_MESSAGE = 64 * 1024 };
+enum { URL = 512, NAME = 33, LONGEST_MESSAGE = 64 * 1024 };
 
 struct credentials {
     const char *certificate, *key, *authorities; /* PEM files */
@@ -27,6 +27,9 @@ struct http {
     struct request question, call;
     char base[URL], problem[CURL_ERROR_SIZE];
 };
+
+/* Letters and digits at random, as the name of a device or of a session. */
+bool draw_name(char name[NAME]);
 
 /* `address`: host:port that is dialled; `name`: what the server's certificate has to say. False: see `problem`. */
 bool http_open(struct http *http, const char *address, const char *name, const struct credentials *credentials);
@@ -53,7 +56,8 @@ void http_turn(struct http *http, int milliseconds);
 
 int64_t clock_now(void); /* in milliseconds, on a clock that nobody sets */
 
-void http_drop(struct http *http); /* forget the question */
+void http_drop(struct http *http);    /* forget the question */
+void http_hang_up(struct http *http); /* close all connections; the next request dials again */
 void http_close(struct http *http);
 
 #endif

@@ -56,7 +56,8 @@ static void work_on(struct member *member, const struct task *task) {
     } else if (fetched == TOO_LATE) {
         fprintf(stderr, "round %" PRIu64 ": the model did not come in time\n", task->round);
     } else if (task->phase == EVALUATE) {
-        const struct score score = measure(&member->received, member->data.evaluation, member->data.evaluated);
+        const struct softmax received = working_copy(member);
+        const struct score score = measure(&received, member->data.evaluation, member->data.evaluated);
         answer = send_evaluation(member, task, &score);
         fprintf(stderr, "round %" PRIu64 ": evaluation %s, accuracy %.3f\n", task->round, answer, score.accuracy);
     } else {
@@ -122,6 +123,7 @@ static int obey(struct member *member, enum kind kind, struct slice body) {
     case REFUSED:
         read_refused(body, &end);
         fprintf(stderr, "the server refused this client: %s\n", end.reason);
+        member->back = (double)clock_now() + 1000 * end.seconds;
         return end.permanent ? MISCONFIGURED : DIAL_AGAIN;
     default: /* Cancel and WrapUp of what is over, and what a later version says */
         return GO_ON;
@@ -144,6 +146,15 @@ static int converse(struct member *member) {
     return result;
 }
 
+/* Wait as long as the server has said, without a connection: it has thousands of other devices. */
+static void stay_away(struct member *member) {
+    fprintf(stderr, "back in %.0f s\n", (member->back - (double)clock_now()) / 1000);
+    http_hang_up(&member->http);
+    for (double left; (left = member->back - (double)clock_now()) > 0;) {
+        http_turn(&member->http, left < LONGEST_PAUSE ? (int)left + 1 : LONGEST_PAUSE);
+    }
+}
+
 int take_part(struct member *member) {
     member->longest = FIRST_PAUSE;
     for (;;) {
@@ -153,7 +164,11 @@ int take_part(struct member *member) {
                 return result;
             }
         }
-        fprintf(stderr, "no session (%s); dialling again\n", member->http.problem);
-        http_turn(&member->http, next_pause(&member->longest));
+        if (member->back > (double)clock_now()) {
+            stay_away(member);
+        } else {
+            fprintf(stderr, "no session (%s); dialling again\n", member->http.problem);
+            http_turn(&member->http, next_pause(&member->longest));
+        }
     }
 }

@@ -5,6 +5,9 @@
 #include "data.h"
 #include "device.h"
 #include "session.h"
+#include "xxh3.h"
+
+enum { HEADER = 1024, BEFORE_DATA = 2 * HEADER, PADDING = 32 * 1024 }; /* bytes of an upload */
 
 struct member {
     struct http http;
@@ -12,18 +15,20 @@ struct member {
     struct device device;
     struct data data;
     struct job job;
-    struct softmax received, local;
-    uint8_t model[MODEL_BYTES];
+    /* The body of an upload. The model is trained where its data lie, and becomes the update there. */
+    float upload[(BEFORE_DATA + MODEL_BYTES + DIGEST_BYTES + PADDING) / 4];
+    uint8_t model[MODEL_BYTES]; /* as it was received */
     char held[TEXT];  /* digest of `model`; empty: there is none */
     const char *out;  /* file for the final model */
     int pause;        /* milliseconds after each step: to play a slow device */
     bool resting;     /* it has declined, and is asked again when it says so */
     int longest;      /* milliseconds: the next pause between two sessions is shorter */
+    double back;      /* no session begins before this time, on the clock of clock_now */
     struct task task; /* the last one, with what is known about it: */
     struct work work;
     double deadline;  /* on the clock of clock_now */
     bool hurried;     /* its time is running out */
-    bool trained;     /* `local` and `work` are its result */
+    bool trained;     /* `upload` and `work` are its result */
 };
 
 enum { COMPLETE = 0, FAILED_JOB = 1, MISCONFIGURED = 2 }; /* exit status */

@@ -33,6 +33,7 @@ struct task {
 struct end {
     char outcome[TEXT], reason[TEXT], digest[TEXT];
     uint64_t version;
+    double seconds; /* for which a refused device has to stay away */
     bool has_model, permanent;
 };
 

@@ -38,6 +38,7 @@ static void read_config(struct slice json, struct job *job) {
     copy(json, config, sizeof config);
     job->epochs = number_of(config, "\"epochs\":", 1);
     job->batch = number_of(config, "\"batchSize\":", 16);
+    job->batch = job->batch < 1 ? 1 : job->batch;
     job->rate = number_of(config, "\"learningRate\":", 0.1);
 }
 
@@ -45,6 +46,7 @@ bool read_welcome(struct slice body, struct job *job) {
     struct field field;
     bool down = false, up = false;
     *job = (struct job){.seed = 0};
+    read_config((struct slice){NULL, 0}, job); /* the usual values */
     while (next_field(&body, &field)) {
         switch (field.number) {
         case 3:
@@ -156,6 +158,8 @@ void read_refused(struct slice body, struct end *end) {
             copy(field.bytes, end->reason, TEXT);
         } else if (field.number == 3) {
             end->permanent = field.value != 0;
+        } else if (field.number == 4) {
+            end->seconds = as_double(field.value);
         }
     }
 }

@@ -1,6 +1,5 @@
 #include "session.h"
 
-#include <openssl/rand.h>
 #include <stdio.h>
 
 enum { OK = 200, NO_CONTENT = 204 };
@@ -14,20 +13,18 @@ static bool tell(struct session *session, const char *method, const struct write
 }
 
 bool session_begin(struct session *session, struct http *http) {
-    uint8_t drawn[16], room[256];
+    uint8_t room[256];
+    char name[NAME];
     struct writer hello = {.at = room, .room = sizeof room};
     session->http = http;
     session->number = 1;
     session->again = false;
     session->broken = 0;
     session->rest = 0;
-    int length = snprintf(session->path, sizeof session->path, "sessions/");
-    if (RAND_bytes(drawn, sizeof drawn) != 1) {
+    if (!draw_name(name)) {
         return false;
     }
-    for (size_t i = 0; i < sizeof drawn; i++) {
-        length += snprintf(session->path + length, sizeof session->path - (size_t)length, "%02x", drawn[i]);
-    }
+    snprintf(session->path, sizeof session->path, "sessions/%s", name);
     write_hello(&hello);
     return tell(session, "PUT", &hello);
 }

@@ -18,6 +18,10 @@ static void write_float(uint8_t *at, float number) {
     }
 }
 
+struct softmax softmax_in(float numbers[PARAMETERS], struct places places) {
+    return (struct softmax){&numbers[places.weight / 4], &numbers[places.bias / 4]};
+}
+
 void unpack(const uint8_t bytes[MODEL_BYTES], struct places places, struct softmax *model) {
     for (size_t i = 0; i < PIXELS * CLASSES; i++) {
         model->weight[i] = read_float(bytes + places.weight + 4 * i);
@@ -27,13 +31,12 @@ void unpack(const uint8_t bytes[MODEL_BYTES], struct places places, struct softm
     }
 }
 
-void pack_difference(const struct softmax *now, const struct softmax *before, struct places places,
-                     uint8_t bytes[MODEL_BYTES]) {
+void pack_difference(const uint8_t bytes[MODEL_BYTES], struct places places, struct softmax *model) {
     for (size_t i = 0; i < PIXELS * CLASSES; i++) {
-        write_float(bytes + places.weight + 4 * i, now->weight[i] - before->weight[i]);
+        write_float((uint8_t *)&model->weight[i], model->weight[i] - read_float(bytes + places.weight + 4 * i));
     }
     for (size_t i = 0; i < CLASSES; i++) {
-        write_float(bytes + places.bias + 4 * i, now->bias[i] - before->bias[i]);
+        write_float((uint8_t *)&model->bias[i], model->bias[i] - read_float(bytes + places.bias + 4 * i));
     }
 }
 
@@ -58,14 +61,20 @@ static double predict(const struct softmax *model, const struct example *example
 }
 
 double step(struct softmax *model, const struct example *examples, const uint16_t *which, size_t count, double rate) {
-    const struct softmax before = *model;
+    static float errors[MOST_EXAMPLES][CLASSES]; /* all are found before the model changes, which saves a copy of it */
     double loss = 0, chances[CLASSES];
     for (size_t i = 0; i < count; i++) {
         const struct example *example = &examples[which[i]];
-        loss += predict(&before, example, chances);
+        loss += predict(model, example, chances);
         chances[example->label] -= 1;
         for (size_t c = 0; c < CLASSES; c++) {
-            const float down = (float)(rate * chances[c] / (double)count);
+            errors[i][c] = (float)(rate * chances[c] / (double)count);
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        const struct example *example = &examples[which[i]];
+        for (size_t c = 0; c < CLASSES; c++) {
+            const float down = errors[i][c];
             model->bias[c] -= down;
             for (size_t p = 0; p < PIXELS; p++) {
                 model->weight[p * CLASSES + c] -= down * example->pixels[p];

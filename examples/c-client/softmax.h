@@ -9,8 +9,9 @@
 
 enum { PARAMETERS = PIXELS * CLASSES + CLASSES, MODEL_BYTES = 4 * PARAMETERS };
 
+/* The two tensors, which lie in a flat buffer of PARAMETERS numbers. */
 struct softmax {
-    float weight[PIXELS * CLASSES], bias[CLASSES];
+    float *weight, *bias;
 };
 
 /* Where the two tensors begin in a flat buffer of MODEL_BYTES. */
@@ -23,10 +24,13 @@ struct score {
     double loss, accuracy;
 };
 
-/* Numbers are little-endian there, on any machine. */
+struct softmax softmax_in(float numbers[PARAMETERS], struct places places);
+
+/* Numbers are little-endian in `bytes`, on any machine. */
 void unpack(const uint8_t bytes[MODEL_BYTES], struct places places, struct softmax *model);
-void pack_difference(const struct softmax *now, const struct softmax *before, struct places places,
-                     uint8_t bytes[MODEL_BYTES]);
+
+/* Subtract the model in `bytes`. The difference takes the place of `model`, little-endian and ready to be sent. */
+void pack_difference(const uint8_t bytes[MODEL_BYTES], struct places places, struct softmax *model);
 
 /* One step on the examples that `which` lists; returns their mean loss before it. */
 double step(struct softmax *model, const struct example *examples, const uint16_t *which, size_t count, double rate);

@@ -35,6 +35,12 @@ bool is_wanted(struct member *member, const struct task *task, int milliseconds)
     return false;
 }
 
+struct softmax working_copy(struct member *member) {
+    struct softmax copy = softmax_in(&member->upload[BEFORE_DATA / 4], member->job.up);
+    unpack(member->model, member->job.down, &copy);
+    return copy;
+}
+
 bool train(struct member *member, const struct task *task, struct work *work) {
     uint16_t order[MOST_EXAMPLES];
     const size_t count = member->data.trained, size = (size_t)member->job.batch;
@@ -43,10 +49,10 @@ bool train(struct member *member, const struct task *task, struct work *work) {
     for (size_t i = 0; i < count; i++) {
         order[i] = (uint16_t)i;
     }
-    member->local = member->received;
+    struct softmax local = working_copy(member);
     *work = (struct work){.planned = steps * (uint64_t)member->job.epochs};
     if (task->training_loss) {
-        work->training_loss = measure(&member->local, member->data.training, count).loss;
+        work->training_loss = measure(&local, member->data.training, count).loss;
     }
     bool wanted = true;
     while (work->done < work->planned && wanted && (work->done == 0 || !member->hurried)) {
@@ -55,10 +61,11 @@ bool train(struct member *member, const struct task *task, struct work *work) {
             shuffle(order, count, &state);
         }
         const size_t batch = rest < size ? rest : size;
-        work->loss += step(&member->local, member->data.training, order + start, batch, member->job.rate);
+        work->loss += step(&local, member->data.training, order + start, batch, member->job.rate);
         work->done++;
         wanted = is_wanted(member, task, member->pause);
     }
     work->loss /= (double)(work->done > 0 ? work->done : 1);
+    pack_difference(member->model, member->job.down, &local);
     return wanted;
 }

@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { OK = 200, NOT_FOUND = 404, HEADER = 1024, PADDING = 32 * 1024 };
+enum { OK = 200, NOT_FOUND = 404 };
 
 /* Wait before another try. False: there is none, because the time is over or the server wants something else. */
 static bool may_repeat(struct member *member, const struct task *task, int *longest) {
@@ -51,7 +51,6 @@ enum fetched fetch(struct member *member, const struct task *task) {
             return TOO_LATE;
         }
     }
-    unpack(member->model, member->job.down, &member->received);
     return FETCHED;
 }
 
@@ -97,20 +96,23 @@ static size_t held_of(struct member *member, const struct task *task, const stru
 }
 
 /* Send the update once, from `offset` on. The header is written just before the rest of the data, over what the server
-   has; so the update is packed anew each time, and needs its room only once. */
+   has. Those bytes are put back afterwards, since the server may lose them. */
 static const char *offer_update(struct member *member, const struct task *task, const struct work *work,
                                 size_t offset) {
-    static uint8_t room[2 * HEADER + MODEL_BYTES + DIGEST_BYTES + PADDING]; /* the padding stays zero */
-    uint8_t *const data = room + 2 * HEADER, header_room[HEADER], length_room[10];
+    uint8_t *const room = (uint8_t *)member->upload; /* its padding stays zero */
+    uint8_t *const data = room + BEFORE_DATA, header_room[HEADER], length_room[10], covered[BEFORE_DATA];
     const struct slice header = header_of(member, task, work, offset, header_room);
     struct writer length = {.at = length_room, .room = sizeof length_room};
     put_varint(&length, header.length);
-    pack_difference(&member->local, &member->received, member->job.up, data);
     xxh3_128(data, MODEL_BYTES, data + MODEL_BYTES);
     uint8_t *const start = data + offset - header.length - length.length;
+    memcpy(covered, start, length.length + header.length);
     memcpy(start, length.at, length.length);
     memcpy(start + length.length, header.at, header.length);
-    return offer(member, "updates", (struct slice){start, (size_t)(room + sizeof room - start)});
+    const struct slice body = {start, (size_t)(room + sizeof member->upload - start)};
+    const char *answer = offer(member, "updates", body);
+    memcpy(start, covered, length.length + header.length);
+    return answer;
 }
 
 const char *send_update(struct member *member, const struct task *task, const struct work *work) {

@@ -23,6 +23,7 @@ from .running import EXAMPLES, ONE_THREAD
 EXAMPLE = EXAMPLES / "c-client"
 NAME = pki.server_name("c-client", "default")
 PATIENCE = 120.0
+SANITIZERS = ("-fsanitize=address,undefined", "-fno-sanitize-recover=all")
 ARMHF = Path(sys.prefix) / "armhf"  # libraries for 32-bit ARM
 
 
@@ -58,13 +59,13 @@ def build_for_arm(folder: Path) -> Path:
 
 
 class Federation:
-    """``spec`` overrides whole sections of the job's."""
+    """``spec`` overrides whole sections of the job's, or removes them with None."""
 
     def __init__(self, folder: Path, **spec: Any) -> None:
         self.folder = folder
         self._running: list[subprocess.Popen[bytes]] = []
         job = yaml.safe_load((EXAMPLE / "job.yaml").read_text())
-        job["spec"] |= spec
+        job["spec"] = {name: section for name, section in (job["spec"] | spec).items() if section is not None}
         (folder / "job.yaml").write_text(yaml.safe_dump(job))
         self._authority = pki.Authority.create(folder / "ca")
         self._authority.issue(folder / "server/tls", pki.server_id("umbel.local", "default", "c-client"), [NAME])
@@ -127,6 +128,16 @@ class Federation:
             *(program, "--server", address, "--server-name", NAME, "--tls", self._identity("device")),
             *("--data", data, "--out", self.folder / "device/model.bin", "--power", self.folder, *more),
         )
+
+    def devices(self, program: Path, address: str, pool: str, count: int) -> None:
+        """They have the same key, and the names ``device-0`` and so on."""
+        self._authority.issue(self.folder / pool, pki.pool_id("umbel.local", pool))
+        for name in (f"device-{number}" for number in range(count)):
+            self.start(
+                name,
+                *(program, "--server", address, "--server-name", NAME, "--tls", self.folder / pool),
+                *("--data", self.digits(), "--out", self.folder / name / "model.bin", "--power", self.folder),
+            )
 
     def digits(self) -> Path:
         data = self.folder / "digits.txt"

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import os
+import secrets
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -15,7 +18,9 @@ from process.harness import wait_for
 from safetensors.numpy import load_file
 from wire.lines import Shape, Shaped
 
-from .mixed import ARMHF, EXAMPLE, Federation, build, build_cpp, build_for_arm, federation
+from umbel.wire import umbel_pb2 as pb
+
+from .mixed import ARMHF, EXAMPLE, SANITIZERS, Federation, build, build_cpp, build_for_arm, federation
 
 pytestmark = pytest.mark.process
 
@@ -59,6 +64,52 @@ def test_three_clients_of_two_languages_over_two_transports(program: Path, tmp_p
         # Tensors of one size lie in the order of their names.
         stored = np.fromfile(tmp_path / "device/model.bin", "<f4")
         assert np.array_equal(stored, np.concatenate([model["bias"], model["weight"].reshape(-1)]))
+
+
+def test_devices_with_the_key_of_one_pool_train_to_complete(program: Path, tmp_path: Path) -> None:
+    rounds, privacy = {"total": 2, "updates": 3, "quorum": 3}, {"minCohort": 3, "allowSmallCohort": True}
+    with federation(tmp_path, silos=None, pool={"name": "phones"}, rounds=rounds, privacy=privacy) as job:
+        job.server()
+        job.devices(program, job.addresses()[1], "phones", 3)
+        assert job.wait() == [0] * 4, job.said("device-0")
+        assert [record["full"] for record in job.history] == [3] * 2
+        assert job.history[-1]["evaluate"]["accuracy"] > 0.7
+
+
+def test_its_memory_is_the_model_one_update_and_a_mebibyte(tmp_path: Path) -> None:
+    """Built for a model of 2 MB, so that no third copy hides in the rest. The examples grow too, and do not count."""
+    pixels, stack = 50_000, 256 * 1024
+    source = shutil.copytree(EXAMPLE, tmp_path / "source", ignore=shutil.ignore_patterns("*.o", "umbel-client"))
+    (source / "data.h").write_text((EXAMPLE / "data.h").read_text().replace("PIXELS = 64", f"PIXELS = {pixels}"))
+    subprocess.run(["make", f"CFLAGS=-Wstack-usage={stack}"], cwd=source, check=True)
+    _, data, zeros, *_ = subprocess.check_output(["size", source / "umbel-client"]).splitlines()[1].split()
+    model, larger_examples = 40 * (pixels + 1), 2401 * 4 * (pixels - 64)
+    assert 2 * model < int(data) + int(zeros) - larger_examples < 2 * model + 2**20
+    called = subprocess.check_output(["nm", "--undefined-only", *source.glob("*.o")], text=True).split()
+    assert not {"malloc", "calloc", "realloc", "mmap", "mmap64"} & set(called)
+
+
+def test_its_reader_withstands_damaged_messages(program: Path, tmp_path: Path) -> None:
+    """With UMBEL_TEST_RANDOM=1 it tries new ones, and 50 times as many."""
+    weight = pb.Tensor(name="weight", dtype="float32", shape=[64, 10], offset=40)
+    layout = pb.Layout(tensors=[pb.Tensor(name="bias", dtype="float32", shape=[10]), weight])
+    config, long = '{"epochs": 2, "batchSize": 1.5, "learningRate": 0.1}', "x" * 128
+    samples = [
+        pb.ServerMessage(welcome=pb.Welcome(job=long, config_json=config, model_layout=layout, update_layout=layout)),
+        pb.ServerMessage(task=pb.Task(phase=pb.TRAIN, round=2**64 - 1, model_digest=long, seconds_left=9)),
+        pb.ServerMessage(finished=pb.Finished(outcome="Complete", reason=long, has_model=True, model_digest=long)),
+        pb.ServerMessage(refused=pb.Refused(reason=pb.COME_BACK, message=long, seconds=3)),
+        pb.Ack(code=pb.REJECTED, reason=pb.MALFORMED),
+    ]
+    objects = [program.with_name(f"{name}.o") for name in ("protobuf", "reading", "layout")]
+    fuzz, source = tmp_path / "fuzz", Path(__file__).with_name("c") / "fuzz.c"
+    subprocess.run(["cc", "-g", *SANITIZERS, "-I", program.parent, "-o", fuzz, source, *objects], check=True)
+    seed, count = (secrets.randbits(31), 1_000_000) if os.environ.get("UMBEL_TEST_RANDOM") else (1, 20_000)
+    welcomed = [
+        int(subprocess.check_output([fuzz, str(seed), str(count)], input=sample.SerializeToString()))
+        for sample in samples
+    ]
+    assert 0 < welcomed[0] < count  # the damage gets as far as the layouts
 
 
 def test_misra_finds_only_the_listed_deviations() -> None:
