@@ -1,4 +1,5 @@
-"""A small client that does one thing wrong, which its first argument names. With "nothing" all is right.
+"""A small client that does one thing wrong, which its first argument names. With "nothing" all is right, as long as
+it need not listen while it sends. The name of a refusal, an answer or a status: it does the opposite of what that asks.
 
 python odd_client.py WRONG URL NAME TLS_FOLDER
 """
@@ -13,7 +14,7 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from umbel.wire import grpc_connection
+from umbel.wire import download, grpc_connection
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
@@ -21,6 +22,7 @@ from umbel.wire.transport import TransportError
 
 WRONG, URL, NAME = sys.argv[1:4]
 TLS = Path(sys.argv[4])
+DEVICE = "" if WRONG == "nameless" else "a1b2c3d4e5f60718"
 
 
 class Digest:
@@ -36,9 +38,10 @@ class Digest:
 class Client:
     def __init__(self) -> None:
         self.tries = 0
+        self.pause = 0.0
 
     async def live(self) -> None:
-        credentials = Credentials(TLS / "tls.crt", TLS / "tls.key", TLS / "ca.crt")
+        credentials = Credentials(TLS / "tls.crt", TLS / "tls.key", TLS / "ca.crt", device=DEVICE)
         name = "other.umbel.internal" if WRONG == "trust" else NAME
         self.connection = await transport_for(URL).connect(URL, credentials, name)
         while True:
@@ -50,7 +53,7 @@ class Client:
                     raise
             if WRONG == "reconnect":
                 return
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0 if WRONG == "haste" else max(0.2, self.pause))
 
     async def take_part(self) -> bool:
         """Returns whether the job is over for this client."""
@@ -69,7 +72,10 @@ class Client:
             elif kind is None and WRONG == "later":
                 await asyncio.sleep(60)
             elif kind == "refused":
-                return message.refused.permanent
+                self.pause = message.refused.seconds
+                return message.refused.permanent != (pb.RefusalReason.Name(message.refused.reason) == WRONG)
+            elif kind == "finished" and not message.finished.has_model:
+                return WRONG != "failure"
             elif kind == "finished":
                 if WRONG != "stored":
                     await session.send(pb.ClientMessage(stored=pb.Stored()))
@@ -77,27 +83,50 @@ class Client:
                 return True
         return False
 
+    async def fetch(self, task: pb.Task) -> bool:
+        """Returns whether there is a model to train."""
+        self.model = np.zeros(sum(_bytes(t) for t in self.welcome.model_layout.tensors), np.uint8)
+        while WRONG != "fetch":
+            request = pb.GetModelRequest(job_uid=self.welcome.job_uid, model_version=task.model_version)
+            try:
+                await self.connection.get_model(request, self.model)
+                break
+            except TransportError as error:
+                if WRONG == "missing":
+                    raise
+                if WRONG == "half" or not error.retry:
+                    return error.retry
+        return True
+
     async def work(self, task: pb.Task) -> None:
-        model = np.empty(sum(_bytes(t) for t in self.welcome.model_layout.tensors), np.uint8)
-        if WRONG != "fetch":
-            await self.connection.get_model(pb.GetModelRequest(job_uid=self.welcome.job_uid), model)
-        self.model, size = model, self.welcome.max_upload_bytes
+        if not await self.fetch(task):
+            return
+        size = self.welcome.max_upload_bytes
         header = pb.UpdateHeader(job_uid=self.welcome.job_uid, epoch=task.epoch, round=task.round, attempt=task.attempt)
         header.length, header.steps_done, header.steps_planned = size, 2 if WRONG == "steps" else 1, 1
         if WRONG == "token":
             header.epoch = 1
-        ack = pb.Ack(code=pb.TRY_AGAIN)
-        while ack.code == pb.TRY_AGAIN:
+        async with asyncio.timeout(task.seconds_left if WRONG == "deadline" else None):
+            await self.deliver(header)
+
+    async def deliver(self, header: pb.UpdateHeader) -> None:
+        while True:
             self.tries += 1
+            if WRONG == "anew":  # which is right
+                header.ClearField("offset")
             try:
-                ack = await self.connection.put_update(header, lambda: self.update(size))
-            except TransportError:
+                ack = await self.connection.put_update(header, lambda: self.update(header.length))
+                if pb.AckCode.Name(ack.code) not in ("TRY_AGAIN", WRONG):
+                    return
+            except TransportError as error:
+                if error.retry == str(error).startswith(WRONG) or WRONG == "twice":
+                    return
                 await asyncio.sleep(0.1)
             if WRONG == "repetition":
                 return
 
     async def update(self, size: int) -> AsyncIterator[bytes]:
-        value = {"zero": 0.0, "finite": np.nan, "again": self.tries}.get(WRONG, 1.0)
+        value = {"zero": 0.0, "finite": np.nan, "again": self.tries, "twice": self.tries}.get(WRONG, 1.0)
         data = np.full(size // 4, value, np.float32)
         data = (data + self.model.view(np.float32) if WRONG == "parameters" else data).tobytes()
         yield data[:-4] if WRONG == "length" else data
@@ -107,6 +136,14 @@ def _bytes(tensor: pb.Tensor) -> int:
     return 4 * int(np.prod(tensor.shape))
 
 
+async def _guessed(*_: object) -> int:
+    return 1000
+
+
+if WRONG == "offset":
+    grpc_connection.GrpcConnection._held = _guessed
+if WRONG == "unverified":
+    download.Download.verified_digest = lambda _: b""
 if WRONG == "digest":
     grpc_connection.xxhash = SimpleNamespace(xxh3_128=Digest)  # that of downloads stays
 asyncio.run(Client().live())

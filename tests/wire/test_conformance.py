@@ -1,22 +1,23 @@
-"""`umbel conformance` finds the fault of each client that has one."""
+"""`umbel conformance` finds the fault of each client that has one, and none in `umbel client`."""
 
 from __future__ import annotations
 
-import re
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
 
-from umbel.conformance import runner
+from umbel.conformance import runner, suite
 from umbel.job import FederatedJob, load, parse, resolve
+from umbel.wire import umbel_pb2 as pb
 
 pytestmark = pytest.mark.process
 ODD = Path(__file__).with_name("odd_client.py")
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples/c-client"
-
+GONE = ("it sent nothing instead of an update", "its process ended with exit code 1")  # whichever is seen first
 
 FAULTS = {
     "version": ("joins", "protocol_versions in Hello is [9], without 1"),
@@ -36,7 +37,41 @@ FAULTS = {
     "refusal": ("obeys", "it came back after a permanent refusal"),
     "stored": ("finishes", "it ended the session instead of sending stored"),
     "trust": ("distrusts-name", "it opened a session with a server that it cannot trust"),
+    "NO_COMMON_VERSION": ("obeys-version", "it came back after a permanent refusal"),
+    "BAD_EXAMPLE_COUNT": ("obeys-examples", "it came back after a permanent refusal"),
+    "REPLACED": ("obeys-replaced", "it came back after a permanent refusal"),
+    "PROTOCOL_ERROR": ("obeys-protocol", "it came back after a permanent refusal"),
+    "NOT_READY": ("waits", "its process ended with exit code 0 before a session"),
+    "SHUTTING_DOWN": ("waits", "its process ended with exit code 0 before a session"),
+    "haste": ("slows", "it came back 9 times within"),
+    "failure": ("ends", "its process goes on after the job has finished"),
+    "unverified": ("verifies", "it trained a damaged model; "),
+    "half": ("downloads", "it trained with a part of the model"),
+    "missing": ("skips", GONE),
+    "offset": ("uploads", "the upload cannot be read: it begins at byte 1000, but GetHeld says 1300"),
+    "RESOURCE_EXHAUSTED": ("persists", "the update of round 1 did not come within"),
+    "PERMISSION_DENIED": ("desists", "it sent the update again after PERMISSION_DENIED"),
+    "ROUND_CLOSED": ("drops", "it sent the update again after ROUND_CLOSED"),
+    "REJECTED": ("concedes", "it sent the update again after REJECTED"),
+    "twice": ("keeps", "it trained again; "),
+    "nothing": ("yields", "it goes on sending the update of a task that was cancelled"),
+    "deadline": ("expires", GONE),
 }
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _each_model_is_made_once() -> Iterator[None]:
+    """It takes a process to make one."""
+    made, make = {}, runner.starting_state
+
+    async def once(job: FederatedJob, *more: Any) -> Any:
+        if job.spec.app.client not in made:
+            made[job.spec.app.client] = await make(job, *more)
+        return made[job.spec.app.client]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(runner, "starting_state", once)
+        yield
 
 
 def results(job: FederatedJob, folder: Path, wrong: str, *checks: str) -> AsyncIterator[runner.Result]:
@@ -52,7 +87,7 @@ async def found(tmp_path: Path, wrong: str, *checks: str) -> dict[str, str]:
 @pytest.mark.parametrize("wrong", FAULTS)
 async def test_each_fault_is_found(tmp_path: Path, wrong: str) -> None:
     check, fault = FAULTS[wrong]
-    assert re.match(re.escape(fault), (await found(tmp_path, wrong, check))[check])
+    assert (await found(tmp_path, wrong, check))[check].startswith(fault)
 
 
 async def test_without_its_faults_the_same_client_is_right(tmp_path: Path) -> None:
@@ -64,11 +99,55 @@ async def test_a_client_may_declare_other_examples_while_it_trains(tmp_path: Pat
     assert await found(tmp_path, "declares", "trains", "finishes") == {"trains": "", "finishes": ""}
 
 
-async def test_a_device_of_a_pool_has_to_name_itself(tmp_path: Path) -> None:
+def pool_job() -> FederatedJob:
     manifest = yaml.safe_load((EXAMPLE / "job.yaml").read_text())
     spec = manifest["spec"]
     del spec["silos"]
     spec |= {"pool": {"name": "phones"}, "privacy": {"minCohort": 3, "allowSmallCohort": True}}
     spec["rounds"] |= {"updates": 3, "quorum": 3}
-    (result,) = [result async for result in results(resolve(parse(manifest)), tmp_path, "nothing", "joins")]
+    return resolve(parse(manifest))
+
+
+async def test_a_device_of_a_pool_has_to_name_itself(tmp_path: Path) -> None:
+    (result,) = [result async for result in results(pool_job(), tmp_path, "nameless", "joins")]
     assert "umbel-device must name the device" in result.fault
+
+
+async def test_a_device_of_a_pool_has_to_stay_away(tmp_path: Path) -> None:
+    (result,) = [result async for result in results(pool_job(), tmp_path, "haste", "rests")]
+    assert result.fault.startswith("it came back before the 3 s were over")
+
+
+@pytest.mark.parametrize(
+    ("odd", "check", "note"),
+    [("anew", "downloads", "at byte 0"), ("anew", "uploads", "at byte 0"), ("haste", "rests", "as a device of a pool")],
+)
+async def test_what_is_optional_is_only_noted(tmp_path: Path, odd: str, check: str, note: str) -> None:
+    (result,) = [result async for result in results(resolve(load(EXAMPLE / "job.yaml")), tmp_path, odd, check)]
+    assert not result.fault
+    assert note in result.note
+
+
+@pytest.mark.parametrize("scheme", ["grpcs", "https"])
+async def test_the_client_in_python_does_everything_right(tmp_path: Path, scheme: str) -> None:
+    """Over gRPC it is a silo, and over HTTP a device of a pool."""
+    job = pool_job() if scheme == "https" else resolve(load(EXAMPLE / "job.yaml"))
+    command = (
+        *(sys.executable, "-m", "umbel", "client", "--server", "{url}", "--server-name", "{name}", "--tls", "{tls}"),
+        *("--client", "client:app", "--path", str(EXAMPLE), "--dataset", "digits-3-of-3", "--state", "{folder}"),
+    )
+    candidate = runner.Candidate(command, scheme, 60.0, "device", at_once=3)
+    done = {result.check: result async for result in runner.run(job, EXAMPLE, tmp_path, candidate, ())}
+    assert {name: result.fault for name, result in done.items()} == dict.fromkeys(runner.names(), "")
+    assert not done["uploads"].note
+    assert not done["rests"].note
+
+
+def test_every_refusal_has_a_check() -> None:
+    promised = " ".join(check.promise for check in suite.CHECKS.values())
+    assert [name for name, number in pb.RefusalReason.items() if number and name not in promised] == []
+
+
+def test_the_page_lists_every_check() -> None:
+    page = (EXAMPLE.parents[1] / "docs/conformance.md").read_text()
+    assert [name for name, check in suite.CHECKS.items() if f"`{name}` | {check.promise}" not in page] == []

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 @click.option("--silo", default="device", help="The silo's name in the client's certificate; default: device.")
 @click.option("--seconds", type=click.FloatRange(1), default=60.0, help="How long a training may take; default: 60.")
 @click.option("--only", metavar="CHECKS", help="Run only these checks, like trains,repeats.")
+@click.option("--at-once", type=click.IntRange(1), default=1, help="How many checks run at the same time; default: 1.")
 def conformance_command(
-    job: Path, command: tuple[str, ...], transport: str, silo: str, seconds: float, only: str | None
+    job: Path, command: tuple[str, ...], transport: str, silo: str, seconds: float, only: str | None, at_once: int
 ) -> int:
     """Check whether a client in any language follows the protocol. JOB is the manifest of a job that it can train.
 
@@ -63,7 +64,7 @@ def conformance_command(
     if shutil.which(command[0]) is None:
         raise CliError(f"{command[0]}: no such program; name the client after --")
     scheme = {"grpc": "grpcs", "http": "https"}[transport]
-    candidate = runner.Candidate(command, scheme, seconds, silo)
+    candidate = runner.Candidate(command, scheme, seconds, silo, at_once)
     logging.getLogger("aiohttp").setLevel(logging.CRITICAL)  # it reports a client that breaks a request off
     folder = Path(tempfile.mkdtemp(prefix="umbel-conformance-"))
     try:

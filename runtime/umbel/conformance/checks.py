@@ -1,21 +1,16 @@
-"""The checks. Each plays the server for one new process of the client. Its docstring says what a client has to do."""
+"""Checks of a job's usual course, from Hello to its end."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
-from umbel.conformance.stage import CLOSED, GRACE_SECONDS, Fault, Stage
-from umbel.rounds import actions as do
+from umbel.conformance.stage import ACCEPTED, GRACE_SECONDS, Fault, Stage
+from umbel.rounds.reasons import TOO_MANY_ABANDONED
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
 
-ACCEPTED, AGAIN = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AGAIN))
 LATER = pb.ServerMessage.FromString(b"\x7a\x02\x08\x01")  # field 15: what a later version may say
-QUIET_SECONDS = 5.0  # in which a client that has to stay away is not heard of
-
-Check = Callable[[Stage], Awaitable[None]]
 
 
 async def joins(stage: Stage) -> None:
@@ -70,40 +65,11 @@ async def evaluates(stage: Stage) -> None:
         report.cancel()
 
 
-async def repeats(stage: Stage) -> None:
-    """sends the same update again if the answer is TRY_AGAIN"""
-    session = await stage.join()
-    stage.give(session, 1)
-    first = await stage.update(session, 1)
-    first.answer.set_result(AGAIN)
-    second = await stage.update(session, 1)
-    second.answer.set_result(ACCEPTED)
-    if first.data != second.data:
-        raise Fault("the second update differs from the first; training may not begin again")
-
-
-async def resends(stage: Stage) -> None:
-    """sends the update again if the transfer breaks off"""
-    session = await stage.join()
-    stage.server.to_cut = 1
-    stage.give(session, 1)
-    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
-
-
-async def drops(stage: Stage) -> None:
-    """drops an update that comes too late, and takes the next task"""
-    session = await stage.join()
-    stage.give(session, 1)
-    (await stage.update(session, 1)).answer.set_result(CLOSED)
-    stage.give(session, 2)
-    (await stage.update(session, 2)).answer.set_result(ACCEPTED)
-
-
 async def cancels(stage: Stage) -> None:
     """takes the next task after Cancel"""
     session = await stage.join()
     stage.give(session, 1)
-    session.send(messages.cancel(do.SendCancel("", 0, 1, 1, False)))
+    stage.cancel(session, 1)
     stage.give(session, 2)
     (await stage.update(session, 2, late=1)).answer.set_result(ACCEPTED)  # it may have been sent before Cancel came
 
@@ -123,13 +89,15 @@ async def hurries(stage: Stage) -> None:
     session = await stage.join()
     stage.give(session, 1)
     arrived = asyncio.ensure_future(stage.update(session, 1))
-    early, _ = await asyncio.wait([arrived], timeout=2.0)
+    try:
+        early, _ = await asyncio.wait([arrived], timeout=2.0)
+        stage.wrap_up(session, 1)
+        done, _ = await asyncio.wait([arrived], timeout=GRACE_SECONDS)
+    finally:
+        arrived.cancel()
     if early:
         stage.note = "not tested, because its training took less than 2 s"
-    session.send(messages.wrap_up(do.SendWrapUp("", 0, 1, 1, GRACE_SECONDS)))
-    done, _ = await asyncio.wait([arrived], timeout=GRACE_SECONDS)
     if not done:
-        arrived.cancel()
         raise Fault(f"no update came within {GRACE_SECONDS:g} s after WrapUp")
     arrived.result().answer.set_result(ACCEPTED)
 
@@ -142,15 +110,6 @@ async def returns(stage: Stage) -> None:
     (await stage.update(session, 1, epoch=2)).answer.set_result(ACCEPTED)
 
 
-async def obeys(stage: Stage) -> None:
-    """stays away after a refusal that is permanent"""
-    session = await stage.session()
-    await stage.message(session, "hello")
-    session.send(pb.ServerMessage(refused=messages.refused("NOT_A_MEMBER")))
-    session.end()
-    await _nobody_comes(stage, "it came back after a permanent refusal")
-
-
 async def finishes(stage: Stage) -> None:
     """stores the final model, says so, and ends with exit code 0"""
     session = await stage.join()
@@ -159,42 +118,23 @@ async def finishes(stage: Stage) -> None:
     session.send(stage.finished())
     await stage.message(session, "stored")
     session.end()
-    try:
-        async with asyncio.timeout(stage.patience):
-            status = await stage.process.wait()
-    except TimeoutError:
-        raise Fault("its process goes on after the job has finished") from None
-    if status:
+    if status := await _exit_code(stage):
         raise Fault(f"its process ended with exit code {status}: {stage.last_line()}")
 
 
-async def distrusts(stage: Stage) -> None:
-    """does not talk to a server that has another"""  # one of `IMPOSTORS` follows
-    await _nobody_comes(stage, "it opened a session with a server that it cannot trust")
+async def ends(stage: Stage) -> None:
+    """ends without a model if the job has Failed"""
+    session = await stage.join()
+    session.send(messages.finished("Failed", TOO_MANY_ABANDONED, 0, ""))
+    session.end()
+    await _exit_code(stage)
+    if stage.server.fetches:
+        raise Fault("it fetched a model, although has_model of Finished is not set")
 
 
-async def _nobody_comes(stage: Stage, fault: str) -> None:
+async def _exit_code(stage: Stage) -> int:
     try:
-        async with asyncio.timeout(QUIET_SECONDS):
-            await stage.server.sessions.get()
+        async with asyncio.timeout(stage.patience):
+            return await stage.process.wait()
     except TimeoutError:
-        return
-    raise Fault(fault)
-
-
-CHECKS: tuple[Check, ...] = (
-    joins,
-    trains,
-    subtracts,
-    evaluates,
-    repeats,
-    resends,
-    drops,
-    cancels,
-    ignores,
-    hurries,
-    returns,
-    obeys,
-    finishes,
-)
-IMPOSTORS = ("name", "authority")  # what is wrong about the server of `distrusts`
+        raise Fault("its process goes on after the job has finished") from None

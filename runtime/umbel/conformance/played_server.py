@@ -5,25 +5,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import xxhash
 
+from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
-from umbel.wire.frames import FrameError
+from umbel.wire.frames import FrameError, data_frame, payload
 from umbel.wire.transport import Broadcast, Bytes, Refusal
 
 
 @dataclass
 class ReceivedUpdate:
     """``whole``: the commit has come, with the digest of the data. ``fault``: why the upload cannot be read.
-    ``answer``: is to be set by the check."""
+    ``answer``: is to be set by the check, to an Ack or to the name of a status."""
 
     header: pb.UpdateHeader
     data: bytes
     whole: bool
     fault: str = ""
-    answer: asyncio.Future[pb.Ack] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
+    answer: asyncio.Future[pb.Ack | str] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
 
 
 class PlayedSession:
@@ -38,6 +39,10 @@ class PlayedSession:
 
     def end(self) -> None:
         self._outbound.put_nowait(None)
+
+    def refuse(self, reason: str, seconds: float = 0.0) -> None:
+        self.send(pb.ServerMessage(refused=messages.refused(reason, seconds)))
+        self.end()
 
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
         reading = asyncio.create_task(self._read(inbound))
@@ -65,8 +70,16 @@ class PlayedServer:
         self.updates: asyncio.Queue[ReceivedUpdate] = asyncio.Queue()
         self.evaluations: asyncio.Queue[pb.Evaluation] = asyncio.Queue()
         self.fetches: list[int] = []
+        self.asked = asyncio.Event()  # for a model
+        self.oldest_model = 0  # versions before this one are not found
+        self.damages_download = False  # the next one
+        self.cuts_download = False  # the next one, after its first frame
+        self.continued = False  # a download has begun after byte 0
         self.to_cut = 0
-        self._unanswered: list[asyncio.Future[pb.Ack]] = []
+        self.held = b""  # what is left of an upload that broke off
+        self.blocked_round: int | None = None  # its uploads are answered with UNAVAILABLE
+        self.blocked: asyncio.Queue[pb.UpdateHeader] = asyncio.Queue()
+        self._unanswered: list[asyncio.Future[pb.Ack | str]] = []
         self._uid = uid
         self.model = model
         self.refused: list[str] = []
@@ -78,12 +91,39 @@ class PlayedServer:
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:
         self._check_job(request.job_uid)
+        self.asked.set()
+        if request.model_version < self.oldest_model:
+            raise Refusal("NOT_FOUND", "another round has begun")
         self.fetches.append(request.model_version)
-        return self.model
+        model = replace(self.model, version=request.model_version)
+        if self.cuts_download:
+            self.cuts_download = False
+            return replace(model, frames=model.frames[:1])
+        if self.damages_download:
+            self.damages_download = False
+            first = bytearray(payload(model.frames[0]) or b"")
+            first[0] ^= 1  # so little that only the digest shows it
+            return replace(model, frames=(data_frame(first), *model.frames[1:]))
+        return model
 
     async def put_update(self, silo: str, header: pb.UpdateHeader, frames: AsyncIterator[Bytes | pb.Commit]) -> pb.Ack:
         self._check_job(header.job_uid)
-        data, digest, whole, fault = bytearray(), xxhash.xxh3_128(), False, ""
+        if header.round == self.blocked_round:
+            self.blocked.put_nowait(header)
+            raise Refusal("UNAVAILABLE", "this check lets no update of this round through")
+        update = await self._receive(header, frames)
+        self.updates.put_nowait(update)
+        self._unanswered.append(update.answer)
+        answer = await asyncio.shield(update.answer)  # a check may answer after the client has gone
+        if isinstance(answer, str):
+            raise Refusal(answer, "this check refuses the upload")
+        return answer
+
+    async def _receive(self, header: pb.UpdateHeader, frames: AsyncIterator[Bytes | pb.Commit]) -> ReceivedUpdate:
+        data = bytearray(self.held[: header.offset])
+        digest, whole, fault = xxhash.xxh3_128(data), False, ""
+        if header.offset not in (0, len(self.held)):
+            fault = f"it begins at byte {header.offset}, but GetHeld says {len(self.held)}"
         try:
             async for frame in frames:
                 if self.to_cut:
@@ -96,10 +136,7 @@ class PlayedServer:
                 digest.update(frame)
         except FrameError as error:
             fault = str(error)
-        update = ReceivedUpdate(header, bytes(data), whole, fault)
-        self.updates.put_nowait(update)
-        self._unanswered.append(update.answer)
-        return await update.answer
+        return ReceivedUpdate(header, bytes(data), whole, fault)
 
     def close(self) -> None:
         """Answer the updates that no check has answered."""
@@ -108,7 +145,7 @@ class PlayedServer:
                 answer.set_result(pb.Ack(code=pb.ROUND_CLOSED))
 
     async def get_held(self, silo: str, header: pb.UpdateHeader) -> int:
-        return 0
+        return len(self.held)
 
     async def put_evaluation(self, silo: str, report: pb.Evaluation) -> pb.Ack:
         self._check_job(report.job_uid)

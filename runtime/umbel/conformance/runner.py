@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import os
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from umbel.aggregation.factory import aggregation_of
-from umbel.conformance import checks
+from umbel.conformance import listeners
 from umbel.conformance.played_server import PlayedServer
 from umbel.conformance.stage import UID, Fault, Stage, Subject
+from umbel.conformance.suite import CHECKS
 from umbel.job import FederatedJob
 from umbel.server.checkpoint import CheckpointStore
 from umbel.server.starting_state import starting_state
 from umbel.wire import frames, pki
 from umbel.wire.credentials import Credentials
-from umbel.wire.registry import transport_for
 from umbel.wire.transport import Broadcast, Limits
 
 TRUST_DOMAIN = "umbel.local"
@@ -29,7 +28,8 @@ PLACEHOLDERS = ("{url}", "{name}", "{tls}", "{silo}", "{folder}")
 
 @dataclass(frozen=True)
 class Result:
-    """``fault``: empty if the client does it right. ``note``: what could not be tested."""
+    """``fault``: empty if the client does it right. ``note``: what could not be tested, or what is optional
+    and the client does not do."""
 
     check: str
     promise: str
@@ -40,20 +40,17 @@ class Result:
 @dataclass(frozen=True)
 class Candidate:
     """``command``: of the client, with `PLACEHOLDERS`. ``scheme``: of the transport. ``patience``: seconds for a
-    training. ``silo``: the name that its certificate proves."""
+    training. ``silo``: the name that its certificate proves. ``at_once``: how many checks run at the same time."""
 
     command: Sequence[str]
     scheme: str
     patience: float
     silo: str
+    at_once: int = 1
 
 
 def names() -> list[str]:
-    return [*(check.__name__ for check in checks.CHECKS), *(_distrust(what) for what in checks.IMPOSTORS)]
-
-
-def _distrust(what: str) -> str:
-    return f"{checks.distrusts.__name__}-{what}"
+    return list(CHECKS)
 
 
 async def run(
@@ -64,28 +61,35 @@ async def run(
     Raises InitialModelError and others of `starting_state`.
     """
     start = await starting_state(job, CheckpointStore(folder / "checkpoints", UID), [str(source)], [source])
-    model = frames.broadcast(0, start.model)
+    half = max(1, start.model.nbytes // 2)  # a download can only break off between two frames
+    model = frames.broadcast(0, start.model, min(half, frames.FRAME_BYTES))
     strategy = aggregation_of(job, start.down, start.up).strategy
     config = job.spec.settings().of(candidate.silo)
     subject = Subject(job.over(candidate.scheme), strategy, start.down, start.up, start.model, config)
-    for check in checks.CHECKS:
-        if not only or check.__name__ in only:
-            yield await _result(check.__name__, check, subject, model, folder, candidate)
-    for what in checks.IMPOSTORS:
-        if not only or _distrust(what) in only:
-            yield await _result(_distrust(what), checks.distrusts, subject, model, folder, candidate, wrong=what)
+    turns = asyncio.Semaphore(candidate.at_once)
 
+    async def in_turn(name: str) -> Result:
+        async with turns:
+            return await _result(name, subject, model, folder, candidate)
 
-async def _result(
-    name: str, check: checks.Check, subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str = ""
-) -> Result:
-    promise = " ".join(filter(None, [inspect.getdoc(check), wrong]))
+    results = [asyncio.create_task(in_turn(name)) for name in CHECKS if not only or name in only]
     try:
-        async with _stage(subject, model, folder / name, of, wrong) as stage:
-            await check(stage)
+        for result in results:
+            yield await asyncio.shield(result)  # all are cancelled together, so that no further client starts
+    finally:
+        for result in results:
+            result.cancel()
+        await asyncio.gather(*results, return_exceptions=True)
+
+
+async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, of: Candidate) -> Result:
+    check = CHECKS[name]
+    try:
+        async with _stage(subject, model, folder / name, of, check.impostor) as stage:
+            await check.play(stage)
     except Fault as fault:
-        return Result(name, promise, f"{fault} (its output: {folder / name / 'output'})")
-    return Result(name, promise, "", stage.note)
+        return Result(name, check.promise, f"{fault} (its output: {folder / name / 'output'})")
+    return Result(name, check.promise, "", stage.note)
 
 
 @contextlib.asynccontextmanager
@@ -99,7 +103,7 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
     credentials = _server_credentials(folder, authority, metadata.namespace, metadata.name, name, wrong)
     server = PlayedServer(UID, model)
     limits = Limits(1, subject.up.nbytes, TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
-    listener = await transport_for(f"{of.scheme}://").listen(f"{of.scheme}://127.0.0.1:0", server, credentials, limits)
+    listener = await listeners.listen(of.scheme, server, credentials, limits)
     (folder / "state").mkdir()
     values = (
         f"{of.scheme}://{listener.address.rpartition('/')[2]}",

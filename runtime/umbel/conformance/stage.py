@@ -26,7 +26,8 @@ from umbel.wire.layout import FLOATS, Layout
 UID = "conformance"
 GRACE_SECONDS = 5.0
 FAR = 10.0  # how many updates the model of `far_model` is away from the first one
-CLOSED = pb.Ack(code=pb.ROUND_CLOSED)
+QUIET_SECONDS = 5.0  # in which a client that has to stay away is not heard of
+ACCEPTED, AGAIN, CLOSED = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AGAIN, pb.ROUND_CLOSED))
 
 Value = TypeVar("Value")
 
@@ -49,7 +50,7 @@ class Subject:
 
 class Stage:
     """``patience``: seconds for a training. ``output``: the file with the client's output. ``note``: what a check could
-    not test."""
+    not test, or what is optional and the client does not do."""
 
     def __init__(
         self, subject: Subject, server: PlayedServer, process: asyncio.subprocess.Process, patience: float, output: Path
@@ -58,6 +59,7 @@ class Stage:
         self.process = process
         self.patience = patience
         self.note = ""
+        self.in_pool = subject.job.spec.pool is not None
         self._subject = subject
         self._output = output
 
@@ -76,6 +78,18 @@ class Stage:
         said = [f"the server refused a request, because {self.server.refused[-1]}"] if self.server.refused else []
         said.append(f"its last output: {self.last_line()}")
         raise Fault(f"{what} did not come within {limit:g} s; {'; '.join(said)}")
+
+    async def happens(self, awaited: Awaitable[object], seconds: float) -> bool:
+        """Whether it happens in this time, and before the client's process ends."""
+        try:
+            await self.within(awaited, "it", seconds)
+        except Fault:
+            return False
+        return True
+
+    async def nobody_comes(self, fault: str) -> None:
+        if await self.happens(self.server.sessions.get(), QUIET_SECONDS):
+            raise Fault(fault)
 
     def last_line(self) -> str:
         lines = self._output.read_text("utf-8", "replace").strip().splitlines()
@@ -97,11 +111,19 @@ class Stage:
             raise Fault(f"it sent {found} on the session instead of {kind}")
         return message
 
-    async def news(self, session: PlayedSession) -> pb.ClientMessage | None:
-        """Returns the next message of a client that has joined, which may send a new Declare at any time."""
-        while (message := await session.messages.get()) is not None and message.WhichOneof("kind") == "declare":
-            pass
+    async def news(self, session: PlayedSession, late: int = 0) -> pb.ClientMessage | None:
+        """Returns the next message of a client that has joined, which may send a new Declare at any time. ``late``: a
+        round that it may decline."""
+        while (message := await session.messages.get()) is not None:
+            if message.WhichOneof("kind") != "declare" and not (late and message.decline.round == late):
+                break
         return message
+
+    async def greeted(self) -> PlayedSession:
+        """Wait for a session and its Hello."""
+        session = await self.session()
+        await self.message(session, "hello")
+        return session
 
     async def join(self, epoch: int = 1) -> PlayedSession:
         """Wait for a session, and let the client join."""
@@ -117,11 +139,25 @@ class Stage:
             raise Fault(f"num_examples in Declare is {declared}")
         return session
 
-    def give(self, session: PlayedSession, round: int, *, evaluation: bool = False, epoch: int = 1) -> None:
-        """Send a task. Its deadline is far away."""
+    def give(
+        self, session: PlayedSession, round: int, *, evaluation: bool = False, epoch: int = 1, seconds: float = 0.0
+    ) -> None:
+        """Send a task. Without ``seconds``, its deadline is far away."""
         of = self._subject
-        action = do.SendTask("", 0, round, 1, evaluation, 10 * self.patience, GRACE_SECONDS)
+        left = seconds or 10 * self.patience
+        action = do.SendTask("", 0, round, 1, evaluation, left, min(GRACE_SECONDS, left / 2))
         session.send(messages.task(action, of.job, epoch, of.strategy, self.server.model.digest.hex()))
+
+    def wrap_up(self, session: PlayedSession, round: int) -> None:
+        session.send(messages.wrap_up(do.SendWrapUp("", 0, round, 1, GRACE_SECONDS)))
+
+    def cancel(self, session: PlayedSession, round: int) -> None:
+        session.send(messages.cancel(do.SendCancel("", 0, round, 1, False)))
+
+    async def round(self, session: PlayedSession, round: int, *, late: int = 0) -> None:
+        """Send a task, and accept its update. ``late``: as for `update`."""
+        self.give(session, round)
+        (await self.update(session, round, late=late)).answer.set_result(ACCEPTED)
 
     def finished(self) -> pb.ServerMessage:
         return messages.finished("Complete", ALL_ROUNDS_COMMITTED, 1, self.server.model.digest.hex())
@@ -151,7 +187,7 @@ class Stage:
     async def update(self, session: PlayedSession, round: int, *, epoch: int = 1, late: int = 0) -> ReceivedUpdate:
         """Wait for the update of a round, and check everything that a server checks. ``late``: another round, whose
         update may still come and is not wanted."""
-        declined = asyncio.ensure_future(self.news(session))
+        declined = asyncio.ensure_future(self.news(session, late))
         try:
             while True:
                 update = await self._next_update(declined, round)

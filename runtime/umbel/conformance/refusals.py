@@ -1,0 +1,58 @@
+"""Checks in which the server refuses a session, or cannot be trusted."""
+
+from __future__ import annotations
+
+import asyncio
+
+from umbel.conformance.stage import Fault, Stage
+
+REST_SECONDS = 3.0
+# With the protocol's pauses, a client comes back so often in this time in one of 100 million runs.
+TOO_OFTEN, COUNTED_SECONDS = 9, 3.0
+
+
+async def obeys(stage: Stage, reason: str) -> None:
+    """stays away after the refusal"""  # the reason follows
+    after_hello = reason in ("NOT_A_MEMBER", "NO_COMMON_VERSION")
+    session = await (stage.greeted() if after_hello else stage.join())
+    session.refuse(reason)
+    await stage.nobody_comes("it came back after a permanent refusal")
+
+
+async def waits(stage: Stage) -> None:
+    """comes back after the refusals NOT_READY and SHUTTING_DOWN"""
+    (await stage.greeted()).refuse("NOT_READY")
+    (await stage.join()).refuse("SHUTTING_DOWN")
+    await stage.join(epoch=2)
+
+
+async def slows(stage: Stage) -> None:
+    """pauses between its tries while the server is not ready"""
+
+    async def again_and_again() -> None:
+        for _ in range(TOO_OFTEN):
+            session = await stage.server.sessions.get()
+            await session.messages.get()
+            session.refuse("NOT_READY")
+
+    (await stage.greeted()).refuse("NOT_READY")
+    if await stage.happens(again_and_again(), COUNTED_SECONDS):
+        raise Fault(f"it came back {TOO_OFTEN} times within {COUNTED_SECONDS:g} s; the pauses have to grow")
+
+
+async def rests(stage: Stage) -> None:
+    """stays away for the seconds of the refusal COME_BACK, and then comes back"""
+    session, now = await stage.join(), asyncio.get_running_loop().time
+    session.refuse("COME_BACK", REST_SECONDS)
+    earliest = now() + 0.95 * REST_SECONDS  # its clock may be coarse
+    await stage.session()
+    if now() < earliest:
+        early = f"it came back before the {REST_SECONDS:g} s were over"
+        if stage.in_pool:
+            raise Fault(early)
+        stage.note = f"{early}; as a device of a pool it would have to wait"
+
+
+async def distrusts(stage: Stage) -> None:
+    """does not talk to a server that has another"""  # what is wrong about its certificate follows
+    await stage.nobody_comes("it opened a session with a server that it cannot trust")

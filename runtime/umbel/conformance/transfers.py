@@ -1,0 +1,171 @@
+"""Checks in which a model or an update does not get through at the first try."""
+
+from __future__ import annotations
+
+import asyncio
+
+from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, Fault, Stage
+from umbel.wire import umbel_pb2 as pb
+
+RETRY_SECONDS = 1.5  # longer than the pause before a first retry
+TASK_SECONDS = 1.0  # of a task that is to expire
+WATCHED_SECONDS = 3.0  # in which a client that goes on trying does so several times
+TOO_OFTEN = 3  # tries after Cancel; fewer may have begun before the client heard it
+
+
+async def verifies(stage: Stage) -> None:
+    """fetches the model again if its digest is wrong"""
+    session = await stage.join()
+    stage.server.damages_download = True
+    await stage.round(session, 1)
+    if len(stage.server.fetches) < 2:
+        raise Fault("it trained a damaged model; compare the digest of the bytes with model_digest")
+
+
+async def downloads(stage: Stage) -> None:
+    """continues or repeats a download that broke off"""
+    session = await stage.join()
+    stage.server.cuts_download = True
+    await stage.round(session, 1)
+    if len(stage.server.fetches) < 2:
+        raise Fault("it trained with a part of the model")
+    if not stage.server.continued:
+        stage.note = "it began again at byte 0; to continue is optional"
+    elif len(stage.server.fetches) > 2:
+        stage.note = "it continued, but then asked for the model once more"
+
+
+async def skips(stage: Stage) -> None:
+    """waits for the next task if the model is NOT_FOUND"""
+    session = await stage.join()
+    stage.server.oldest_model = 1
+    stage.give(session, 1)
+    await stage.within(stage.server.asked.wait(), "a request for the model")
+    await stage.round(session, 2, late=1)
+
+
+async def repeats(stage: Stage) -> None:
+    """sends the same update again if the answer is TRY_AGAIN"""
+    session = await stage.join()
+    stage.give(session, 1)
+    first = await stage.update(session, 1)
+    first.answer.set_result(AGAIN)
+    second = await stage.update(session, 1)
+    second.answer.set_result(ACCEPTED)
+    if first.data != second.data:
+        raise Fault("the second update differs from the first; training may not begin again")
+
+
+async def resends(stage: Stage) -> None:
+    """sends the update again if the transfer breaks off"""
+    session = await stage.join()
+    stage.server.to_cut = 1
+    stage.give(session, 1)
+    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
+
+
+async def uploads(stage: Stage) -> None:
+    """continues an upload where GetHeld says, or repeats it"""
+    session = await stage.join()
+    stage.give(session, 1)
+    first = await stage.update(session, 1)
+    stage.server.held = first.data[: len(first.data) // 2]
+    first.answer.set_result("UNAVAILABLE")
+    update = await stage.update(session, 1)
+    if update.header.offset:
+        stage.server.held = b""  # as if the memory was needed
+        update.answer.set_result(AGAIN)
+        update = await stage.update(session, 1)
+    else:
+        stage.note = "it began again at byte 0; to continue is optional"
+    update.answer.set_result(ACCEPTED)
+
+
+async def persists(stage: Stage) -> None:
+    """tries again after UNAVAILABLE, RESOURCE_EXHAUSTED and DEADLINE_EXCEEDED"""
+    session = await stage.join()
+    stage.give(session, 1)
+    for status in ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"):
+        (await stage.update(session, 1)).answer.set_result(status)
+    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
+
+
+async def desists(stage: Stage) -> None:
+    """does not try again after PERMISSION_DENIED"""
+    session = await stage.join()
+    stage.give(session, 1)
+    (await stage.update(session, 1)).answer.set_result("PERMISSION_DENIED")
+    await _not_again(stage, "PERMISSION_DENIED")
+
+
+async def drops(stage: Stage) -> None:
+    """drops an update that comes too late, and takes the next task"""
+    await _goes_on_after(stage, CLOSED)
+
+
+async def concedes(stage: Stage) -> None:
+    """drops an update that is REJECTED, and takes the next task"""
+    await _goes_on_after(stage, pb.Ack(code=pb.REJECTED, reason=pb.OUT_OF_RANGE))
+
+
+async def keeps(stage: Stage) -> None:
+    """does not train again for a task that comes again in a new session"""
+    session = await stage.join()
+    stage.give(session, 1)
+    first = await stage.update(session, 1)
+    stage.server.blocked_round = 1
+    first.answer.set_result("UNAVAILABLE")
+    session.end()
+    session = await stage.join()
+    stage.server.blocked_round = None
+    stage.give(session, 1)
+    stage.wrap_up(session, 1)  # a new training ends early, and so has another result
+    second = await stage.update(session, 1)
+    second.answer.set_result(ACCEPTED)
+    if first.data != second.data:
+        raise Fault("it trained again; keep the result of a task until the server has answered")
+
+
+async def yields(stage: Stage) -> None:
+    """stops repeating an update after Cancel"""
+
+    async def again_and_again() -> None:
+        for _ in range(TOO_OFTEN):
+            await stage.server.blocked.get()
+
+    session = await stage.join()
+    stage.give(session, 1)
+    first = await stage.update(session, 1)
+    stage.server.blocked_round = 1
+    stage.cancel(session, 1)
+    await asyncio.sleep(0.5)  # Cancel takes another connection than the answer
+    first.answer.set_result("UNAVAILABLE")
+    if await stage.happens(again_and_again(), WATCHED_SECONDS):
+        raise Fault("it goes on sending the update of a task that was cancelled")
+    await stage.round(session, 2, late=1)
+
+
+async def expires(stage: Stage) -> None:
+    """takes the next task after one whose time ran out before its update got through"""
+    session = await stage.join()
+    stage.server.blocked_round = 1
+    stage.give(session, 1, seconds=TASK_SECONDS)
+    await asyncio.sleep(TASK_SECONDS + RETRY_SECONDS)
+    stage.server.blocked = asyncio.Queue()
+    if await stage.happens(stage.server.blocked.get(), WATCHED_SECONDS):
+        stage.note = "it sent its update after the deadline; to watch seconds_left is optional"
+    stage.cancel(session, 1)
+    await stage.round(session, 2, late=1)
+
+
+async def _goes_on_after(stage: Stage, answer: pb.Ack) -> None:
+    session = await stage.join()
+    stage.give(session, 1)
+    (await stage.update(session, 1)).answer.set_result(answer)
+    await _not_again(stage, pb.AckCode.Name(answer.code))
+    await stage.round(session, 2)
+
+
+async def _not_again(stage: Stage, answer: str) -> None:
+    if await stage.happens(stage.server.updates.get(), RETRY_SECONDS):
+        raise Fault(f"it sent the update again after {answer}")
