@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 
 CLASSES = 10
+DRAWS = 10_000
 HELD_OUT = 5  # every fifth example is never trained on
 
 
@@ -41,7 +42,7 @@ def part(name: str) -> tuple[np.ndarray, np.ndarray, np.ndarray, np.ndarray]:
 def deal(labels: np.ndarray, silos: int, alpha: float = 0.5, least: int = 20) -> list[np.ndarray]:
     """Indices of each silo's examples, the same in every process; drawn again until everybody has ``least``."""
     generator = np.random.default_rng(silos)
-    while True:
+    for _ in range(DRAWS):
         hands: list[list[np.ndarray]] = [[] for _ in range(silos)]
         for digit in range(CLASSES):
             where = generator.permutation(np.flatnonzero(labels == digit))
@@ -51,3 +52,4 @@ def deal(labels: np.ndarray, silos: int, alpha: float = 0.5, least: int = 20) ->
         dealt = [generator.permutation(np.concatenate(hand)) for hand in hands]
         if min(map(len, dealt)) >= least:
             return dealt
+    raise ValueError(f"the digits are too few to give each of {silos} silos {least} of them; use fewer silos")

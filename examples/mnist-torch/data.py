@@ -10,6 +10,7 @@ import torch
 from torch.utils.data import DataLoader, TensorDataset
 
 CLASSES = 10
+DRAWS = 10_000
 HELD_OUT = 5  # every fifth image is never trained on
 
 
@@ -27,7 +28,7 @@ def deal(labels, silos, alpha=0.5, least=40):
     """Indices of each silo's images, the same in every process: every digit is dealt in proportions drawn from
     Dirichlet(alpha), again until everybody has ``least``."""
     generator = np.random.default_rng(silos)
-    while True:
+    for _ in range(DRAWS):
         hands = [[] for _ in range(silos)]
         for digit in range(CLASSES):
             where = generator.permutation(np.flatnonzero(labels == digit))
@@ -37,6 +38,7 @@ def deal(labels, silos, alpha=0.5, least=40):
         dealt = [generator.permutation(np.concatenate(hand)) for hand in hands]
         if min(map(len, dealt)) >= least:
             return dealt
+    raise ValueError(f"the images are too few to give each of {silos} silos {least} of them; use fewer silos")
 
 
 def part(name, batch_size):

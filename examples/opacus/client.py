@@ -27,8 +27,9 @@ def network():
 def digits(ctx):
     """Returns the training data and the held-out data of ``digits-<k>-of-<n>``."""
     _, k, _, n = ctx.dataset.name.split("-")
-    images, labels = (array[int(k) - 1 :: int(n)] for array in load_digits(return_X_y=True))
-    x, y = torch.tensor(images / 16, dtype=torch.float32), torch.tensor(labels)
+    images, labels = load_digits(return_X_y=True)
+    rows = umbel.partition.iid(labels, parts=int(n))[int(k) - 1]
+    x, y = torch.tensor(images[rows] / 16, dtype=torch.float32), torch.tensor(labels[rows])
     held = torch.arange(len(y)) % 5 == 0
     return TensorDataset(x[~held], y[~held]), TensorDataset(x[held], y[held])
 
