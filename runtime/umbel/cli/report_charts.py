@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from umbel.cli.units import TIMES, in_seconds
+
 Point = TypeVar("Point")
 
 WIDTH, HEIGHT = 560, 220
@@ -149,7 +151,9 @@ def _y_axis(frame: Frame, ticks: Sequence[float], unit: Callable[[float], str]) 
 
 
 def _x_axis(frame: Frame, unit: Callable[[float], str]) -> Iterator[str]:
-    for tick in nice_ticks(frame.x0, frame.x1) if frame.x1 > frame.x0 else [frame.x0]:
+    size = next((size for size, _ in TIMES if unit is in_seconds and frame.x1 >= 2 * size), 1)  # for whole hours
+    ticks = [size * tick for tick in nice_ticks(frame.x0 / size, frame.x1 / size, 7)]
+    for tick in ticks if frame.x1 > frame.x0 else [frame.x0]:
         if frame.x0 <= tick <= frame.x1:
             anchor = "end" if frame.x(tick) > frame.width - 2 * RIGHT else "middle"
             yield f'<text x="{frame.x(tick):.1f}" y="{HEIGHT - 6}" text-anchor="{anchor}">{unit(tick)}</text>'

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+TIMES = ((86400, "d"), (3600, "h"), (60, "min"))  # each is used from twice its seconds on
+
 
 def in_bytes(count: float) -> str:
     for unit in ("B", "kB", "MB", "GB"):
@@ -16,7 +18,7 @@ def in_bytes(count: float) -> str:
 
 
 def in_seconds(seconds: float) -> str:
-    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
+    for size, unit in TIMES:
         if seconds >= 2 * size:
             return f"{seconds / size:.3g} {unit}"
     return f"{seconds:.2g} s" if seconds < 1 else f"{seconds:.3g} s"

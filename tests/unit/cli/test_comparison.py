@@ -12,7 +12,7 @@ from umbel.cli.compare_jobs import names
 from umbel.cli.compare_page import MOST_VARIANTS
 from umbel.cli.comparison import Run, Target, _grams, costs, curve, ratio, spent, summary
 from umbel.cli.records import Record
-from umbel.cli.report_charts import number
+from umbel.cli.report_charts import Series, lines, number
 from umbel.cli.report_style import STYLE
 from umbel.cli.units import in_seconds
 from umbel.energy.settings import Energy
@@ -72,6 +72,11 @@ def test_costs_add_up_over_the_rounds_with_abandoned_attempts() -> None:
     twice = Run(2, [Record(1, 1, False, bytes_up=20), Record(1, 2, True, bytes_up=10)], "")
     _, moved, _ = costs()
     assert spent([once, twice], moved) == {1: 20, 2: 25}
+
+
+def test_an_axis_of_time_has_whole_hours() -> None:
+    chart = lines([Series("a", "", [(600, 0.1), (40_000, 0.2)])], in_seconds)
+    assert all(f">{hours} h</text>" in chart for hours in (2, 4, 6, 8, 10))
 
 
 def test_a_baseline_has_no_server() -> None:
