@@ -35,6 +35,7 @@ from umbel.server.checkpoint import CheckpointStore
 from umbel.server.control import OperatorControl
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.history import History
+from umbel.server.join_limit import JoinLimit
 from umbel.server.logs import Log
 from umbel.server.metrics import ServerMetrics
 from umbel.server.model_committer import ModelCommitter
@@ -112,6 +113,7 @@ class JobServer:
             traffic=self._traffic,
             executor=self._checks,
             layouts=(start.down, start.up),
+            join_limit=JoinLimit() if self._job.spec.pool else None,
         )
 
     def _engine_driver(self, engine: Engine, releaser: Releaser, unreleased: dict[str, Any] | None) -> EngineDriver:

@@ -16,6 +16,7 @@ from umbel.manifest.config import Settings
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
+from umbel.server.join_limit import JoinLimit
 from umbel.server.sessions import Channel, Sessions
 from umbel.server.traffic import Traffic
 from umbel.wire import codecs, zstd
@@ -33,6 +34,7 @@ class MemberSession:
         "_decodes",
         "_driver",
         "_job",
+        "_join_limit",
         "_layouts",
         "_sessions",
         "_settings",
@@ -52,6 +54,7 @@ class MemberSession:
         sessions: Sessions,
         traffic: Traffic,
         layouts: tuple[Layout, Layout],
+        join_limit: JoinLimit | None = None,
     ) -> None:
         self._silo = silo
         self._job = job
@@ -61,6 +64,7 @@ class MemberSession:
         self._sessions = sessions
         self._traffic = traffic
         self._layouts = layouts
+        self._join_limit = join_limit
         self._decodes = False
 
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
@@ -69,8 +73,10 @@ class MemberSession:
         if version is None:  # nothing has come: the client may dial again
             return
         if isinstance(version, str):
-            self._traffic.joins["refused"] += 1
-            yield pb.ServerMessage(refused=messages.refused(version))
+            yield self._refuse(version)
+            return
+        if self._join_limit is not None and not self._join_limit.admit() and not self._is_awaited():
+            yield self._refuse("COME_BACK", self._join_limit.send_away())
             return
         yield self._welcome(version)
         channel = self._sessions.open(self._silo, decodes=self._decodes)
@@ -82,6 +88,15 @@ class MemberSession:
             listening.cancel()
             self._sessions.close(channel)
             self._driver.feed(ev.Left(self._silo, channel.number))
+
+    def _refuse(self, reason: str, seconds: float = 0.0) -> pb.ServerMessage:
+        self._traffic.joins["refused"] += 1
+        return pb.ServerMessage(refused=messages.refused(reason, seconds))
+
+    def _is_awaited(self) -> bool:
+        """Whether the open round waits for this member's update. It has only lost its connection then."""
+        engine, view = self._driver.engine, self._driver.view()
+        return engine.check_upload(self._silo, engine.epoch, view.round, view.attempt) is None
 
     def _welcome(self, version: int) -> pb.ServerMessage:
         epoch, scalars = self._driver.engine.epoch, self._driver.strategy.scalars

@@ -16,6 +16,7 @@ from umbel.manifest.config import Settings
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import Arrival, EngineDriver
+from umbel.server.join_limit import JoinLimit
 from umbel.server.member_check import MemberCheck
 from umbel.server.member_session import MemberSession
 from umbel.server.sessions import Sessions
@@ -28,7 +29,8 @@ from umbel.wire.transport import Broadcast, Bytes, Refusal
 
 
 class FederationService:
-    """Implements `umbel.wire.transport.Service`. ``layouts``: of the model and of an update."""
+    """Implements `umbel.wire.transport.Service`. ``layouts``: of the model and of an update. ``join_limit``: for
+    the devices of a pool; silos have none."""
 
     def __init__(
         self,
@@ -42,6 +44,7 @@ class FederationService:
         traffic: Traffic,
         executor: Executor,
         layouts: tuple[Layout, Layout],
+        join_limit: JoinLimit | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._job = job
@@ -59,6 +62,7 @@ class FederationService:
             sessions=sessions,
             traffic=traffic,
             layouts=layouts,
+            join_limit=join_limit,
         )
 
     def certificate_seen(self, silo: str, expires: float) -> None:
