@@ -37,7 +37,7 @@ async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Conn
 
     service.get_model = get_model
     service.get_held = AsyncMock(return_value=0)
-    limits = Limits(members=1, max_upload_bytes=1, trust_domain="umbel.local", round_timeout_seconds=60)
+    limits = Limits(members=1, trust_domain="umbel.local", round_timeout_seconds=60)
     listener = await GrpcTransport().listen("grpcs://127.0.0.1:0", service, certified, limits)
     line = Shaped(listener.address.removeprefix("grpcs://"), shape)
     async with line.listening() as address:

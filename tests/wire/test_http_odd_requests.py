@@ -37,7 +37,7 @@ class Server(PlayedServer):
 async def served(folder: Path) -> AsyncIterator[tuple[str, Credentials]]:
     authority = pki.Authority.create(folder / "ca")
     own = authority.issue(folder / "server", pki.server_id("umbel.local", "default", "job"), [NAME])
-    limits = Limits(1, 2**30, "umbel.local", 600.0)
+    limits = Limits(1, "umbel.local", 600.0)
     server = Server("uid", frames.broadcast(0, MODEL))
     listener = await transport_for("https://").listen("https://127.0.0.1:0", server, own, limits)
     try:

@@ -24,7 +24,7 @@ async def test_nothing_but_the_model_comes_after_a_pause(tmp_path: Path, monkeyp
     silo = authority.issue(tmp_path / "silo", pki.silo_id("umbel.local", "silo-1"))
     server = Server("uid", frames.broadcast(0, MODEL))
     listener = await transport_for("https://").listen(
-        "https://127.0.0.1:0", server, own, Limits(1, 2**30, "umbel.local", 600.0)
+        "https://127.0.0.1:0", server, own, Limits(1, "umbel.local", 600.0)
     )
     port = int(listener.address.rpartition(":")[2])
     reader, writer = await asyncio.open_connection(

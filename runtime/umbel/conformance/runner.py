@@ -102,7 +102,7 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
     authority.issue(folder / "client", own)
     credentials = _server_credentials(folder, authority, metadata.namespace, metadata.name, name, wrong)
     server = PlayedServer(UID, model)
-    limits = Limits(1, subject.up.nbytes, TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
+    limits = Limits(1, TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
     listener = await listeners.listen(of.scheme, server, credentials, limits)
     (folder / "state").mkdir()
     values = (

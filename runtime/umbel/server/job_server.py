@@ -243,9 +243,7 @@ class JobServer:
 
     async def _listen(self) -> tuple[list[Listener], endpoints.Endpoint, endpoints.Endpoint]:
         options, driver = self._options, self._driver
-        limits = Limits(
-            self._members, self._start.up.nbytes, options.trust_domain, self._job.spec.rounds.timeout_seconds
-        )
+        limits = Limits(self._members, options.trust_domain, self._job.spec.rounds.timeout_seconds)
         control = OperatorControl(driver, self._publication, self._settings, self._log)
         ports = self._job.spec.server.ports
         urls = options.listen or [f"{scheme}://0.0.0.0:{port}" for scheme, port in ports.items()]

@@ -162,6 +162,5 @@ class Limits:
     """What a listener needs to know to protect itself against faulty and hostile peers."""
 
     members: int
-    max_upload_bytes: int
     trust_domain: str
     round_timeout_seconds: float
