@@ -49,8 +49,13 @@ lint: .venv/.dev  ## ruff, mypy --strict, import-linter
 	.venv/bin/mypy
 	.venv/bin/lint-imports
 
-bench: .venv/.dev  ## speed and memory of a round, as docs/performance.md explains
+bench: .venv/.dev  ## speed and memory of rounds, devices and simulations, as docs/performance.md explains
 	$(PY) benchmarks/rounds.py
+	$(PY) benchmarks/rounds.py --http --only 4x100
+	$(PY) benchmarks/lines.py --int8
+	$(PY) benchmarks/devices.py --restart
+	$(PY) benchmarks/virtual.py
+	$(PY) benchmarks/overheads.py
 
 bench-science: .venv/.dev  ## published results of federated learning, tried again in simulations
 	$(PY) benchmarks/science/run.py

@@ -5,6 +5,10 @@
 The server is the shipped process. The devices are connections of hack/tools/devices, each with mutual TLS, a name of
 its own and the requests of docs/http.md. They send random updates. The output has the seconds until all have joined,
 the server's memory and its share of a core while nothing happens, and the seconds of a round.
+
+With ``--restart`` the server is then killed in the middle of a further round, and started again. The output says
+whether that round was still committed, and when all devices were back. Both times count from the kill. No more rounds
+follow it, because devices that need no time to train would keep the server busy.
 """
 
 from __future__ import annotations
@@ -14,7 +18,6 @@ import asyncio
 import json
 import os
 import resource
-import signal
 import subprocess
 import tempfile
 import time
@@ -35,14 +38,14 @@ kind: FederatedJob
 metadata: {{name: bench}}
 spec:
   app: {{client: "echo:app", config: {{kilobytes: {kilobytes}, tensors: 1}}}}
-  rounds: {{total: {rounds}, updates: {cohort}, timeoutSeconds: 120, overSelection: 1}}
+  rounds: {{total: 1000, updates: {cohort}, timeoutSeconds: 120, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   privacy: {{minCohort: 3, allowSmallCohort: true}}
   pool: {{name: phones, waiting: {devices}}}
   server: {{transports: [http]}}
   suspend: true
 """
-ROUNDS = 5
+ROUNDS = 5  # that are measured; the job has more, so that it does not end
 IDLE_SECONDS = 30
 DIAL_SECONDS = 20  # in which the devices dial for the first time
 PATIENCE = 300
@@ -57,7 +60,7 @@ class Pool:
         authority.issue(home / "tls", pki.server_id("umbel.local", "default", "bench"), [NAME], 24)
         self.fleet = authority.issue(home / "fleet", pki.pool_id("umbel.local", "phones"))
         self._operator = authority.issue(home / "operator", pki.operator_id("umbel.local"))
-        (home / "job.yaml").write_text(JOB.format(**vars(options), rounds=ROUNDS))
+        (home / "job.yaml").write_text(JOB.format(**vars(options)))
         self._listen = "https://127.0.0.1:0"
         self.start()
 
@@ -86,17 +89,33 @@ class Pool:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition("VmRSS:")[2].split()[0]) / 1024
 
-    async def resume(self) -> None:
-        """Let the rounds begin."""
+    async def ask(self, method: str, path: str) -> str:
+        """Makes a request of the operator."""
         context = tls.client_context(self._operator)
         async with aiohttp.ClientSession() as http:
-            url = f"{self._endpoints['admin']}/resume"
-            async with http.post(url, ssl=context, server_hostname=NAME) as answer:
+            url = f"{self._endpoints['admin']}/{path}"
+            async with http.request(method, url, ssl=context, server_hostname=NAME) as answer:
                 answer.raise_for_status()
+                return await answer.text()
+
+    async def until_connected(self, devices: int) -> None:
+        async with asyncio.timeout(PATIENCE):
+            while json.loads(await self.ask("GET", "status"))["connected"] < devices:  # noqa: ASYNC110 - a process
+                await asyncio.sleep(0.5)
+
+    async def record_of(self, number: int) -> dict[str, Any] | None:
+        """Waits until a round is committed; None if it is not in time, or the server has ended."""
+        deadline = time.monotonic() + PATIENCE
+        while self.process.poll() is None and time.monotonic() < deadline:
+            for record in self.rounds():
+                if (record["round"], record["outcome"]) == (number, "Committed"):
+                    return record
+            await asyncio.sleep(0.1)
+        return None
 
     def rounds(self) -> list[dict[str, Any]]:
         path = self._home / "state/history.jsonl"
-        return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+        return [json.loads(line) for line in path.read_text().split("\n")[:-1]] if path.exists() else []
 
 
 async def start_devices(pool: Pool, home: Path, options: argparse.Namespace) -> asyncio.subprocess.Process:
@@ -120,6 +139,27 @@ async def all_joined(devices: asyncio.subprocess.Process, began: float) -> float
     return time.monotonic() - began
 
 
+async def kill_in_a_round(pool: Pool, devices: int, after: float) -> None:
+    """``after``: seconds of the open round that pass first, so that transfers are under way."""
+    await asyncio.sleep(after)
+    pool.process.kill()
+    pool.process.wait()
+    killed, number = time.monotonic(), pool.rounds()[-1]["round"] + 1
+    print(f"killed in round {number}", flush=True)
+    pool.start()
+    await pool.ask("POST", "resume")  # the manifest says suspend
+    if (record := await pool.record_of(number)) is None:
+        raise SystemExit(f"round {number} still committed: no")
+    if record["attempt"] == 1:  # a round that was open is attempted again
+        print(f"round {number} was not open at the kill; try again, or with a larger --cohort", flush=True)
+    else:
+        how = f"attempt {record['attempt']}, {record['full']} updates, after {time.monotonic() - killed:.1f} s"
+        print(f"round {number} still committed: yes, {how}", flush=True)
+    await pool.ask("POST", "suspend")
+    await pool.until_connected(devices)
+    print(f"restarted, all back: {time.monotonic() - killed:.1f} s", flush=True)
+
+
 async def measure(options: argparse.Namespace, home: Path) -> None:
     pool = Pool(home, options)
     empty, began = pool.megabytes(), time.monotonic()
@@ -131,17 +171,15 @@ async def measure(options: argparse.Namespace, home: Path) -> None:
         print(f"memory: {pool.megabytes():.0f} MiB, {empty:.0f} without devices", flush=True)
         await asyncio.sleep(IDLE_SECONDS)
         print(f"idle: {100 * (pool.seconds_used() - used) / IDLE_SECONDS:.1f} % of a core", flush=True)
-        if options.restart:
-            pool.process.send_signal(signal.SIGKILL)
-            pool.process.wait()
-            pool.start()
-            print(f"restarted, all back: {await all_joined(devices, time.monotonic()):.1f} s", flush=True)
-        await pool.resume()
-        while len(pool.rounds()) < ROUNDS and pool.process.poll() is None:  # noqa: ASYNC110 - a file
-            await asyncio.sleep(0.2)
+        await pool.ask("POST", "resume")
+        last = await pool.record_of(ROUNDS)
         for record in pool.rounds():
             parts = {name: round(seconds, 2) for name, seconds in record["seconds"].items()}
             print(f"round {record['round']}: {record['full']} updates, {parts}", flush=True)
+        if last is None:
+            raise SystemExit(f"round {ROUNDS} was not committed: the run failed")
+        if options.restart:
+            await kill_in_a_round(pool, options.devices, last["seconds"]["train"] / 2)
     finally:
         if devices.returncode is None:
             devices.kill()
@@ -155,7 +193,7 @@ def main() -> None:
     parser.add_argument("--devices", type=int, default=10_000)
     parser.add_argument("--cohort", type=int, default=1000)
     parser.add_argument("--kilobytes", type=int, default=100)
-    parser.add_argument("--restart", action="store_true", help="kill the server once, and start it again")
+    parser.add_argument("--restart", action="store_true", help="kill the server during a round, and start it again")
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

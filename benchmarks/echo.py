@@ -1,7 +1,11 @@
-"""The workload of `rounds.py`: every silo adds 1 to every value and returns it."""
+"""The workload of `rounds.py`: every silo adds 1 to every value and returns it.
+
+With ``noise`` it adds normally distributed values instead, since zstd would make nearly nothing of equal ones.
+"""
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -25,8 +29,14 @@ class Echo(umbel.Client):
 
     def fit(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Update:
         for array in parameters.values():
-            array += 1
+            array += _noise(array.size) if ctx.config.get("noise") else 1
         return umbel.Update(parameters)
+
+
+@cache
+def _noise(count: int) -> NDArray[np.float32]:
+    """Drawn once, so that later rounds do not measure it."""
+    return np.random.default_rng(0).standard_normal(count, np.float32)
 
 
 app = Echo()

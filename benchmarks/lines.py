@@ -1,11 +1,12 @@
 """Seconds of a round over slow, long and broken lines, and how near that is to what the line allows.
 
-    python benchmarks/lines.py [--only LINE] [--megabytes N] [--compression NAME] [--crowds | --alone]
+    python benchmarks/lines.py [--only LINE] [--megabytes N] [--compression NAME] [--crowds | --alone | --int8]
 
 Server and clients are the shipped processes with an echo workload. Each silo has a line of its own: a relay on loopback
 with a rate, a round trip, and a break of all its connections every so many seconds. The first table has one silo at a
 time, and the seconds of its second round; in the first it connects. In brackets they are divided by size ÷ rate, down
-and up. The second has many silos at once: how many updates were whole at the deadline.
+and up. The second has many silos at once: how many updates were whole at the deadline. ``--int8`` instead
+compares rounds of four silos with 100 MB at 100 Mbit/s, with model and updates as Int8 and as they are.
 """
 
 from __future__ import annotations
@@ -131,6 +132,18 @@ async def crowds() -> None:
         print(f"| {crowd} | {crowd.megabytes} | {crowd.timeout} | {whole} |", flush=True)
 
 
+async def int8_against_none(megabytes: int) -> None:
+    lines, seconds = [Line(100, 20)] * 4, {}
+    print(f"\n| {len(lines)} × {megabytes} MB, each {lines[0]} | s/round | MB up | × faster |\n|---|---|---|---|")
+    for compression in ("None", "Int8"):
+        records = await run(lines, Work(megabytes, ROUNDS, compression=compression))
+        if [record["full"] for record in records] != [len(lines)] * ROUNDS:
+            raise SystemExit(f"with {compression}, not all updates have arrived: the run failed")
+        took = seconds[compression] = records[-1]["seconds"]["train"] + records[-1]["seconds"]["close"]
+        sent = records[-1]["bytesUp"] / 1e6
+        print(f"| {compression} | {took:.2f} | {sent:.1f} | {seconds['None'] / took:.2f} |", flush=True)
+
+
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", help="lines whose name has this in it, as in '50 Mbit/s'", default="")
@@ -141,7 +154,12 @@ async def main() -> None:
     which = parser.add_mutually_exclusive_group()
     which.add_argument("--alone", action="store_true", help="one silo at a time only")
     which.add_argument("--crowds", action="store_true", help="many silos only")
+    which.add_argument("--int8", action="store_true", help="Int8 against None, with four silos")
     options = parser.parse_args()
+    if options.int8:
+        for megabytes in options.megabytes or [100]:
+            await int8_against_none(megabytes)
+        return
     if not options.crowds:
         await table(
             [line for line in LINES if options.only in str(line)], options.megabytes or SIZES, options.compression

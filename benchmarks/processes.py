@@ -21,7 +21,7 @@ apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob
 metadata: {{name: bench}}
 spec:
-  app: {{client: "echo:app", config: {{megabytes: {megabytes}, tensors: {tensors}}}}}
+  app: {{client: "echo:app", config: {{megabytes: {megabytes}, tensors: {tensors}, noise: {noise}}}}}
   rounds: {{total: {rounds}, timeoutSeconds: {timeout}, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   privacy: {{minCohort: {cohort}, allowSmallCohort: true}}
@@ -49,7 +49,7 @@ class Server:
         self._authority = pki.Authority.create(home / "ca")
         self._authority.issue(home / "tls", pki.server_id("umbel.local", "default", "bench"), [NAME], 24)
         listed = ", ".join(f"{{name: {s}, dataset: none}}" for s in silos)
-        values = {**vars(work), "cohort": min(3, len(silos)), "silos": listed}
+        values = {**vars(work), "cohort": min(3, len(silos)), "silos": listed, "noise": work.compression == "Int8"}
         (home / "job.yaml").write_text(JOB.format(**values))
         arguments = [
             *("server", "--job", str(home / "job.yaml"), "--state", str(home / "state"), "--uid", "bench"),

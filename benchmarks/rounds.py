@@ -132,15 +132,20 @@ def main() -> None:
         wires = ["mTLS", "HTTPS"]
     print("| clients × MB (tensors) | wire | s/round | × raw | checkpoint s | raw s | server RSS MiB | CPU s/round |")
     print("|---|---|---|---|---|---|---|---|")
+    seconds = {}
     for case in cases:
         for wire in wires:
             f = measure(case, options.rounds, wire)
+            seconds[case, wire] = f.seconds
             print(
                 f"| {case.clients} × {case.megabytes} ({case.tensors}) | {wire} "
                 f"| {f.seconds:.3f} | {f.seconds / f.raw:.1f} | {f.checkpoint:.3f} | {f.raw:.3f} "
                 f"| {f.rss:.0f} | {f.cpu:.2f} |",
                 flush=True,
             )
+    for case in cases if options.http else ():
+        ratio = seconds[case, "HTTPS"] / seconds[case, "mTLS"]
+        print(f"\n{case.clients} × {case.megabytes} MB ({case.tensors}): HTTP takes {ratio:.2f} × the time of gRPC")
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	random "math/rand/v2"
 	"net/http"
 	"os"
@@ -27,6 +28,8 @@ import (
 // Fields of the messages in umbel.proto.
 const (
 	welcome, task, finished = 1, 2, 5 // of ServerMessage
+	refused                 = 6       // of ServerMessage
+	secondsOfRefused        = 4       // of Refused
 	jobOfWelcome            = 4       // of Welcome
 	round, attempt, epoch   = 2, 3, 4 // of Task
 	version                 = 5       // of Task
@@ -94,7 +97,9 @@ func live(ended chan<- bool) {
 			ended <- true
 			return
 		}
-		if err != nil {
+		if it.away > 0 {
+			time.Sleep(it.away)
+		} else if err != nil {
 			time.Sleep(random.N(pause))
 		}
 	}
@@ -106,6 +111,7 @@ type session struct {
 	in     *bufio.Reader
 	out    *tls.Conn
 	joined bool
+	away   time.Duration // after which the server wants the device to come back
 }
 
 // run returns true if the job has ended.
@@ -151,6 +157,11 @@ func (it *session) run() (bool, error) {
 			if err = it.train(fields(message)); err != nil {
 				return false, err
 			}
+		case refused:
+			seconds := math.Float64frombits(fields(message)[secondsOfRefused].number)
+			it.away = time.Duration(seconds * float64(time.Second))
+			_, _, _ = it.ask("DELETE", path)
+			return false, errors.New("the server has refused the device")
 		case finished:
 			return true, nil
 		}
@@ -210,6 +221,9 @@ func fields(message []byte) map[protowire.Number]value {
 		switch kind {
 		case protowire.VarintType:
 			number, _ := protowire.ConsumeVarint(rest)
+			found[field] = value{number: number}
+		case protowire.Fixed64Type:
+			number, _ := protowire.ConsumeFixed64(rest)
 			found[field] = value{number: number}
 		case protowire.BytesType:
 			content, _ := protowire.ConsumeBytes(rest)
