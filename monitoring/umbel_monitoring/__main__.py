@@ -1,4 +1,4 @@
-"""Write what the chart ships: the two pages, the rules, and the values that they need."""
+"""Writes what the chart ships: the two pages, the rules, and the values that they need."""
 
 from __future__ import annotations
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import yaml
 from umbel_cluster import charts
+from umbel_cluster.tools import ClusterError
 
 from umbel_operator.agent.site import parse
 from umbel_operator.cli import hub_servers_option
@@ -136,3 +137,10 @@ def test_names_are_resolved_on_openshift_too(chart: Path) -> None:
 def test_an_agent_is_let_through_to_its_proxy(url: str, port: int) -> None:
     policy = one(charts.SILO, "NetworkPolicy", *SITE, f"--set=env.HTTPS_PROXY={url}")
     assert [{"port": port, "protocol": "TCP"}] in [rule["ports"] for rule in policy["spec"]["egress"]]
+
+
+def test_kubernetes_1_29_can_have_a_silo_but_no_hub() -> None:
+    """Its API server would refuse the hub's definitions in the middle of the installation."""
+    charts.helm("template", "umbel", charts.SILO, "--kube-version=1.29.0", *EVERYTHING[charts.SILO])
+    with pytest.raises(ClusterError, match=r"requires kubeVersion: >=1\.30"):
+        charts.helm("template", "umbel", charts.HUB, "--kube-version=1.29.0")
