@@ -119,6 +119,8 @@ class Publication:
 
     def add(self, record: RoundRecord, traffic: Traffic) -> None:
         """Add the round to the state that is saved next. It is not visible before `publish`."""
+        if record.examples is not None:
+            traffic.count_compression()
         record.bytes_up, record.bytes_down = traffic.up + self._between.up, traffic.down + self._between.down
         record.bytes_saved = traffic.saved
         record.update_error = None if record.examples is None else traffic.rounding.released(self._floors)

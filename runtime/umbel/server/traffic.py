@@ -16,7 +16,11 @@ class Traffic:
     """``up``, ``down``: bytes of updates and models. ``requests``: calls by method and code. ``joins``: sessions by
     outcome. ``refused``: updates that did not count in any round, by reason. ``residences``: for each update the
     seconds from its first byte until it was in the sum. ``saved``: bytes that encoding has saved in these updates, and
-    ``rounding`` what it has changed in them."""
+    ``rounding`` what it has changed in them.
+
+    ``compressed``: bytes that zstd has saved in these updates. That depends on their values, so ``up`` and ``saved``
+    count them as sent until `count_compression` is called.
+    """
 
     up: int = 0
     down: int = 0
@@ -25,12 +29,18 @@ class Traffic:
     refused: Counter[str] = field(default_factory=Counter)
     residences: list[float] = field(default_factory=list)
     saved: int = 0
+    compressed: int = 0
     rounding: Rounding = field(default_factory=Rounding)
+
+    def count_compression(self) -> None:
+        """Call it only if enough silos are behind these updates."""
+        self.up, self.saved = max(0, self.up - self.compressed), self.saved + self.compressed
+        self.compressed = 0
 
     def take(self) -> Traffic:
         """Returns the counts so far, and starts again at zero."""
         taken = replace(self)
-        self.up = self.down = self.saved = 0
+        self.up = self.down = self.saved = self.compressed = 0
         self.requests, self.joins, self.refused, self.residences = Counter(), Counter(), Counter(), []
         self.rounding = Rounding()
         return taken

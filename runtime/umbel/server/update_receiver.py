@@ -143,6 +143,8 @@ class UpdateReceiver:
         """Check the values of a complete update, and give it to the engine. Returns the answer to the silo."""
         buffer = update.buffer
         loop = asyncio.get_running_loop()
+        plain = codecs.encoded_length(codecs.INT8, self._layout) if header.codec == zstd.CODEC else header.length
+        self._traffic.up += plain - header.length  # see `Traffic.compressed`
         errors: float | None = 0.0
         if header.codec:
             update.decoded()
@@ -166,7 +168,8 @@ class UpdateReceiver:
         if arrival.fold is None:
             buffer[:] = 0
         else:
-            self._traffic.saved += self._layout.nbytes - header.length
+            self._traffic.saved += self._layout.nbytes - plain
+            self._traffic.compressed += plain - header.length
             self._traffic.rounding.add(admitted.examples, examined.norm, errors)
             await asyncio.wrap_future(arrival.fold)
         assert arrival.ack is not None, "the engine answers every arrival"

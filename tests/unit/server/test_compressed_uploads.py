@@ -90,6 +90,8 @@ async def test_an_upload_that_broke_off_goes_on_and_gives_the_values_of_int8(ser
     assert (await server.put(FRAME, stop=777)).code == pb.TRY_AGAIN
     assert await server.receiver.held("silo", pb.UpdateHeader()) == 777
     assert (await server.put(FRAME, start=777)).code == pb.ACCEPTED
+    assert (server.traffic.up, server.traffic.saved) == (len(INT8), LAYOUT.nbytes - len(INT8)), "tells of no value"
+    server.traffic.count_compression()
     assert (server.traffic.up, server.traffic.saved) == (len(FRAME), LAYOUT.nbytes - len(FRAME))
     assert (await server.put(INT8, codec="int8")).code == pb.ACCEPTED
     assert server.updates[0] == server.updates[1]
