@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from umbel.rounds import reasons
-from umbel.server.metric_names import METRICS, Declared
+from umbel.server.metric_names import METRICS, DeclaredMetric
 from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES, SITE_OPTIONS
 
 from .text import ROOT, Block, anchors, blocks, links, pages, tracked
@@ -73,7 +73,7 @@ def test_the_readme_names_every_example() -> None:
     assert sorted(told) == sorted(folder.name for folder in (ROOT / "examples").iterdir() if folder.is_dir())
 
 
-def row(name: str, declared: Declared) -> str:
+def row(name: str, declared: DeclaredMetric) -> str:
     def values(label: str, allowed: tuple[str, ...]) -> str:
         own = label.endswith("version")
         return f"`{label}`: {'one' if own else ', '.join(allowed) or 'any of the job'}"

@@ -25,7 +25,7 @@ from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.place import Place, place
 from umbel.client.session import Member, Refused
-from umbel.client.usercode.process import Fault, Process
+from umbel.client.usercode.process import CodeFault, Process
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import Setup
 from umbel.wire.credentials import Credentials
@@ -122,7 +122,7 @@ def client_command(
         if where.rank:
             return asyncio.run(_follow(setup, connect, credentials, options))
         return asyncio.run(_take_part(setup, connect, credentials, options))
-    except (Refused, Fault) as error:
+    except (Refused, CodeFault) as error:
         raise CliError(str(error)) from error
     except RankLost as error:
         click.echo(f"umbel: {error}", err=True)

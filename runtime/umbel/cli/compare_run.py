@@ -15,7 +15,7 @@ from rich.text import Text
 from umbel import exit_codes
 from umbel.cli import compare_page, records
 from umbel.cli.compare_jobs import Prepared, read_baselines, read_jobs, read_target
-from umbel.cli.comparison import Run, Target, Variant, failures, table
+from umbel.cli.comparison import ComparedRun, Target, Variant, failures, table
 from umbel.cli.errors import CliError
 from umbel.cli.running.directory import RunDirectory, fresh_path
 from umbel.cli.running.progress import measured
@@ -109,7 +109,7 @@ class _Comparison:
         failure = ended.reason if ended.outcome == "Failed" else ""
         report = run.report.relative_to(self._folder).as_posix()
         found = records.read(run.history)
-        variant.runs.append(Run(seed, found, report, failure, energy.read(run.energy), plan.baseline))
+        variant.runs.append(ComparedRun(seed, found, report, failure, energy.read(run.energy), plan.baseline))
         page = compare_page.render(self._variants, self._target, self._wanted)
         replace(self._folder / PAGE, page.encode())
         return True

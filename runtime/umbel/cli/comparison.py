@@ -36,7 +36,7 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class ComparedRun:
     """A simulation that has ended by itself. ``report``: its path, relative to the comparison's folder. ``energy``: the
     assumptions for its CO2e. ``baseline``: see `Plan`; it has no server."""
 
@@ -54,7 +54,7 @@ class Variant:
 
     name: str
     metrics: Sequence[str]
-    runs: list[Run] = field(default_factory=list)
+    runs: list[ComparedRun] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Column:
     ``ratio``: another column compares the means with the first variant's."""
 
     title: str
-    measure: Callable[[Run], float | None]
+    measure: Callable[[ComparedRun], float | None]
     unit: Callable[[float], str]
     ratio: bool = False
 
@@ -112,7 +112,7 @@ def ratio(values: Sequence[float | None], first: Sequence[float | None]) -> str:
     return f"{statistics.fmean(above) / statistics.fmean(below):.3g}"
 
 
-def curve(runs: Sequence[Run], metric: str) -> Iterator[tuple[int, list[float]]]:
+def curve(runs: Sequence[ComparedRun], metric: str) -> Iterator[tuple[int, list[float]]]:
     """Yields rounds with the metric of each run that got so far.
 
     A round is left out if one of these runs was not evaluated there, as after the last round of a run that ended early.
@@ -133,7 +133,7 @@ def costs() -> list[Column]:
     ]
 
 
-def spent(runs: Sequence[Run], cost: Column) -> dict[int, float]:
+def spent(runs: Sequence[ComparedRun], cost: Column) -> dict[int, float]:
     """Returns what was spent up to each round, with abandoned attempts. A round costs its mean over the runs that got
     so far."""
     rounds: dict[int, dict[int, float]] = defaultdict(lambda: defaultdict(float))
@@ -155,29 +155,29 @@ def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[Col
         yield Column(f"CO2e to {target}", partial(_to, target, _grams), in_grams, ratio=True)
 
 
-def _final(metric: str, run: Run) -> float | None:
+def _final(metric: str, run: ComparedRun) -> float | None:
     return final(run.records).get(metric)
 
 
-def _rounds(run: Run) -> float:
+def _rounds(run: ComparedRun) -> float:
     return max((record.round for record in run.records if record.committed), default=0)
 
 
-def _seconds(run: Run) -> float:
+def _seconds(run: ComparedRun) -> float:
     return sum(sum(record.seconds.values()) for record in run.records)
 
 
-def _bytes(run: Run) -> float:
+def _bytes(run: ComparedRun) -> float:
     return sum(record.bytes_up + record.bytes_down for record in run.records)
 
 
-def _grams(run: Run) -> float:
+def _grams(run: ComparedRun) -> float:
     used = footprint(run.records, run.energy)
     used_alone = {"central": used.central, "local": used.computing}
     return used_alone.get(run.baseline, used.total) * run.energy.grams_per_kwh
 
 
-def _to(target: Target, measure: Callable[[Run], float], run: Run) -> float | None:
+def _to(target: Target, measure: Callable[[ComparedRun], float], run: ComparedRun) -> float | None:
     """Measure a run up to the first evaluation that reaches the target."""
     if not any(target.metric in record.evaluate for record in run.records):
         return None

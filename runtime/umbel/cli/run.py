@@ -14,7 +14,7 @@ from umbel.cli.errors import CliError
 from umbel.cli.running.directory import RunDirectory, fresh_path
 from umbel.cli.running.local import last_round, run_job, write_results
 from umbel.cli.running.progress import Plain, Presenter, Quiet, Terminal, measured
-from umbel.cli.running.supervisor import Result
+from umbel.cli.running.supervisor import RunResult
 from umbel.cli.transfer_time import Rate
 from umbel.cli.units import in_rounds, short
 from umbel.job import FederatedJob
@@ -114,7 +114,7 @@ def _reopen(run: RunDirectory, data: tuple[str, ...], eligibility: tuple[str, ..
     return loaded
 
 
-def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, quiet: bool) -> Result:
+def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, quiet: bool) -> RunResult:
     """``debugged``: the silo that runs in the terminal; empty if there is none."""
     presenter = _presenter(job.metadata.name, quiet, last_round(run), live=not debugged)
     if not quiet:
@@ -132,7 +132,7 @@ def _presenter(job: str, quiet: bool, told: tuple[int, int], live: bool) -> Pres
     return Plain(told)
 
 
-def _finish(run: RunDirectory, result: Result) -> int:
+def _finish(run: RunDirectory, result: RunResult) -> int:
     """Copy the model, write the report, and print the result. Returns the exit code."""
     if result.outcome == "Stopped":
         click.echo(f"Stopped. Continue with: umbel run --resume {short(run.path)}", err=True)
@@ -154,7 +154,7 @@ def _finish(run: RunDirectory, result: Result) -> int:
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 
 
-def _ending(result: Result) -> str:
+def _ending(result: RunResult) -> str:
     """Returns the number of rounds and the metrics of the final model, as in ``: 20 rounds, accuracy 0.95, loss
     0.21``."""
     if result.status is None:

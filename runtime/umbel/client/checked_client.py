@@ -21,11 +21,11 @@ from umbel.client.api import Client, Evaluation, Unsupported, Update
 from umbel.client.context import Context, Dataset
 from umbel.client.notices import Notices
 from umbel.client.ranks.place import ALONE, Place
-from umbel.client.state import SavedState
+from umbel.client.state import ClientFiles
 from umbel.client.steps import Progress
 from umbel.client.usercode import breakpoints
 from umbel.client.usercode.private_parameters import ReceivedState
-from umbel.client.usercode.requests import Assignment, Declined, Evaluated, Job, Result, Trained
+from umbel.client.usercode.requests import Assignment, DeclinedReply, EvaluationReply, JoinedJob, Result, TrainingReply
 from umbel.client.working_copy import ReturnError, WorkingCopy
 from umbel.errors import UmbelError
 from umbel.wire.frozen import difference
@@ -72,9 +72,9 @@ class CheckedClient:
         self,
         app: Client,
         info: SiloInfo,
-        job: Job,
+        job: JoinedJob,
         working_copy: WorkingCopy,
-        state: SavedState | ReceivedState,
+        state: ClientFiles | ReceivedState,
         place: Place = ALONE,
         rendezvous: str = "",
     ) -> None:
@@ -134,16 +134,16 @@ class CheckedClient:
         except Unsupported as error:
             log.error("round %d: %s", assignment.round, error)
             self._notices.tell(notices.CODE, str(error))
-            return Declined(f"`{method}` is not supported", unsupported=True)
+            return DeclinedReply(f"`{method}` is not supported", unsupported=True)
         except Unfinished as error:
             log.error("round %d: %s", assignment.round, error)
             if not dropped():
                 self._notices.tell(notices.ROUND, f"{error}: raise rounds.timeoutSeconds")
-            return Declined("the time was up")
+            return DeclinedReply("the time was up")
         except BdbQuit:
             log.error("round %d: the debugger was left; this silo declines", assignment.round)
             breakpoints.left()
-            return Declined("the debugger was left")
+            return DeclinedReply("the debugger was left")
         except ReturnError as error:
             log.error("round %d: %s", assignment.round, error)
             self._notices.tell(notices.CODE, f"what the client's code returned cannot be sent: {error}")
@@ -153,7 +153,7 @@ class CheckedClient:
             self._notices.tell(notices.CODE, *notices.raised(error))
             why = f"raised {type(error).__name__}"
         self._notices.code_failed(True)
-        return Declined(f"`{method}` {why}")
+        return DeclinedReply(f"`{method}` {why}")
 
     def finish(self, round_: int) -> Path:
         """Stores the final model together with the private parameters, and passes both to the user's client. Raises
@@ -177,7 +177,7 @@ class CheckedClient:
                 raise Unfinished(NOTHING) from error
             raise
         if self._place.rank:
-            return Trained(progress.done, progress.planned, gradients=False, scalars={})
+            return TrainingReply(progress.done, progress.planned, gradients=False, scalars={})
         if not isinstance(update, Update):
             raise ReturnError(f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)")
         scalars = {**self._measured("fit", update.metrics), **scalars}
@@ -193,7 +193,7 @@ class CheckedClient:
                 log.warning("round %d: %s", assignment.round, UNCHANGED)
         if not dropped():
             self.state.keep_private(assignment.round, kept)
-        return Trained(min(done, planned) if planned else done, planned, update.gradients, scalars)
+        return TrainingReply(min(done, planned) if planned else done, planned, update.gradients, scalars)
 
     def _training_loss(self, round_: int, private: Mapping[str, Array]) -> dict[str, float]:
         seeding.seed_globals(self._job.seed, round_, self._info.silo)
@@ -210,13 +210,13 @@ class CheckedClient:
         parameters = self._working_copy.parameters(self.state.private(assignment.round + 1))
         found = self._app.evaluate(parameters, self._task_context(assignment, progress))
         if self._place.rank:
-            return Evaluated(1, {})
+            return EvaluationReply(1, {})
         if not isinstance(found, Evaluation):
             name = type(found).__name__
             raise ReturnError(f"`evaluate` returned {name}; return umbel.Evaluation(num_examples, metrics)")
         if (examples := reported_metrics.as_count(found.num_examples) or 0) < 1:
             raise ReturnError(f"`evaluate` counted {found.num_examples!r} examples; 1 or more make an evaluation")
-        return Evaluated(examples, self._measured("evaluate", found.metrics))
+        return EvaluationReply(examples, self._measured("evaluate", found.metrics))
 
     def _measured(self, method: str, returned: object) -> dict[str, float]:
         found, remarks = reported_metrics.valid_metrics(returned, self._job.ranges)

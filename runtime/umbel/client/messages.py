@@ -7,8 +7,8 @@ import math
 from importlib import metadata
 from typing import Any
 
-from umbel.client.usercode.requests import Assignment, Declined, Evaluated, Job, Result
-from umbel.client.work import Reply, Work
+from umbel.client.usercode.requests import Assignment, DeclinedReply, EvaluationReply, JoinedJob, Result
+from umbel.client.work import Reply, RunningTask
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.codecs import ENCODED_MODELS
 from umbel.wire.frozen import patterns
@@ -64,10 +64,10 @@ def stored() -> pb.ClientMessage:
     return pb.ClientMessage(stored=pb.Stored())
 
 
-def job(welcome: pb.Welcome) -> Job:
+def job(welcome: pb.Welcome) -> JoinedJob:
     config = json.loads(welcome.config_json or "{}")
     model = layout(welcome.model_layout)
-    return Job(welcome.job_uid, welcome.seed, config, model, tuple(private_patterns(welcome)), ranges(welcome))
+    return JoinedJob(welcome.job_uid, welcome.seed, config, model, tuple(private_patterns(welcome)), ranges(welcome))
 
 
 def assignment(task: pb.Task) -> Assignment:
@@ -81,13 +81,13 @@ def assignment(task: pb.Task) -> Assignment:
     )
 
 
-def reply(work: Work, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
+def reply(work: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
     """Converts the result of a task into a message. ``length`` is the size of an update in bytes, as it is sent."""
     task = work.task
-    if isinstance(result, Declined):
+    if isinstance(result, DeclinedReply):
         return work.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
     named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}
-    if isinstance(result, Evaluated):
+    if isinstance(result, EvaluationReply):
         return Reply(evaluation=pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics))
     return Reply(
         update=pb.UpdateHeader(

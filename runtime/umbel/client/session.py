@@ -17,7 +17,7 @@ from umbel.client.eligibility.guard import Guard
 from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare, heartbeat, hello, layout, stored
 from umbel.client.tasks import TaskRunner
-from umbel.client.usercode.process import Fault
+from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
 from umbel.errors import UmbelError
 from umbel.wire import umbel_pb2 as pb
@@ -76,12 +76,12 @@ class Member:
     async def run(self) -> str:
         """Takes part until the job has ended. Returns the job's outcome, Complete or Failed.
 
-        Raises Refused if the server refuses the client, Fault if the user's code cannot take part, and TransportError
-        or LayoutError if a retry cannot help.
+        Raises Refused if the server refuses the client, CodeFault if the user's code cannot take part, and
+        TransportError or LayoutError if a retry cannot help.
         """
         broken: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
-        def break_off(fault: Fault) -> None:
+        def break_off(fault: CodeFault) -> None:
             if not broken.done():
                 broken.set_exception(fault)
 

@@ -17,7 +17,7 @@ from umbel.wire.layout import FILE_METADATA, Array
 KEPT = 2  # generations, because the current round may be attempted again
 
 
-class SavedState:
+class ClientFiles:
     """``directory`` belongs to one silo in one job. Files that another job left there are removed."""
 
     def __init__(self, directory: Path, job_uid: str) -> None:

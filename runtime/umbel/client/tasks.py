@@ -17,9 +17,9 @@ from umbel.client import explanations, notices
 from umbel.client.eligibility.guard import Guard
 from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import declare
-from umbel.client.usercode.process import Fault
+from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
-from umbel.client.work import Key, Work
+from umbel.client.work import Key, RunningTask
 from umbel.wire import codecs, zstd
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
@@ -39,7 +39,7 @@ class TaskRunner:
         link: CurrentLink,
         backoff: Callable[[], Backoff],
         guard: Guard | None,
-        broken: Callable[[Fault], None],
+        broken: Callable[[CodeFault], None],
     ) -> None:
         self._broken = broken
         self._code = code
@@ -48,7 +48,7 @@ class TaskRunner:
         self._guard = guard
         self._request = pb.GetModelRequest()  # has the number of received bytes of the `_wanted` model
         self._wanted = ""  # the model's digest
-        self._work: Work | None = None
+        self._work: RunningTask | None = None
         self._running: asyncio.Task[None] | None = None
         self._leaving = False
         self._recovering: asyncio.Task[None] | None = None
@@ -62,7 +62,7 @@ class TaskRunner:
             if self._leaving:
                 return
             self.drop()
-            work = self._work = Work(task, loop.time() + task.seconds_left)
+            work = self._work = RunningTask(task, loop.time() + task.seconds_left)
         elif self._running is not None and not self._running.done():
             return
         else:
@@ -78,7 +78,7 @@ class TaskRunner:
             self._report_if_late(self._work)
             self.drop()
 
-    def _report_if_late(self, work: Work) -> None:
+    def _report_if_late(self, work: RunningTask) -> None:
         """Tells the silo's people that the time was too short.
 
         The server closes a round a moment before this clock would. If a result was sent completely, the server's answer
@@ -143,7 +143,7 @@ class TaskRunner:
             codecs.decode(codec, transfer.down, transfer.model)
         transfer.held = digest
 
-    async def _run(self, work: Work) -> None:
+    async def _run(self, work: RunningTask) -> None:
         loop = asyncio.get_running_loop()
         warning = loop.call_at(work.deadline - work.task.grace_seconds, work.wrap_up)  # in case the connection is lost
         try:
@@ -158,12 +158,12 @@ class TaskRunner:
             self._report_if_late(work)
         except TransportError as error:
             log.warning("round %d: %s", work.task.round, error)
-        except Fault as error:
+        except CodeFault as error:
             self._broken(error)
         finally:
             warning.cancel()
 
-    async def _perform(self, work: Work) -> None:
+    async def _perform(self, work: RunningTask) -> None:
         if self._guard is not None and not await self._guard.admits(work):
             return
         await self._code.idle()
@@ -182,7 +182,7 @@ class TaskRunner:
         before = self._code.examples
         try:
             await self._code.count()
-        except Fault as error:
+        except CodeFault as error:
             log.error("%s; the silo's last count stays", error)
             return
         if self._code.examples != before:
@@ -190,7 +190,7 @@ class TaskRunner:
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
 
-    async def _retry(self, work: Work, exchange: Callable[[Link], Awaitable[bool]]) -> None:
+    async def _retry(self, work: RunningTask, exchange: Callable[[Link], Awaitable[bool]]) -> None:
         """Repeats an exchange with random waits until it succeeds. Raises TransportError if a retry cannot help."""
         backoff = self._backoff()
         while not work.dropped:
@@ -204,7 +204,7 @@ class TaskRunner:
                 log.warning("round %d: %s; trying again", work.task.round, error)
             await asyncio.sleep(backoff.next())
 
-    async def _send_result(self, link: Link, work: Work) -> bool:
+    async def _send_result(self, link: Link, work: RunningTask) -> bool:
         reply = work.reply
         assert reply is not None, "set by _perform"
         if reply.decline is not None:
@@ -226,13 +226,13 @@ class TaskRunner:
             self._report_refusal(work, explanations.refused(ack.reason, self._code.max_abs))
         return _settled(work, ack)
 
-    async def _compress(self, work: Work, header: pb.UpdateHeader) -> None:
+    async def _compress(self, work: RunningTask, header: pb.UpdateHeader) -> None:
         """This is done once for an update, so that an upload that broke off goes on with the same bytes."""
         work.compressed = await self._code.transfer.compressed(gradients=header.gradients)
         if work.compressed:
             header.codec, header.length = zstd.CODEC, sum(map(len, work.compressed))
 
-    def _report_refusal(self, work: Work, why: str) -> None:
+    def _report_refusal(self, work: RunningTask, why: str) -> None:
         what = "update" if work.task.phase == pb.TRAIN else "evaluation"
         log.error("round %d: the server refused the %s: %s", work.task.round, what, why)
         self._code.notices.tell(notices.ROUND, f"the server refused the {what}: {why}")
@@ -245,13 +245,13 @@ class TaskRunner:
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
 
-    async def _frames(self, work: Work, gradients: bool) -> AsyncIterator[memoryview]:
+    async def _frames(self, work: RunningTask, gradients: bool) -> AsyncIterator[memoryview]:
         for frame in work.compressed or self._code.transfer.frames(gradients=gradients):
             yield frame
         work.sent = True
 
 
-def _settled(work: Work, ack: pb.Ack) -> bool:
+def _settled(work: RunningTask, ack: pb.Ack) -> bool:
     """Logs the server's answer. Returns whether it is final."""
     what = "update" if work.task.phase == pb.TRAIN else "evaluation"
     if ack.code == pb.TRY_AGAIN:

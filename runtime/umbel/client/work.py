@@ -28,7 +28,7 @@ class Reply:
 
 
 @dataclass(eq=False)
-class Work:
+class RunningTask:
     """``deadline`` is a time on the event loop's clock. ``stopping``: the user's code has to return soon. ``dropped``:
     nobody wants the result any more. ``sent``: the whole update was sent, and the server has not answered yet.
     ``compressed``: the update in pieces, once zstd has been tried; empty if that did not make it shorter."""

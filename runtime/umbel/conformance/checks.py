@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from umbel.conformance.stage import ACCEPTED, GRACE_SECONDS, Fault, Stage
+from umbel.conformance.stage import ACCEPTED, GRACE_SECONDS, ClientFault, Stage
 from umbel.rounds.reasons import TOO_MANY_ABANDONED
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
@@ -24,7 +24,7 @@ async def trains(stage: Stage) -> None:
     stage.give(session, 1)
     (await stage.update(session, 1)).answer.set_result(ACCEPTED)
     if not stage.server.fetches:
-        raise Fault("it did not fetch the model")
+        raise ClientFault("it did not fetch the model")
 
 
 async def subtracts(stage: Stage) -> None:
@@ -39,7 +39,7 @@ async def subtracts(stage: Stage) -> None:
     second = await stage.update(session, 2)
     second.answer.set_result(ACCEPTED)
     if stage.is_near(second, model):
-        raise Fault("the update is the trained model; subtract the received one")
+        raise ClientFault("the update is the trained model; subtract the received one")
 
 
 async def evaluates(stage: Stage) -> None:
@@ -55,11 +55,11 @@ async def evaluates(stage: Stage) -> None:
         if not report.done():
             message = declined.result()
             if message is None or message.WhichOneof("kind") != "decline":
-                raise Fault("it neither sent an evaluation nor declined")
+                raise ClientFault("it neither sent an evaluation nor declined")
             if message.decline.phase != pb.EVALUATE:
-                raise Fault("the phase in Decline is not EVALUATE")
+                raise ClientFault("the phase in Decline is not EVALUATE")
         elif (of := report.result()).num_examples < 1 or (of.epoch, of.round, of.attempt) != (1, 1, 1):
-            raise Fault("num_examples of the evaluation is below 1, or its token is not that of the task")
+            raise ClientFault("num_examples of the evaluation is below 1, or its token is not that of the task")
     finally:
         declined.cancel()
         report.cancel()
@@ -98,7 +98,7 @@ async def hurries(stage: Stage) -> None:
     if early:
         stage.note = "not tested, because its training took less than 2 s"
     if not done:
-        raise Fault(f"no update came within {GRACE_SECONDS:g} s after WrapUp")
+        raise ClientFault(f"no update came within {GRACE_SECONDS:g} s after WrapUp")
     arrived.result().answer.set_result(ACCEPTED)
 
 
@@ -119,7 +119,7 @@ async def finishes(stage: Stage) -> None:
     await stage.message(session, "stored")
     session.end()
     if status := await _exit_code(stage):
-        raise Fault(f"its process ended with exit code {status}: {stage.last_line()}")
+        raise ClientFault(f"its process ended with exit code {status}: {stage.last_line()}")
 
 
 async def ends(stage: Stage) -> None:
@@ -129,7 +129,7 @@ async def ends(stage: Stage) -> None:
     session.end()
     await _exit_code(stage)
     if stage.server.fetches:
-        raise Fault("it fetched a model, although has_model of Finished is not set")
+        raise ClientFault("it fetched a model, although has_model of Finished is not set")
 
 
 async def _exit_code(stage: Stage) -> int:
@@ -137,4 +137,4 @@ async def _exit_code(stage: Stage) -> int:
         async with asyncio.timeout(stage.patience):
             return await stage.process.wait()
     except TimeoutError:
-        raise Fault("its process goes on after the job has finished") from None
+        raise ClientFault("its process goes on after the job has finished") from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import Fault, Stage
+from umbel.conformance.stage import ClientFault, Stage
 
 REST_SECONDS = 3.0
 # With the protocol's pauses, a client comes back so often in this time in one of 100 million runs.
@@ -37,7 +37,7 @@ async def slows(stage: Stage) -> None:
 
     (await stage.greeted()).refuse("NOT_READY")
     if await stage.happens(again_and_again(), COUNTED_SECONDS):
-        raise Fault(f"it came back {TOO_OFTEN} times within {COUNTED_SECONDS:g} s; the pauses have to grow")
+        raise ClientFault(f"it came back {TOO_OFTEN} times within {COUNTED_SECONDS:g} s; the pauses have to grow")
 
 
 async def rests(stage: Stage) -> None:
@@ -49,7 +49,7 @@ async def rests(stage: Stage) -> None:
     if now() < earliest:
         early = f"it came back before the {REST_SECONDS:g} s were over"
         if stage.in_pool:
-            raise Fault(early)
+            raise ClientFault(early)
         stage.note = f"{early}; as a device of a pool it would have to wait"
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from umbel.aggregation.factory import aggregation_of
 from umbel.conformance import listeners
 from umbel.conformance.played_server import PlayedServer
-from umbel.conformance.stage import UID, Fault, Stage, Subject
+from umbel.conformance.stage import UID, ClientFault, Stage, Subject
 from umbel.conformance.suite import CHECKS
 from umbel.job import FederatedJob
 from umbel.server.checkpoint import CheckpointStore
@@ -87,7 +87,7 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
     try:
         async with _stage(subject, model, folder / name, of, check.impostor) as stage:
             await check.play(stage)
-    except Fault as fault:
+    except ClientFault as fault:
         return Result(name, check.promise, f"{fault} (its output: {folder / name / 'output'})")
     return Result(name, check.promise, "", stage.note)
 

@@ -32,7 +32,7 @@ ACCEPTED, AGAIN, CLOSED = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AG
 Value = TypeVar("Value")
 
 
-class Fault(UmbelError):
+class ClientFault(UmbelError):
     """The client does something wrong. The text says what."""
 
 
@@ -64,7 +64,7 @@ class Stage:
         self._output = output
 
     async def within(self, awaited: Awaitable[Value], what: str, seconds: float | None = None) -> Value:
-        """Raises Fault if it takes too long, or if the client's process ends before."""
+        """Raises ClientFault if it takes too long, or if the client's process ends before."""
         wanted = asyncio.ensure_future(awaited)
         ended = asyncio.ensure_future(self.process.wait())
         limit = self.patience if seconds is None else seconds
@@ -74,22 +74,24 @@ class Stage:
             return wanted.result()
         wanted.cancel()
         if done:
-            raise Fault(f"its process ended with exit code {self.process.returncode} before {what}: {self.last_line()}")
+            raise ClientFault(
+                f"its process ended with exit code {self.process.returncode} before {what}: {self.last_line()}"
+            )
         said = [f"the server refused a request, because {self.server.refused[-1]}"] if self.server.refused else []
         said.append(f"its last output: {self.last_line()}")
-        raise Fault(f"{what} did not come within {limit:g} s; {'; '.join(said)}")
+        raise ClientFault(f"{what} did not come within {limit:g} s; {'; '.join(said)}")
 
     async def happens(self, awaited: Awaitable[object], seconds: float) -> bool:
         """Whether it happens in this time, and before the client's process ends."""
         try:
             await self.within(awaited, "it", seconds)
-        except Fault:
+        except ClientFault:
             return False
         return True
 
     async def nobody_comes(self, fault: str) -> None:
         if await self.happens(self.server.sessions.get(), QUIET_SECONDS):
-            raise Fault(fault)
+            raise ClientFault(fault)
 
     def last_line(self) -> str:
         lines = self._output.read_text("utf-8", "replace").strip().splitlines()
@@ -104,11 +106,11 @@ class Stage:
         awaited = session.messages.get() if joining else self.news(session)
         message = await self.within(awaited, f"{kind} on the session", seconds)
         if message is None:
-            raise Fault(f"it ended the session instead of sending {kind}")
+            raise ClientFault(f"it ended the session instead of sending {kind}")
         if (found := message.WhichOneof("kind")) is None:
-            raise Fault(f"it sent bytes on the session that are not a ClientMessage with {kind}")
+            raise ClientFault(f"it sent bytes on the session that are not a ClientMessage with {kind}")
         if found != kind:
-            raise Fault(f"it sent {found} on the session instead of {kind}")
+            raise ClientFault(f"it sent {found} on the session instead of {kind}")
         return message
 
     async def news(self, session: PlayedSession, late: int = 0) -> pb.ClientMessage | None:
@@ -131,12 +133,12 @@ class Stage:
         hello = (await self.message(session, "hello")).hello
         version = messages.common_version(hello.protocol_versions)
         if version is None:
-            raise Fault(f"protocol_versions in Hello is {list(hello.protocol_versions)}, without 1")
+            raise ClientFault(f"protocol_versions in Hello is {list(hello.protocol_versions)}, without 1")
         layouts = (of.down, of.up)
         session.send(messages.welcome(version, of.job, UID, epoch, of.config, layouts, of.strategy.scalars))
         declared = (await self.message(session, "declare", 600)).declare.num_examples
         if not 1 <= declared <= of.job.spec.limits.max_examples:
-            raise Fault(f"num_examples in Declare is {declared}")
+            raise ClientFault(f"num_examples in Declare is {declared}")
         return session
 
     def give(
@@ -207,33 +209,35 @@ class Stage:
             if arrived.done():
                 return arrived.result()
             message = declined.result()
-            raise Fault(f"it sent {message.WhichOneof('kind') if message else 'nothing'} instead of an update")
+            raise ClientFault(f"it sent {message.WhichOneof('kind') if message else 'nothing'} instead of an update")
         finally:
             arrived.cancel()
 
     def _check(self, update: ReceivedUpdate, round: int, epoch: int) -> None:
         if update.fault:
-            raise Fault(f"the upload cannot be read: {update.fault}")
+            raise ClientFault(f"the upload cannot be read: {update.fault}")
         header, up = update.header, self._subject.up
         token = (header.epoch, header.round, header.attempt)
         if token != (epoch, round, 1):
-            raise Fault(f"(epoch, round, attempt) of the update is {token}, and of the task {(epoch, round, 1)}")
+            raise ClientFault(f"(epoch, round, attempt) of the update is {token}, and of the task {(epoch, round, 1)}")
         if header.codec not in ("", codecs.named(self._subject.job.spec.compression.updates)):
-            raise Fault(f"the update's codec is {header.codec!r}, which Welcome does not allow")
+            raise ClientFault(f"the update's codec is {header.codec!r}, which Welcome does not allow")
         length = codecs.encoded_length(header.codec, up)
         if header.length != length or len(update.data) != length:
-            raise Fault(f"the update has {len(update.data)} bytes, its header says {header.length}; right is {length}")
+            raise ClientFault(
+                f"the update has {len(update.data)} bytes, its header says {header.length}; right is {length}"
+            )
         if not update.whole:
-            raise Fault("the digest in the update's commit is not that of its data")
+            raise ClientFault("the digest in the update's commit is not that of its data")
         if header.steps_planned and header.steps_done > header.steps_planned:
-            raise Fault(f"steps_done is {header.steps_done}, more than steps_planned ({header.steps_planned})")
+            raise ClientFault(f"steps_done is {header.steps_done}, more than steps_planned ({header.steps_planned})")
         if missing := self._subject.strategy.scalars - set(header.scalars):
-            raise Fault(f"the update has no scalar {sorted(missing)[0]!r}, which the strategy needs")
+            raise ClientFault(f"the update has no scalar {sorted(missing)[0]!r}, which the strategy needs")
         found = examine(self._decoded(update), up, self._subject.job.spec.limits.max_abs)
         if found.fault is not None:
-            raise Fault(f"a value of the update is wrong: {found.fault}")
+            raise ClientFault(f"a value of the update is wrong: {found.fault}")
         if not found.norm:
-            raise Fault("the update is zero; it has to be the trained model minus the received one")
+            raise ClientFault("the update is zero; it has to be the trained model minus the received one")
 
     def _decoded(self, update: ReceivedUpdate) -> NDArray[np.uint8]:
         up = self._subject.up

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, Fault, Stage
+from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, ClientFault, Stage
 from umbel.wire import umbel_pb2 as pb
 
 RETRY_SECONDS = 1.5  # longer than the pause before a first retry
@@ -19,7 +19,7 @@ async def verifies(stage: Stage) -> None:
     stage.server.damages_download = True
     await stage.round(session, 1)
     if len(stage.server.fetches) < 2:
-        raise Fault("it trained a damaged model; compare the digest of the bytes with model_digest")
+        raise ClientFault("it trained a damaged model; compare the digest of the bytes with model_digest")
 
 
 async def downloads(stage: Stage) -> None:
@@ -28,7 +28,7 @@ async def downloads(stage: Stage) -> None:
     stage.server.cuts_download = True
     await stage.round(session, 1)
     if len(stage.server.fetches) < 2:
-        raise Fault("it trained with a part of the model")
+        raise ClientFault("it trained with a part of the model")
     if not stage.server.continued:
         stage.note = "it began again at byte 0; to continue is optional"
     elif len(stage.server.fetches) > 2:
@@ -53,7 +53,7 @@ async def repeats(stage: Stage) -> None:
     second = await stage.update(session, 1)
     second.answer.set_result(ACCEPTED)
     if first.data != second.data:
-        raise Fault("the second update differs from the first; training may not begin again")
+        raise ClientFault("the second update differs from the first; training may not begin again")
 
 
 async def resends(stage: Stage) -> None:
@@ -123,7 +123,7 @@ async def keeps(stage: Stage) -> None:
     second = await stage.update(session, 1)
     second.answer.set_result(ACCEPTED)
     if first.data != second.data:
-        raise Fault("it trained again; keep the result of a task until the server has answered")
+        raise ClientFault("it trained again; keep the result of a task until the server has answered")
 
 
 async def yields(stage: Stage) -> None:
@@ -141,7 +141,7 @@ async def yields(stage: Stage) -> None:
     await asyncio.sleep(0.5)  # Cancel takes another connection than the answer
     first.answer.set_result("UNAVAILABLE")
     if await stage.happens(again_and_again(), WATCHED_SECONDS):
-        raise Fault("it goes on sending the update of a task that was cancelled")
+        raise ClientFault("it goes on sending the update of a task that was cancelled")
     await stage.round(session, 2, late=1)
 
 
@@ -168,4 +168,4 @@ async def _goes_on_after(stage: Stage, answer: pb.Ack) -> None:
 
 async def _not_again(stage: Stage, answer: str) -> None:
     if await stage.happens(stage.server.updates.get(), RETRY_SECONDS):
-        raise Fault(f"it sent the update again after {answer}")
+        raise ClientFault(f"it sent the update again after {answer}")

@@ -23,7 +23,7 @@ from umbel.rounds.terms import Terms
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
 
 
-class Progress(Enum):
+class MemberProgress(Enum):
     """The progress of one member of the cohort."""
 
     TRAINING = auto()
@@ -40,7 +40,7 @@ class Participant:
     """A member of the cohort. ``reason`` says why it declined or why its update was rejected."""
 
     examples: int
-    progress: Progress = Progress.TRAINING
+    progress: MemberProgress = MemberProgress.TRAINING
     reason: str = ""
 
 
@@ -100,25 +100,27 @@ class Attempt:
         if it is None:
             return "REJECTED", "NOT_IN_COHORT"
         match it.progress:
-            case Progress.TRAINING:
+            case MemberProgress.TRAINING:
                 return None
-            case Progress.FULL | Progress.PARTIAL:
+            case MemberProgress.FULL | MemberProgress.PARTIAL:
                 return "ACCEPTED", ""
-            case Progress.REJECTED:
+            case MemberProgress.REJECTED:
                 return "REJECTED", it.reason
-            case Progress.REMOVED:
+            case MemberProgress.REMOVED:
                 return "REJECTED", "NOT_IN_COHORT"
-            case Progress.DECLINED | Progress.LATE:
+            case MemberProgress.DECLINED | MemberProgress.LATE:
                 return "ROUND_CLOSED", ""
 
     def accept(self, event: UpdateArrived) -> None:
         self.accepted += 1
         self.accepted_examples += self.cohort[event.silo].examples
-        self.finish(event.silo, Progress.PARTIAL if event.steps_done < event.steps_planned else Progress.FULL)
+        self.finish(
+            event.silo, MemberProgress.PARTIAL if event.steps_done < event.steps_planned else MemberProgress.FULL
+        )
         if event.steps_planned > 0:
             self.planned.append(event.steps_planned)
 
-    def finish(self, silo: str, progress: Progress, reason: str = "") -> None:
+    def finish(self, silo: str, progress: MemberProgress, reason: str = "") -> None:
         """Note how a member's training ended. Only the first call for a member counts."""
         it = self.training.pop(silo, None)
         if it is not None:
@@ -154,7 +156,7 @@ class Attempt:
         ``deadline``: the time was up, so that members that are still training came too late.
         """
         kept_away = [
-            it for it in self.cohort.values() if it.progress is Progress.DECLINED and it.reason == NOT_ELIGIBLE
+            it for it in self.cohort.values() if it.progress is MemberProgress.DECLINED and it.reason == NOT_ELIGIBLE
         ]
         coming = [] if deadline else [it for silo, it in self.training.items() if connected(silo)]
         members = self.accepted + len(kept_away) + len(coming)
@@ -177,12 +179,12 @@ class Attempt:
         present = sum(map(connected, self.training))
         return RoundOutcomes(
             invited=len(self.cohort),
-            full=count[Progress.FULL],
-            partial=count[Progress.PARTIAL],
-            declined=count[Progress.DECLINED],
-            rejected=dict(Counter(it.reason for it in self.cohort.values() if it.progress is Progress.REJECTED)),
-            timed_out=count[Progress.LATE] + (present if deadline else 0),
-            lost=count[Progress.REMOVED] + count[Progress.TRAINING] - present,
+            full=count[MemberProgress.FULL],
+            partial=count[MemberProgress.PARTIAL],
+            declined=count[MemberProgress.DECLINED],
+            rejected=dict(Counter(it.reason for it in self.cohort.values() if it.progress is MemberProgress.REJECTED)),
+            timed_out=count[MemberProgress.LATE] + (present if deadline else 0),
+            lost=count[MemberProgress.REMOVED] + count[MemberProgress.TRAINING] - present,
             queued=sum(silo in queued for silo in self.training),
         )
 

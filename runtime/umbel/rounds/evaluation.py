@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(slots=True)
-class Evaluation:
+class EvaluationAttempt:
     """Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``."""
 
     round: int

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from umbel.job import FederatedJob
 from umbel.rounds.actions import RoundOutcomes
-from umbel.rounds.attempt import Attempt, Progress
+from umbel.rounds.attempt import Attempt, MemberProgress
 
 DECLINED = {  # by the protocol's names of the reasons
     "DECLINE_ERROR": "the client's code raised, or returned what cannot be sent: see the client's log",
@@ -24,7 +24,7 @@ def failure_causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes)
 
 
 def _causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Iterator[tuple[int, str]]:
-    declined = Counter(it.reason for it in attempt.cohort.values() if it.progress is Progress.DECLINED)
+    declined = Counter(it.reason for it in attempt.cohort.values() if it.progress is MemberProgress.DECLINED)
     for reason, count in sorted(declined.items()):
         yield count, DECLINED.get(reason, "the client declined")
     for reason, count in sorted(outcomes.rejected.items()):

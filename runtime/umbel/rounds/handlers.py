@@ -9,7 +9,7 @@ from __future__ import annotations
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons, transitions
-from umbel.rounds.attempt import NOT_ELIGIBLE, Progress, scale_of_update
+from umbel.rounds.attempt import NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import Phase, State
 
 
@@ -86,7 +86,7 @@ def _members_changed(state: State, silos: frozenset[str]) -> None:
     if (attempt := state.attempt_in_training()) is not None:
         for silo in attempt.cohort:
             if not state.membership.is_member(silo):
-                attempt.finish(silo, Progress.REMOVED)
+                attempt.finish(silo, MemberProgress.REMOVED)
     if state.phase is Phase.EVALUATING and state.evaluation is not None:
         for silo in [silo for silo in state.evaluation.awaited if not state.membership.is_member(silo)]:
             state.evaluation.decline(silo)
@@ -120,7 +120,7 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
     assert state.attempt is not None
     scale = scale_of_update(state.terms, event, state.attempt.round)
     if scale is None:
-        state.attempt.finish(event.silo, Progress.REJECTED, "PARTIAL_REFUSED")
+        state.attempt.finish(event.silo, MemberProgress.REJECTED, "PARTIAL_REFUSED")
         state.actions.append(do.Reject(event.silo, "REJECTED", "PARTIAL_REFUSED"))
         return
     state.attempt.accept(event)
@@ -131,7 +131,7 @@ def _update_arrived(state: State, event: ev.UpdateArrived) -> None:
 def _update_spoiled(state: State, event: ev.UpdateSpoiled) -> None:
     attempt = state.attempt_for(event.silo, event.round, event.attempt)
     if attempt is not None and event.reason != "TRUNCATED":
-        attempt.finish(event.silo, Progress.REJECTED, event.reason)
+        attempt.finish(event.silo, MemberProgress.REJECTED, event.reason)
 
 
 def _declined(state: State, event: ev.Declined) -> None:
@@ -144,7 +144,7 @@ def _declined(state: State, event: ev.Declined) -> None:
         attempt = state.attempt_for(event.silo, event.round, event.attempt)
         if attempt is None:
             return
-        attempt.finish(event.silo, Progress.DECLINED, event.reason)
+        attempt.finish(event.silo, MemberProgress.DECLINED, event.reason)
     if event.reason == NOT_ELIGIBLE:
         state.membership.mark_ineligible(event.silo)
 

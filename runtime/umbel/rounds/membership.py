@@ -17,7 +17,7 @@ GONE_AFTER = 15.0  # seconds
 
 
 @dataclass(slots=True)
-class Session:
+class ConnectedMember:
     """``eligible`` is False after the silo's own rules kept it away. It gets no task until it declares again."""
 
     number: int
@@ -31,7 +31,7 @@ class Membership:
 
     def __init__(self, members: frozenset[str] | None, now: float) -> None:
         self.members = members
-        self.sessions: dict[str, Session] = {}
+        self.sessions: dict[str, ConnectedMember] = {}
         self._newest: dict[str, int] = {}  # also of silos that have left, so that no older session can take over
         self._absent_since: dict[str, float] = dict.fromkeys(members or (), now)
         self._queued: frozenset[str] = frozenset()
@@ -43,7 +43,7 @@ class Membership:
         if session < self._newest.get(silo, session):
             return session
         old = self.sessions.get(silo)
-        self.sessions[silo] = Session(session, examples)
+        self.sessions[silo] = ConnectedMember(session, examples)
         self._newest[silo] = session
         self._absent_since.pop(silo, None)
         self._queued -= {silo}  # the report that it is queued is older than this session

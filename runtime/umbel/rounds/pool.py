@@ -20,7 +20,7 @@ from umbel.rounds.selection import select
 ARRIVALS = 2  # for each update that a round wants, so many devices are to come back
 
 
-class Pool(Membership):
+class PoolMembership(Membership):
     """``name``: of the pool; the names of its devices begin with it and a slash. ``updates``: wanted in each round.
     ``waiting``: the most devices that stay connected while they have no task. ``rest``: the seconds for which a device
     that was selected stays away; 0: it need not.

@@ -10,7 +10,7 @@ import random
 import sys
 from collections.abc import Callable, Collection, Sequence
 
-from umbel.rounds.membership import Membership, Session
+from umbel.rounds.membership import ConnectedMember, Membership
 from umbel.rounds.presence import Presence
 from umbel.rounds.selection import select
 
@@ -106,7 +106,7 @@ class Population(Membership):
     def _connect_only(self, cohort: dict[str, int], busy: Collection[str]) -> None:
         """Hold these clients as connected members and forget those of earlier rounds that do not train any more."""
         at_work = {silo: self.sessions[silo] for silo in busy if silo in self.sessions}
-        self.sessions = at_work | {silo: Session(SESSION, examples) for silo, examples in cohort.items()}
+        self.sessions = at_work | {silo: ConnectedMember(SESSION, examples) for silo, examples in cohort.items()}
         self._absent_since.clear()
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, Participant
-from umbel.rounds.evaluation import Evaluation
+from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.terms import Terms
@@ -49,7 +49,7 @@ class State:
         self.gathering_since = now
         self.attempt: Attempt | None = None
         self.outcomes: do.RoundOutcomes | None = None  # of the attempt that is being committed
-        self.evaluation: Evaluation | None = None
+        self.evaluation: EvaluationAttempt | None = None
         self.evaluate_at_once = False  # True after a commit; a server that has just started waits for its members
         self.end: do.Finish | None = None  # how the job will end, once every committed round is released
         self.announced = False  # this process has returned `Finish`
@@ -80,7 +80,7 @@ class State:
         attempt = self.attempt if self.phase is Phase.CLOSING else None
         return attempt if attempt and (attempt.round, attempt.number) == (round, number) else None
 
-    def open_evaluation(self, round: int, attempt: int) -> Evaluation | None:
+    def open_evaluation(self, round: int, attempt: int) -> EvaluationAttempt | None:
         """Returns this evaluation if it is open."""
         held = self.evaluation
         if self.phase is Phase.EVALUATING and held is not None and (held.round, held.attempt) == (round, attempt):
@@ -96,7 +96,7 @@ class State:
         if task.wrapped_up:
             self.send_wrap_up(silo, task)
 
-    def send_evaluation(self, silo: str, evaluation: Evaluation) -> None:
+    def send_evaluation(self, silo: str, evaluation: EvaluationAttempt) -> None:
         self._send_task(silo, evaluation.round, evaluation.attempt, evaluation.deadline, evaluation=True)
 
     def _send_task(self, silo: str, round: int, attempt: int, deadline: float, *, evaluation: bool) -> None:

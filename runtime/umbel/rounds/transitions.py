@@ -12,8 +12,8 @@ import math
 
 from umbel.rounds import actions as do
 from umbel.rounds import reasons
-from umbel.rounds.attempt import Attempt, Progress, Verdict, new_attempt
-from umbel.rounds.evaluation import Evaluation
+from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
+from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.selection import invitations
 from umbel.rounds.state import Phase, State
@@ -138,7 +138,7 @@ def _forget_the_gone(state: State) -> None:
     for silo in list(state.going_on()):
         gone_at = state.membership.all_gone_at([silo])
         if state.attempt is not None and gone_at is not None and gone_at <= state.now:
-            state.attempt.finish(silo, Progress.REMOVED)
+            state.attempt.finish(silo, MemberProgress.REMOVED)
 
 
 def _stop_those_that_go_on(state: State) -> None:
@@ -180,7 +180,7 @@ def _end_overdue_tasks(state: State, attempt: Attempt) -> None:
         attempt.earlier.remove(task)
         for silo in attempt.doing(task):
             state.send_cancel(silo, task.round, task.number, evaluation=False)
-            attempt.finish(silo, Progress.LATE)
+            attempt.finish(silo, MemberProgress.LATE)
 
 
 def _interruption(state: State, attempt: Attempt) -> str | None:
@@ -263,7 +263,7 @@ def _evaluation_due(state: State) -> bool:
 def _open_evaluation(state: State) -> bool:
     cohort = frozenset(state.membership.evaluators(state.going_on()))
     deadline = state.now + state.terms.evaluation_timeout
-    evaluation = Evaluation(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
+    evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
     state.evaluation = evaluation
     state.evaluate_at_once = False
     state.phase = Phase.EVALUATING

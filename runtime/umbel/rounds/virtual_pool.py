@@ -1,4 +1,4 @@
-"""The members of a simulated job with ``spec.pool``: a server's `Pool`, at which virtual devices arrive.
+"""The members of a simulated job with ``spec.pool``: a server's `PoolMembership`, at which virtual devices arrive.
 
 The pool decides who stays, who is selected, and for how long a device is sent away. This module plays the devices.
 Before each round as many arrive as the pace aims at, or as fill the free places, so the cost does not depend on the
@@ -11,12 +11,12 @@ import random
 from collections.abc import Callable, Collection, Sequence
 
 from umbel.job import FederatedJob
-from umbel.rounds.pool import ARRIVALS, Pool
+from umbel.rounds.pool import ARRIVALS, PoolMembership
 from umbel.rounds.population import SESSION, draw
 from umbel.rounds.presence import Presence
 
 
-class VirtualPool(Pool):
+class VirtualPool(PoolMembership):
     """``size``, ``name``, ``examples``: see `Population`. ``timed``: rounds take virtual time. If they take none, a
     device that found no place may come again at once, because its time would never come."""
 

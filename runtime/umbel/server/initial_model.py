@@ -36,7 +36,7 @@ class InitialModelError(UmbelError):
 
 
 @dataclass(frozen=True, slots=True)
-class InitialModel:
+class LoadedModel:
     """``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
     weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
     of other programs do not."""
@@ -47,7 +47,7 @@ class InitialModel:
     marked: bool = True
 
 
-async def initial_model(job: FederatedJob, paths: list[str], folders: Iterable[Path] = ()) -> InitialModel:
+async def initial_model(job: FederatedJob, paths: list[str], folders: Iterable[Path] = ()) -> LoadedModel:
     """Returns the model that ``spec.model.initial`` names.
 
     ``paths``: folders from which the app is imported. ``folders``: where a relative path to a model file is looked up.
@@ -61,7 +61,7 @@ async def initial_model(job: FederatedJob, paths: list[str], folders: Iterable[P
     return found if found.marked else await _marked_by_app(found, job, paths)
 
 
-async def _marked_by_app(found: InitialModel, job: FederatedJob, paths: list[str]) -> InitialModel:
+async def _marked_by_app(found: LoadedModel, job: FederatedJob, paths: list[str]) -> LoadedModel:
     """Ask the app's `initial` for the names of a file's tensors, and which of them are buffers, or frozen and equal in
     every silo.
 
@@ -74,7 +74,7 @@ async def _marked_by_app(found: InitialModel, job: FederatedJob, paths: list[str
     given = _without_prefix(found.arrays, {*app.arrays, *app.frozen})
     same = {n: d for n, d in app.frozen.items() if n not in given or digest(given[n]) == d}
     arrays = {name: array for name, array in given.items() if name not in same}
-    return InitialModel(arrays, [name for name in app.buffers if name in arrays], same) if arrays else found
+    return LoadedModel(arrays, [name for name in app.buffers if name in arrays], same) if arrays else found
 
 
 def _without_prefix(arrays: Mapping[str, Array], names: set[str]) -> Mapping[str, Array]:
@@ -88,7 +88,7 @@ def _without_prefix(arrays: Mapping[str, Array], names: set[str]) -> Mapping[str
     return arrays
 
 
-def from_file(uri: str, folders: Iterable[Path] = ()) -> InitialModel:
+def from_file(uri: str, folders: Iterable[Path] = ()) -> LoadedModel:
     """Returns the model in the file at a URI. A relative path is looked up in ``folders`` first.
 
     Raises ModelUriError or InitialModelError.
@@ -104,7 +104,7 @@ def from_file(uri: str, folders: Iterable[Path] = ()) -> InitialModel:
         shutil.rmtree(path.parent)
 
 
-async def from_app(job: FederatedJob, paths: list[str], *, quiet: bool = False) -> InitialModel:
+async def from_app(job: FederatedJob, paths: list[str], *, quiet: bool = False) -> LoadedModel:
     """Run the app's `initial` in a child process. ``quiet``: do not print its output. Raises InitialModelError."""
     with tempfile.TemporaryDirectory(prefix="umbel-initial-") as scratch:
         out = Path(scratch) / "initial.safetensors"
@@ -152,7 +152,7 @@ def _fault_of_app(stderr: str, status: int | None) -> str:
     return line if line.startswith("spec.") else f"spec.app.client: {line}"
 
 
-def read_safetensors(path: Path) -> InitialModel:
+def read_safetensors(path: Path) -> LoadedModel:
     """Raises SafetensorError, or ValueError if the tensors cannot be a model."""
     with safe_open(str(path), framework="numpy") as file:
         metadata = file.metadata() or {}
@@ -165,7 +165,7 @@ def read_safetensors(path: Path) -> InitialModel:
         if is_float(array.dtype) and not np.isfinite(array).all():
             raise ValueError(f"tensor {name!r} holds a value that is not finite; correct the file")
     frozen = json.loads(metadata.get("frozen", "{}"))
-    return InitialModel(arrays, _buffers(metadata.get("buffers", "[]"), names), frozen, "buffers" in metadata)
+    return LoadedModel(arrays, _buffers(metadata.get("buffers", "[]"), names), frozen, "buffers" in metadata)
 
 
 def _buffers(text: str, names: list[str]) -> list[str]:

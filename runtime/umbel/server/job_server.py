@@ -28,7 +28,7 @@ from umbel.manifest.rules import FED_ASYNC
 from umbel.rounds import events as ev
 from umbel.rounds.engine import Engine
 from umbel.rounds.membership import Membership
-from umbel.rounds.pool import Pool
+from umbel.rounds.pool import PoolMembership
 from umbel.server import endpoints, memory, model_uri, tracing
 from umbel.server.best_model import BestModel
 from umbel.server.checkpoint import CheckpointStore
@@ -51,7 +51,7 @@ from umbel.server.starting_state import StartingState, starting_state
 from umbel.server.state_saver import StateSaver
 from umbel.server.traffic import Traffic
 from umbel.server.uploads import Uploads
-from umbel.server.worker import Worker
+from umbel.server.worker import WorkerThread
 from umbel.wire import codecs, pki, registry
 from umbel.wire.transport import Limits, Listener
 
@@ -70,7 +70,7 @@ class JobServer:
         state: dict[str, Any] = start.state
         released = state.get("board", {})
         rounds = released.get("rounds", [])
-        self._worker = Worker()
+        self._worker = WorkerThread()
         self._checks = ThreadPoolExecutor(1, thread_name_prefix="checks")
         self._traffic = Traffic()
         self._traces = tracing.traces(job.metadata.namespace, job.metadata.name, version("umbel"), log)
@@ -282,7 +282,7 @@ def _membership(job: FederatedJob, *, listed: bool) -> Membership | None:
     now = time.monotonic()
     if (pool := job.spec.pool) is not None:
         updates, rest = job.spec.rounds.updates or 1, float(pool.rest_seconds)
-        return Pool(pool.name, updates=updates, waiting=pool.waiting, rest=rest, seed=job.spec.seed, now=now)
+        return PoolMembership(pool.name, updates=updates, waiting=pool.waiting, rest=rest, seed=job.spec.seed, now=now)
     return Membership(frozenset(silo.name for silo in job.spec.silos), now) if listed else None
 
 

@@ -39,7 +39,7 @@ SECONDS = (0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 120, 300, 600, 1800, 360
 
 
 @dataclass(frozen=True)
-class Declared:
+class DeclaredMetric:
     """A metric.
 
     ``labels``: all possible values by name; () stands for the names of the job's metrics. ``buffered``: it changes only
@@ -54,19 +54,21 @@ class Declared:
     when_known: bool = False
 
 
-def _gauge(help: str, /, *, buffered: bool = False, when_known: bool = False, **labels: tuple[str, ...]) -> Declared:
-    return Declared("gauge", help, labels, buffered, when_known)
+def _gauge(
+    help: str, /, *, buffered: bool = False, when_known: bool = False, **labels: tuple[str, ...]
+) -> DeclaredMetric:
+    return DeclaredMetric("gauge", help, labels, buffered, when_known)
 
 
-def _counter(help: str, /, *, buffered: bool = False, **labels: tuple[str, ...]) -> Declared:
-    return Declared("counter", help, labels, buffered)
+def _counter(help: str, /, *, buffered: bool = False, **labels: tuple[str, ...]) -> DeclaredMetric:
+    return DeclaredMetric("counter", help, labels, buffered)
 
 
-def _histogram(help: str, /, **labels: tuple[str, ...]) -> Declared:
-    return Declared("histogram", help, labels, buffered=True)
+def _histogram(help: str, /, **labels: tuple[str, ...]) -> DeclaredMetric:
+    return DeclaredMetric("histogram", help, labels, buffered=True)
 
 
-METRICS: dict[str, Declared] = {
+METRICS: dict[str, DeclaredMetric] = {
     "fl_build_info": _gauge(
         "1.",
         version=(version("umbel"),),

@@ -22,7 +22,7 @@ from prometheus_client import (
 
 from umbel.errors import UmbelError
 from umbel.rounds.actions import RoundOutcomes
-from umbel.server.metric_names import CONSTANT, LABELS, METRICS, RELEASED, SECONDS, Declared
+from umbel.server.metric_names import CONSTANT, LABELS, METRICS, RELEASED, SECONDS, DeclaredMetric
 from umbel.server.round_record import RoundRecord
 from umbel.server.traffic import Traffic
 
@@ -46,7 +46,7 @@ class ServerMetrics:
         labels = {label: value for label, (value,) in METRICS["fl_build_info"].labels.items()}
         self.set("fl_build_info", 1, **labels)
 
-    def _make(self, name: str, declared: Declared) -> Any:
+    def _make(self, name: str, declared: DeclaredMetric) -> Any:
         if not declared.labels.keys() <= LABELS:
             raise LabelError(f"{name}: labels {sorted(declared.labels)} are not all allowed")
         names = [*self._constant, *declared.labels]
@@ -56,7 +56,7 @@ class ServerMetrics:
             made.labels(*self._constant.values(), *combination)
         return made
 
-    def _values(self, declared: Declared) -> list[tuple[str, ...]]:
+    def _values(self, declared: DeclaredMetric) -> list[tuple[str, ...]]:
         return [values or self._metric_names for values in declared.labels.values()]
 
     def _series(self, name: str, labels: Mapping[str, str]) -> list[str]:

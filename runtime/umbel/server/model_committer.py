@@ -17,7 +17,7 @@ from umbel.server.publication import Publication
 from umbel.server.round_record import RoundRecord
 from umbel.server.served_model import ServedModel
 from umbel.server.state_saver import Snapshot, StateSaver
-from umbel.server.worker import Worker
+from umbel.server.worker import WorkerThread
 
 
 class ModelCommitter:
@@ -28,7 +28,7 @@ class ModelCommitter:
         model: ServedModel,
         saver: StateSaver,
         publication: Publication,
-        worker: Worker,
+        worker: WorkerThread,
     ) -> None:
         self._aggregation = aggregation
         self._releaser = releaser

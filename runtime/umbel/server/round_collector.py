@@ -18,7 +18,7 @@ from umbel.rounds import events as ev
 from umbel.server.publication import Publication
 from umbel.server.round_record import RoundRecord
 from umbel.server.traffic import Traffic
-from umbel.server.worker import SMALL_BYTES, Worker, at_once
+from umbel.server.worker import SMALL_BYTES, WorkerThread, at_once
 
 BeforeSum = Callable[[NDArray[np.uint8], int, int], None]
 
@@ -36,7 +36,7 @@ class RoundCollector:
         releaser: Releaser,
         publication: Publication,
         traffic: Traffic,
-        worker: Worker,
+        worker: WorkerThread,
         before_sum: BeforeSum | None = None,
     ) -> None:
         self.training = releaser.reducer()

@@ -16,7 +16,7 @@ from umbel.server.round_record import RoundRecord
 from umbel.server.state_saver import Snapshot, StateSaver
 from umbel.server.traffic import Traffic
 from umbel.server.uploads import Uploads
-from umbel.server.worker import Worker
+from umbel.server.worker import WorkerThread
 
 
 class RoundPublisher:
@@ -27,7 +27,7 @@ class RoundPublisher:
         saver: StateSaver,
         publication: Publication,
         uploads: Uploads,
-        worker: Worker,
+        worker: WorkerThread,
     ) -> None:
         self._releaser = releaser
         self._best = best

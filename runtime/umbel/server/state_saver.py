@@ -11,7 +11,7 @@ from umbel.server.checkpoint import CheckpointError, CheckpointStore
 from umbel.server.publication import Publication
 from umbel.server.round_record import RoundRecord
 from umbel.server.served_model import ServedModel
-from umbel.server.worker import Worker
+from umbel.server.worker import WorkerThread
 
 SAVE_PAUSES = (0.0, 0.5, 2.0)  # seconds before each try to write the state file
 
@@ -31,7 +31,7 @@ class StateSaver:
         model: ServedModel,
         strategy: Strategy,
         publication: Publication,
-        worker: Worker,
+        worker: WorkerThread,
         unreleased: RoundRecord | None,
     ) -> None:
         self.unreleased = unreleased

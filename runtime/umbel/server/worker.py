@@ -12,7 +12,7 @@ SMALL_BYTES = 256 * 1024  # an update of this size is checked or added faster th
 T = TypeVar("T")
 
 
-class Worker:
+class WorkerThread:
     """Does one piece of work after the other, in the order in which they were given.
 
     So a commit finds every update in the sum that was accepted before it.
@@ -33,7 +33,7 @@ class Worker:
 
 
 def at_once(work: Callable[..., T], *arguments: object) -> Future[T]:
-    """Does the work in the calling thread. Otherwise this is the same as `Worker.submit`."""
+    """Does the work in the calling thread. Otherwise this is the same as `WorkerThread.submit`."""
     done: Future[T] = Future()
     try:
         done.set_result(work(*arguments))

@@ -19,13 +19,13 @@ from umbel.client.many import ManyClients
 from umbel.client.reported_metrics import valid_metrics
 from umbel.errors import UmbelError
 from umbel.simulation.settings import Plan
-from umbel.simulation.work import Bytes, Evaluated, Trained, Work, copies
+from umbel.simulation.work import Bytes, Measurement, Trained, Work, copies
 from umbel.wire.layout import Layout
 
 log = logging.getLogger("umbel.client")
 
 Results = Generator[tuple[Work, Trained], None, None]
-Answers = Generator[tuple[Work, list[Evaluated | str]], None, None]
+Answers = Generator[tuple[Work, list[Measurement | str]], None, None]
 
 
 class ClientError(UmbelError):
@@ -133,7 +133,7 @@ class LocalClients(Clients):
         """Train one model for each client."""
 
     @abstractmethod
-    def evaluate(self, work: Work) -> list[Evaluated | str]:
+    def evaluate(self, work: Work) -> list[Measurement | str]:
         """Returns the metrics of each client, or the reason why it has none."""
 
     def copied(self, private: Bytes | None) -> Bytes | None:

@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from umbel.simulation.performer import Setup
-from umbel.simulation.workers import Worker, checked
+from umbel.simulation.performer import WorkerSetup
+from umbel.simulation.workers import WorkerProcess, checked
 
 _starter = ThreadPoolExecutor(1)  # a process ends with the thread that started it, and those of Dask come and go
 
@@ -25,7 +25,7 @@ class Common:
     """What all work of a simulation shares. ``files``: the modules beside the client's, by their paths."""
 
     simulation: str
-    setup: Setup
+    setup: WorkerSetup
     files: Mapping[str, bytes]
 
 
@@ -37,7 +37,7 @@ class Beside:
         self._folder: tempfile.TemporaryDirectory[str] | None = None
         self._version = -1  # of the model that the process has
         setup = replace(common.setup, log="", source=self._source(common.setup.source, common.files))
-        self._process = _starter.submit(Worker, setup).result()
+        self._process = _starter.submit(WorkerProcess, setup).result()
         try:
             self._process.collect()
             checked(self._process.answers.popleft())

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from umbel.client.api import Client
 from umbel.simulation.clients import ClientError, Clients, Layouts, clients_of
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.performer import Setup
+from umbel.simulation.performer import WorkerSetup
 from umbel.simulation.remote_clients import Division
 from umbel.simulation.settings import Plan
 
@@ -25,7 +25,7 @@ class Machines:
     def clients(self, app: Client, plan: Plan, layouts: Layouts) -> Clients:
         """Raises ClientError."""
         here = clients_of(app, plan, layouts)
-        setup = Setup(plan, layouts, self.source, self.log)
+        setup = WorkerSetup(plan, layouts, self.source, self.log)
         alone = isinstance(here, OneByOne)
         division = Division(here.batch, free=alone, by_silo=alone and bool(plan.silos))
         if self.dask:

@@ -22,7 +22,7 @@ import distributed
 
 from umbel.simulation.clients import ClientError
 from umbel.simulation.dask_worker import Common, perform
-from umbel.simulation.performer import KEEP, SAME, Setup
+from umbel.simulation.performer import KEEP, SAME, WorkerSetup
 from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.work import Work
 from umbel.simulation.workers import checked
@@ -41,7 +41,7 @@ class OnDask(RemoteClients):
     Raises ClientError if there is no scheduler or it has no workers.
     """
 
-    def __init__(self, setup: Setup, address: str, division: Division) -> None:
+    def __init__(self, setup: WorkerSetup, address: str, division: Division) -> None:
         try:
             self._cluster = distributed.Client(address, timeout=CONNECT_SECONDS, set_as_default=False)
         except (OSError, ValueError) as error:

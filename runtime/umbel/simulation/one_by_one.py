@@ -28,7 +28,7 @@ from umbel.client.working_copy import returned_arrays
 from umbel.simulation.client_copies import copy_of, is_untouched
 from umbel.simulation.clients import ClientError, Layouts, LocalClients, allowed_steps, fault_of
 from umbel.simulation.settings import Plan
-from umbel.simulation.work import Bytes, Evaluated, Trained, Work, copies, row
+from umbel.simulation.work import Bytes, Measurement, Trained, Work, copies, row
 from umbel.wire.layout import FLOATS, Layout, LayoutError
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
@@ -142,13 +142,13 @@ class OneByOne(LocalClients):
         returned = {name: arrays.pop(name) for name in before if name in arrays}
         self.layouts.private.pack({**before, **returned}, into.private[place])
 
-    def evaluate(self, work: Work) -> list[Evaluated | str]:
+    def evaluate(self, work: Work) -> list[Measurement | str]:
         return [
             self._evaluate(work, place, seeds)
             for place, seeds in enumerate(seeds_of(self.seed, work.round, work.silos))
         ]
 
-    def _evaluate(self, work: Work, place: int, seeds: Seeds) -> Evaluated | str:
+    def _evaluate(self, work: Work, place: int, seeds: Seeds) -> Measurement | str:
         silo = work.silos[place]
         try:
             app = self._prepared(silo)
@@ -160,7 +160,7 @@ class OneByOne(LocalClients):
             examples = as_count(found.num_examples)
             if examples is None or examples < 1:
                 return f"`evaluate` counted {found.num_examples!r} examples; 1 or more make an evaluation"
-            return Evaluated(examples, *self.measured(silo, "evaluate", found.metrics))
+            return Measurement(examples, *self.measured(silo, "evaluate", found.metrics))
         except (Exception, SystemExit) as error:
             return fault_of("evaluate", error)
 

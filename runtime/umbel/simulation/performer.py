@@ -19,7 +19,7 @@ SAME = np.empty(0, np.uint8)  # in place of a model that the process already has
 
 
 @dataclass(frozen=True)
-class Setup:
+class WorkerSetup:
     """What a process has to know. ``source``: the folder with the client's module. ``log``: the file for the exceptions
     of the user's code; empty: they are not logged."""
 
@@ -32,7 +32,7 @@ class Setup:
 class Performer:
     """Raises ClientError if the user's client cannot be imported."""
 
-    def __init__(self, setup: Setup) -> None:
+    def __init__(self, setup: WorkerSetup) -> None:
         memory.keep_freed()
         logger = logging.getLogger("umbel.client")
         logger.propagate = False

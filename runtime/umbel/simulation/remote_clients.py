@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.simulation.clients import Answers, Clients, Results
-from umbel.simulation.performer import SAME, Setup
+from umbel.simulation.performer import SAME, WorkerSetup
 from umbel.simulation.work import Work
 
 COUNTED = 64  # clients whose examples are counted in one call; that is fast, so that more calls would cost more
@@ -35,7 +35,7 @@ class Division:
 class RemoteClients(Clients):
     """``pieces``: into how many a round should be divided, as far as ``division`` allows it."""
 
-    def __init__(self, setup: Setup, division: Division, pieces: int) -> None:
+    def __init__(self, setup: WorkerSetup, division: Division, pieces: int) -> None:
         super().__init__(setup.plan, setup.layouts)
         self.batch = division.size(setup.plan.job.spec.rounds.updates or 1, pieces)
         self._counted = 1 if division.by_silo else max(self.batch, COUNTED)

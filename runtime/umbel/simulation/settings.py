@@ -73,7 +73,7 @@ class ClientState(Part):
     check: Flag = Field(default=True, description="Refuse a client that keeps state which would be lost.")
 
 
-class Settings(Part):
+class SimulationSettings(Part):
     """The fields of simulation.yaml."""
 
     population: Whole | None = Field(
@@ -114,7 +114,7 @@ class Plan:
     dataset: str
     silos: Mapping[str, str]
     names: tuple[str, ...]
-    settings: Settings
+    settings: SimulationSettings
     baseline: str = ""
     trace: Trace | None = None
     folder: Path | None = None
@@ -174,9 +174,9 @@ def prepare(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, An
         return f"{option}{path}" if argument else f"{FILE}: {path}"
 
     try:
-        settings = Settings.model_validate({**beside, **given})
+        settings = SimulationSettings.model_validate({**beside, **given})
     except ValidationError as error:
-        found = faults_of(error, Settings)
+        found = faults_of(error, SimulationSettings)
         raise JobError([Fault(field(it.field), it.fault, it.remedy) for it in found]) from None
     plan = _plan(_resolved(job), settings, job.spec.rounds.quorum)
     if (file := settings.device.trace) is not None:
@@ -233,7 +233,7 @@ def _resolved(job: FederatedJob) -> FederatedJob:
     return job.model_copy(update={"spec": spec.model_copy(update={"strategy": strategy.model_copy(update=complete)})})
 
 
-def _plan(job: FederatedJob, settings: Settings, quorum: int | None) -> Plan:
+def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -> Plan:
     """``quorum``: the one that the manifest gives."""
     spec, rounds = job.spec, job.spec.rounds
     silos = {} if settings.population else {silo.name: silo.dataset for silo in spec.silos}

@@ -12,7 +12,7 @@ from umbel.client.many import Cohort, Evaluations, ManyClients, Updates
 from umbel.client.seeding import seed_globals
 from umbel.simulation.clients import ClientError, Layouts, LocalClients, fault_of
 from umbel.simulation.settings import Plan
-from umbel.simulation.work import Bytes, Evaluated, Trained, Work, copies, stacked
+from umbel.simulation.work import Bytes, Measurement, Trained, Work, copies, stacked
 from umbel.wire.layout import Layout
 
 BATCH_BYTES = 4 << 20  # size of the stacked models, so that they fit into the processor's cache
@@ -70,7 +70,7 @@ class Together(LocalClients):
             if array is not view:
                 view[...] = array
 
-    def evaluate(self, work: Work) -> list[Evaluated | str]:
+    def evaluate(self, work: Work) -> list[Measurement | str]:
         count = len(work.silos)
         models = copies(work.model, count, self.layouts.down)
         private = self.copied(work.private)
@@ -82,7 +82,7 @@ class Together(LocalClients):
         metrics = _of_each(found.metrics, count)
         _, remarks = self.measured(work.silos[0], "evaluate_many", metrics[0])
         said = [remarks, *[()] * (count - 1)]
-        return [Evaluated(int(n), of_one, text) for n, of_one, text in zip(examples, metrics, said, strict=True)]
+        return [Measurement(int(n), of_one, text) for n, of_one, text in zip(examples, metrics, said, strict=True)]
 
     def _call(self, method: str, *arguments: Any) -> Any:
         """Call a method of the user's client. Raises ClientError, which ends the simulation, as all clients share the

@@ -14,7 +14,7 @@ from umbel.wire.layout import Layout
 Bytes = NDArray[np.uint8]
 
 
-class Evaluated(NamedTuple):
+class Measurement(NamedTuple):
     """What one client has measured. ``remarks``: about metrics that do not count."""
 
     examples: int

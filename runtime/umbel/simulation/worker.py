@@ -1,6 +1,6 @@
 """A process that trains virtual clients for `Workers`: ``python -m umbel.simulation.worker DESCRIPTOR``.
 
-It gets a `Setup` over the socket with this descriptor, and then work, which it answers in the same order.
+It gets a `WorkerSetup` over the socket with this descriptor, and then work, which it answers in the same order.
 """
 
 from __future__ import annotations

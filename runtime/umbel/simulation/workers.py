@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 
 from umbel import lifeline
 from umbel.simulation.clients import ClientError
-from umbel.simulation.performer import SAME, Setup
+from umbel.simulation.performer import SAME, WorkerSetup
 from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.work import Work
 
@@ -27,10 +27,10 @@ WAITING = 4  # times the number of processes: works whose results nobody has tak
 END_SECONDS = 5.0
 
 
-class Worker:
+class WorkerProcess:
     """One process. It does one piece of work at a time. ``answers``: those that nobody has taken yet."""
 
-    def __init__(self, setup: Setup) -> None:
+    def __init__(self, setup: WorkerSetup) -> None:
         ours, theirs = socket.socketpair()
         command = [sys.executable, "-m", "umbel.simulation.worker", str(theirs.fileno())]
         environment = {**os.environ, lifeline.VARIABLE: str(os.getpid())}
@@ -49,7 +49,7 @@ class Worker:
             self._version = work.version
         self._send(method, work)
 
-    def _send(self, method: str, what: Setup | Work) -> None:
+    def _send(self, method: str, what: WorkerSetup | Work) -> None:
         self.busy = True
         try:
             self._connection.send((method, what))
@@ -100,11 +100,11 @@ class Worker:
 class Workers(RemoteClients):
     """``count``: how many processes. The rest is that of `RemoteClients`."""
 
-    def __init__(self, setup: Setup, count: int, division: Division) -> None:
+    def __init__(self, setup: WorkerSetup, count: int, division: Division) -> None:
         super().__init__(setup, division, max(PIECES, WAITING * count))
         names = setup.plan.names if division.by_silo else ()
         self._owners = {silo: number % count for number, silo in enumerate(names)}
-        self._workers = [Worker(setup) for _ in range(count)]
+        self._workers = [WorkerProcess(setup) for _ in range(count)]
         try:
             for worker in self._workers:
                 worker.collect()
@@ -119,7 +119,7 @@ class Workers(RemoteClients):
 
     def each(self, method: str, works: Iterable[Work]) -> Generator[tuple[Work, Any], None, None]:
         self._forget()  # a round that was abandoned may have left work
-        given: deque[tuple[Work, Worker]] = deque()
+        given: deque[tuple[Work, WorkerProcess]] = deque()
         most = WAITING * len(self._workers)
         coming = iter(works)
         work = next(coming, None)
@@ -138,7 +138,7 @@ class Workers(RemoteClients):
             self._forget()
             raise
 
-    def _free_worker(self, work: Work) -> Worker | None:
+    def _free_worker(self, work: Work) -> WorkerProcess | None:
         """Returns a process that can begin with this work now; None if all are busy."""
         workers = [self._workers[self._owners[work.silos[0]]]] if self._owners else self._workers
         return next((worker for worker in workers if worker.is_free()), None)

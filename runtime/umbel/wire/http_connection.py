@@ -98,7 +98,7 @@ class HttpConnection:
     async def get_model(self, request: pb.GetModelRequest, into: NDArray[np.uint8]) -> bytes:
         """Fills ``into`` with the model. A download that broke off is continued, as long as each connection brings some
         bytes."""
-        download = Download(into.data)
+        download = HttpDownload(into.data)
         path = f"models/{request.job_uid}/{request.model_version}"
         if request.codec:
             path += f"?codec={request.codec}"
@@ -182,7 +182,7 @@ class HttpSession:
                     pass
 
 
-class Download:
+class HttpDownload:
     """Receives a model into ``target``, over as many connections as it takes."""
 
     def __init__(self, target: memoryview) -> None:

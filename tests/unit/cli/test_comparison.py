@@ -10,7 +10,7 @@ import pytest
 
 from umbel.cli.compare_jobs import names
 from umbel.cli.compare_page import MOST_VARIANTS
-from umbel.cli.comparison import Run, Target, _grams, costs, curve, ratio, spent, summary
+from umbel.cli.comparison import ComparedRun, Target, _grams, costs, curve, ratio, spent, summary
 from umbel.cli.records import Record
 from umbel.cli.report_charts import Series, lines, number
 from umbel.cli.report_style import STYLE
@@ -56,8 +56,8 @@ def test_only_variants_that_always_reach_the_target_have_a_ratio(
     assert ratio(values, first) == said
 
 
-def evaluated(values: dict[int, float]) -> Run:
-    return Run(1, [Record(round, 1, True, evaluate={"loss": value}) for round, value in values.items()], "")
+def evaluated(values: dict[int, float]) -> ComparedRun:
+    return ComparedRun(1, [Record(round, 1, True, evaluate={"loss": value}) for round, value in values.items()], "")
 
 
 def test_a_run_that_ends_early_leaves_the_curve_without_a_step() -> None:
@@ -68,8 +68,8 @@ def test_a_run_that_ends_early_leaves_the_curve_without_a_step() -> None:
 
 
 def test_costs_add_up_over_the_rounds_with_abandoned_attempts() -> None:
-    once = Run(1, [Record(1, 1, True, bytes_up=10), Record(2, 1, True, bytes_up=5)], "")
-    twice = Run(2, [Record(1, 1, False, bytes_up=20), Record(1, 2, True, bytes_up=10)], "")
+    once = ComparedRun(1, [Record(1, 1, True, bytes_up=10), Record(2, 1, True, bytes_up=5)], "")
+    twice = ComparedRun(2, [Record(1, 1, False, bytes_up=20), Record(1, 2, True, bytes_up=10)], "")
     _, moved, _ = costs()
     assert spent([once, twice], moved) == {1: 20, 2: 25}
 
@@ -84,7 +84,7 @@ def test_a_baseline_has_no_server() -> None:
     seconds, counts = {"gather": 0.0, "train": 3600.0, "evaluate": 0.0}, {"full": 1, "partial": 0, "declined": 0}
     record = Record(1, 1, True, invited=1, client_seconds=3600.0, seconds=seconds, counts=counts)
     energy = Energy()
-    whole, central, local = (_grams(Run(1, [record], "", baseline=name)) for name in ("", "central", "local"))
+    whole, central, local = (_grams(ComparedRun(1, [record], "", baseline=name)) for name in ("", "central", "local"))
     assert central == pytest.approx(energy.server_watts * energy.pue / 1000 * energy.grams_per_kwh)
     assert local == pytest.approx(energy.client_watts / 1000 * energy.grams_per_kwh)
     assert whole == pytest.approx(central + local)

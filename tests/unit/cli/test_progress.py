@@ -46,7 +46,7 @@ def test_a_resumed_run_tells_only_what_is_new(capsys: pytest.CaptureFixture[str]
 
 
 def test_an_abandoned_attempt_says_why() -> None:
-    rounds = progress.Rounds()
+    rounds = progress.NewRounds()
     now = said(record(1, outcome="Abandoned", reason="QuorumMissed", train={}, evaluate={}), record(1, 2))
     told = [progress.line(r, now) for r in rounds.new(now)]
     assert told[0].endswith("abandoned (QuorumMissed)")

@@ -18,7 +18,7 @@ from umbel.cli.errors import CliError
 from umbel.cli.running import status
 from umbel.cli.running.directory import RunDirectory
 from umbel.cli.running.local import write_results
-from umbel.cli.running.supervisor import Result
+from umbel.cli.running.supervisor import RunResult
 
 MANIFEST = """\
 apiVersion: umbel.dev/v1alpha1
@@ -244,7 +244,7 @@ def test_a_run_that_was_stopped_gives_its_newest_model_and_can_be_resumed(folder
         save_file({"w": np.array([round])}, model)
     run.history.write_text(json.dumps({"round": 1, "attempt": 1, "outcome": "Committed"}) + "\n")
     older = status.parse({"model": {"path": str(models[0])}})
-    assert write_results(run, Result("Stopped", "", older)).model
+    assert write_results(run, RunResult("Stopped", "", older)).model
     assert load_file(run.model)["w"] == [1]
     assert run.report.exists()
     assert RunDirectory.open(run.path).facts.outcome == ""

@@ -16,9 +16,9 @@ from umbel.cli.running import processes, restarts, supervisor
 from umbel.cli.running.background import in_background
 from umbel.cli.running.directory import RunDirectory
 from umbel.cli.running.identities import Identities
-from umbel.cli.running.processes import Commands
+from umbel.cli.running.processes import CommandLines
 from umbel.cli.running.progress import Quiet
-from umbel.cli.running.supervisor import Result, Supervisor
+from umbel.cli.running.supervisor import RunResult, Supervisor
 
 # Ready at once on a port where nobody answers /status; then whatever the test wants.
 READY = """
@@ -68,10 +68,10 @@ class Stage:
     def supervisor(self, silos: int = 3, quorum: int = 2) -> Supervisor:
         names = {f"s{n}": "ct" for n in range(silos)}
         identities = Identities(self.run, "default", "digits", list(names))
-        commands = Commands(self.run, identities, "client:app")
+        commands = CommandLines(self.run, identities, "client:app")
         return Supervisor(commands, identities, names, quorum=quorum, port=0, presenter=Quiet())
 
-    async def play(self, silos: int = 3, quorum: int = 2) -> Result:
+    async def play(self, silos: int = 3, quorum: int = 2) -> RunResult:
         result = await self.supervisor(silos, quorum).run()
         assert all(p.returncode is not None for p in self.processes), "somebody outlived the run"
         return result
@@ -104,12 +104,12 @@ async def test_complete_when_the_server_says_so(run: RunDirectory, monkeypatch: 
 
 async def test_failed_brings_the_servers_last_word(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(run, monkeypatch, server="print('umbel: Diverged: not finite'); sys.exit(1)", client="pass")
-    assert await stage.play() == Result("Failed", "Diverged: not finite", None)
+    assert await stage.play() == RunResult("Failed", "Diverged: not finite", None)
 
 
 async def test_a_bad_configuration_ends_it_at_once(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(run, monkeypatch, server="print('umbel: spec.app.client: no module x'); sys.exit(2)", client=WAIT)
-    assert await stage.play() == Result("Misconfigured", "spec.app.client: no module x", None)
+    assert await stage.play() == RunResult("Misconfigured", "spec.app.client: no module x", None)
     assert len(stage.of("server")) == 1
 
 
@@ -194,7 +194,7 @@ async def test_ctrl_c_in_a_notebook_ends_everybody(run: RunDirectory, monkeypatc
 async def test_a_run_in_a_thread_ends_as_any_other(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     stage = Stage(run, monkeypatch, server="print('umbel: Diverged: not finite'); sys.exit(1)", client="pass")
     result = await asyncio.to_thread(in_background, stage.supervisor)
-    assert result == Result("Failed", "Diverged: not finite", None)
+    assert result == RunResult("Failed", "Diverged: not finite", None)
 
 
 def test_a_fault_of_the_supervisor_reaches_the_caller() -> None:

@@ -11,7 +11,7 @@ from safetensors.numpy import load_file
 
 from umbel import Update
 from umbel.client.files import read_tensors
-from umbel.client.state import SavedState
+from umbel.client.state import ClientFiles
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import Adding, FakeServer, member
@@ -118,32 +118,32 @@ async def test_the_final_model_contains_them(server, tmp_path):
 
 
 def test_two_generations_are_kept(tmp_path):
-    state = SavedState(tmp_path, "uid")
+    state = ClientFiles(tmp_path, "uid")
     for round_ in range(4):
         state.keep_private(round_, {"h": np.full(1, round_)})
     assert sorted(p.name for p in tmp_path.iterdir()) == ["private-000002.safetensors", "private-000003.safetensors"]
-    assert SavedState(tmp_path, "uid").private(before=3)["h"].tolist() == [2]
-    assert SavedState(tmp_path, "uid").private(before=9)["h"].tolist() == [3]
+    assert ClientFiles(tmp_path, "uid").private(before=3)["h"].tolist() == [2]
+    assert ClientFiles(tmp_path, "uid").private(before=9)["h"].tolist() == [3]
 
 
 def test_the_final_model_names_its_format_like_the_servers_file(tmp_path):
     """Without it, transformers does not read the file."""
-    _, metadata = read_tensors(SavedState(tmp_path, "uid").keep_final({"h": np.ones(1)}, 7))
+    _, metadata = read_tensors(ClientFiles(tmp_path, "uid").keep_final({"h": np.ones(1)}, 7))
     assert metadata == {"format": "pt", "job_uid": "uid", "round": "7"}
 
 
 def test_those_of_another_job_are_never_read(tmp_path):
-    SavedState(tmp_path, "old job").keep_private(1, {"h": np.ones(1)})
-    state = SavedState(tmp_path, "new job")
+    ClientFiles(tmp_path, "old job").keep_private(1, {"h": np.ones(1)})
+    state = ClientFiles(tmp_path, "new job")
     assert not state.has_private()
     assert state.private(before=5) == {}
 
 
 def test_a_write_that_is_cut_off_leaves_the_older_generation(tmp_path, monkeypatch):
-    state = SavedState(tmp_path, "uid")
+    state = ClientFiles(tmp_path, "uid")
     state.keep_private(1, {"h": np.ones(1)})
     monkeypatch.setattr("umbel.files.sync", lambda path: (_ for _ in ()).throw(OSError("disk full")))
     with pytest.raises(OSError, match="disk full"):
         state.keep_private(2, {"h": np.full(1, 2.0)})
     assert [p.name for p in tmp_path.iterdir()] == ["private-000001.safetensors"]
-    assert SavedState(tmp_path, "uid").private(before=9)["h"].tolist() == [1]
+    assert ClientFiles(tmp_path, "uid").private(before=9)["h"].tolist() == [1]

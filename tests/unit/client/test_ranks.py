@@ -25,7 +25,7 @@ from umbel.client.usercode import memory
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import Setup
-from umbel.client.work import Reply, Work
+from umbel.client.work import Reply, RunningTask
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
@@ -98,8 +98,8 @@ class Ranks:
         self.loop = asyncio.get_running_loop()
         self.work = self.task()
 
-    def task(self, phase: int = pb.TRAIN) -> Work:
-        return Work(self.server.task(4, phase=phase).task, deadline=0)
+    def task(self, phase: int = pb.TRAIN) -> RunningTask:
+        return RunningTask(self.server.task(4, phase=phase).task, deadline=0)
 
     def stop(self) -> None:
         """From the thread of the user's code."""
@@ -209,7 +209,7 @@ async def test_private_parameters_reach_every_rank(tmp_path: Path) -> None:
         made.server.local = ("head",)
         await made.perform()
         made.server.task(5)
-        await made.code.perform(Work(made.server.task(5).task, deadline=0))
+        await made.code.perform(RunningTask(made.server.task(5).task, deadline=0))
     assert seen == {(4, 0): [0, 1, 2], (4, 1): [0, 1, 2], (5, 0): [1, 2, 3], (5, 1): [1, 2, 3]}
 
 

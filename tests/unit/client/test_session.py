@@ -15,7 +15,7 @@ from umbel import Client, Evaluation, Update
 from umbel.client import messages
 from umbel.client import session as session_module
 from umbel.client.session import Refused, Timing
-from umbel.client.usercode.process import Fault
+from umbel.client.usercode.process import CodeFault
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
 
@@ -402,7 +402,7 @@ async def test_an_invalid_count_of_examples_ends_the_client_with_one_line(server
     async with running(app, server, tmp_path) as task:
         session = await server.sessions.get()
         session.say(server.welcome())
-        with pytest.raises(Fault, match="`num_examples` returned"):
+        with pytest.raises(CodeFault, match="`num_examples` returned"):
             await task
 
 

@@ -11,8 +11,8 @@ from umbel import Client, Update
 from umbel.client import notices
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.context import Dataset
-from umbel.client.state import SavedState
-from umbel.client.usercode.requests import Assignment, Job, Trained
+from umbel.client.state import ClientFiles
+from umbel.client.usercode.requests import Assignment, JoinedJob, TrainingReply
 from umbel.client.working_copy import WorkingCopy
 from umbel.wire.layout import Layout
 
@@ -40,10 +40,10 @@ class Changing(Client):
 def test_a_model_that_came_back_unchanged_is_told_once(tmp_path: Path, changed: str, told: int) -> None:
     shared = Layout.of(MODEL).without(["head.*"])
     copy = WorkingCopy(shared, ["head.*"], shared.empty(), shared.empty())
-    job = Job("uid", 0, {}, shared, ("head.*",))
+    job = JoinedJob("uid", 0, {}, shared, ("head.*",))
     client = CheckedClient(
-        Changing(changed), SiloInfo("a", Dataset("a"), tmp_path), job, copy, SavedState(tmp_path, "uid")
+        Changing(changed), SiloInfo("a", Dataset("a"), tmp_path), job, copy, ClientFiles(tmp_path, "uid")
     )
     for round_ in (1, 2):
-        assert isinstance(client.perform(Assignment(train=True, round=round_)), Trained)
+        assert isinstance(client.perform(Assignment(train=True, round=round_)), TrainingReply)
     assert [notice.kind for notice in notices.read(tmp_path)[0]] == [notices.MODEL] * told

@@ -11,12 +11,12 @@ from unit.rounds.play import Play, job, last, of
 
 from umbel.rounds import actions as do
 from umbel.rounds.pace import Pace
-from umbel.rounds.pool import Pool
+from umbel.rounds.pool import PoolMembership
 
 
 def play(updates: int = 3, waiting: int = 1000, rest: float = 0.0, **rounds: Any) -> Play:
     rounds = {"updates": updates, "quorum": updates, "overSelection": 1.0, "total": 50, "gatherSeconds": 30, **rounds}
-    members = Pool("phones", updates=updates, waiting=waiting, rest=rest, seed=7, now=1000.0)
+    members = PoolMembership("phones", updates=updates, waiting=waiting, rest=rest, seed=7, now=1000.0)
     return Play(job(0, pool={"name": "phones"}, rounds=rounds, privacy=SMALL), members=members)
 
 
@@ -63,7 +63,7 @@ def test_early_and_late_devices_have_the_same_chance_to_stay() -> None:
     """400 devices arrive one after the other, and 40 of them can stay. This is tried 100 times."""
     stayed: Counter[int] = Counter()
     for seed in range(100):
-        pool = Pool("phones", updates=40, waiting=40, rest=0.0, seed=seed, now=0.0)
+        pool = PoolMembership("phones", updates=40, waiting=40, rest=0.0, seed=seed, now=0.0)
         for number in range(400):
             pool.join(f"phones/{number}", number, 10)
         stayed.update(int(name.partition("/")[2]) // 100 for name in pool.available())
@@ -132,7 +132,7 @@ def test_nothing_is_kept_about_a_device_that_has_left() -> None:
 
 def test_whatever_devices_do_the_counts_are_right() -> None:
     generator = random.Random(1)
-    pool, session = Pool("phones", updates=5, waiting=20, rest=0.0, seed=1, now=0.0), 0
+    pool, session = PoolMembership("phones", updates=5, waiting=20, rest=0.0, seed=1, now=0.0), 0
     for _ in range(20_000):
         name = f"phones/{generator.randrange(60)}"
         current = pool.session_number(name) or 0

@@ -18,7 +18,7 @@ from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.server.round_collector import RoundCollector
 from umbel.server.traffic import Traffic
-from umbel.server.worker import Worker
+from umbel.server.worker import WorkerThread
 from umbel.wire.layout import Layout
 
 from .things import Stage
@@ -49,8 +49,8 @@ class Asked(FedAvg):
 
 
 @pytest.fixture
-def worker() -> Iterator[Worker]:
-    made = Worker()
+def worker() -> Iterator[WorkerThread]:
+    made = WorkerThread()
     yield made
     made.close()
 
@@ -59,7 +59,7 @@ def arrived(norm: float) -> ev.UpdateArrived:
     return ev.UpdateArrived("a", 1, 1, 1, 5, 10, False, norm, {"loss": 0.5})
 
 
-async def test_the_strategy_is_asked_once_about_an_update(tmp_path: Path, worker: Worker) -> None:
+async def test_the_strategy_is_asked_once_about_an_update(tmp_path: Path, worker: WorkerThread) -> None:
     strategy = Asked()
     aggregation = RoundAggregation(LAYOUT, LAYOUT.update_layout(), strategy, max_abs=100.0, largest_rescale=2.0)
     releaser = Releaser({}, Floors(1, 1))
@@ -81,7 +81,7 @@ async def test_the_strategy_is_asked_once_about_an_update(tmp_path: Path, worker
     assert model.view(np.float32)[:2].tolist() == [3.0, 3.0]
 
 
-async def test_partial_work_is_refused_by_what_it_counts(tmp_path: Path, worker: Worker) -> None:
+async def test_partial_work_is_refused_by_what_it_counts(tmp_path: Path, worker: WorkerThread) -> None:
     """Its norm is within the strategy's limit only before it is rescaled."""
     strategy = Asked()
     strategy.may_prepare.set()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from umbel.cli.running.processes import see
-from umbel.cli.running.progress import NOTHING, Presenter, Rounds
+from umbel.cli.running.progress import NOTHING, NewRounds, Presenter
 from umbel.cli.running.status import Status
 from umbel.client import notices
 from umbel.job import FederatedJob
@@ -60,7 +60,7 @@ class AdvisingPresenter:
         self._inner = inner
         self._privacy = job.spec.privacy
         self._silos = silos
-        self._rounds = Rounds(told)
+        self._rounds = NewRounds(told)
         self._lines = 0
         self._once: set[str] = set()
         self._clock = clock

@@ -13,15 +13,15 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any
 
-from umbel.cli.running.supervisor import Result, Supervisor
+from umbel.cli.running.supervisor import RunResult, Supervisor
 
 
-def in_background(make: Callable[[], Supervisor]) -> Result:
+def in_background(make: Callable[[], Supervisor]) -> RunResult:
     """Wait for the end of the supervisor that ``make`` returns. Ctrl-C interrupts it."""
     ready: Future[Callable[[], None]] = Future()
-    ended: Future[Result] = Future()
+    ended: Future[RunResult] = Future()
 
-    async def supervise() -> Result:
+    async def supervise() -> RunResult:
         supervisor, loop = make(), asyncio.get_running_loop()
         ready.set_result(lambda: _call_in(loop, supervisor.interrupt))
         return await supervisor.run()

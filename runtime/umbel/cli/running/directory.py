@@ -22,7 +22,7 @@ FACTS = "run.json"
 
 
 @dataclass(slots=True)
-class Facts:
+class RunFacts:
     """What a resumed run and a report need besides the manifest.
 
     ``source``: the folder of the original manifest. ``data``: path of each dataset. ``eligibility``: file of each silo.
@@ -42,7 +42,7 @@ class Facts:
 class RunDirectory:
     """``<path>/{job.yaml, run.json, ca, server, silos/<name>, server.log, model.safetensors, report.html}``."""
 
-    def __init__(self, path: Path, facts: Facts) -> None:
+    def __init__(self, path: Path, facts: RunFacts) -> None:
         self.path = path
         self.facts = facts
 
@@ -75,7 +75,7 @@ class RunDirectory:
         except OSError as error:
             raise CliError(f"{path} cannot be made: {error.strerror}; choose another with --out") from error
         files, rules = ({name: str(p.resolve()) for name, p in of.items()} for of in (data, eligibility or {}))
-        run = cls(path.resolve(), Facts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
+        run = cls(path.resolve(), RunFacts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
         run.facts.versions = versions.installed()
         run.save()
         return run
@@ -84,7 +84,7 @@ class RunDirectory:
     def open(cls, path: Path) -> Self:
         """Open the directory of an earlier run. Raises CliError if it is not one."""
         try:
-            facts = Facts(**json.loads((path / FACTS).read_text("utf-8")))
+            facts = RunFacts(**json.loads((path / FACTS).read_text("utf-8")))
         except (OSError, ValueError, TypeError) as error:
             raise CliError(f"{path} is not the directory of a run: it has no readable {FACTS}") from error
         return cls(path.resolve(), facts)

@@ -16,10 +16,10 @@ from umbel.cli.running.advice import AdvisingPresenter, SiloNotices
 from umbel.cli.running.directory import RunDirectory
 from umbel.cli.running.identities import Identities
 from umbel.cli.running.measuring import measuring
-from umbel.cli.running.processes import Commands
+from umbel.cli.running.processes import CommandLines
 from umbel.cli.running.progress import NOTHING, Presenter
 from umbel.cli.running.status import Status
-from umbel.cli.running.supervisor import Result, Supervisor
+from umbel.cli.running.supervisor import RunResult, Supervisor
 from umbel.cli.units import as_best, short
 from umbel.job import FederatedJob
 
@@ -33,8 +33,8 @@ class Written:
     best: str
 
 
-def in_this_thread(make: Callable[[], Supervisor]) -> Result:
-    async def supervise() -> Result:
+def in_this_thread(make: Callable[[], Supervisor]) -> RunResult:
+    async def supervise() -> RunResult:
         return await make().run()
 
     return asyncio.run(supervise())
@@ -47,8 +47,8 @@ def run_job(
     *,
     debugged: str = "",
     port: int = 0,
-    supervise: Callable[[Callable[[], Supervisor]], Result] = in_this_thread,
-) -> Result:
+    supervise: Callable[[Callable[[], Supervisor]], RunResult] = in_this_thread,
+) -> RunResult:
     """Start server and clients, and wait for the end.
 
     ``debugged``: the silo that runs in the terminal; empty if there is none. ``supervise`` runs the supervisor that it
@@ -66,7 +66,7 @@ def run_job(
 
     def make() -> Supervisor:
         return Supervisor(
-            Commands(run, identities, job.spec.app.client, manifest, debugged, next(iter(job.spec.server.ports))),
+            CommandLines(run, identities, job.spec.app.client, manifest, debugged, next(iter(job.spec.server.ports))),
             identities,
             silos,
             quorum=job.spec.rounds.quorum or 1,
@@ -86,7 +86,7 @@ def last_round(run: RunDirectory) -> tuple[int, int]:
     return max(((r.round, r.attempt) for r in records.read(run.history)), default=NOTHING)
 
 
-def write_results(run: RunDirectory, result: Result) -> Written:
+def write_results(run: RunDirectory, result: RunResult) -> Written:
     """Copy the models into the run's directory, and write the report. A run that was stopped can still be resumed."""
     stopped = result.outcome == "Stopped"
     if not stopped:

@@ -19,7 +19,7 @@ ONE_THREAD = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VEC
 
 
 @dataclass(frozen=True, slots=True)
-class Commands:
+class CommandLines:
     """The command lines of one run.
 
     ``client``: as module:object. ``job``: a manifest for the server; None for the one in the run's directory.

@@ -52,14 +52,14 @@ class Plain(Quiet):
     """
 
     def __init__(self, told: tuple[int, int] = NOTHING) -> None:
-        self._rounds = Rounds(told)
+        self._rounds = NewRounds(told)
 
     def show(self, status: Status) -> None:
         for record in self._rounds.new(status):
             click.echo(line(record, status))
 
 
-class Rounds:
+class NewRounds:
     """Finds the rounds in a status that were not there before. ``told``: as in `Plain`."""
 
     def __init__(self, told: tuple[int, int] = NOTHING) -> None:

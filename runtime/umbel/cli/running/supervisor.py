@@ -22,7 +22,7 @@ from umbel import exit_codes
 from umbel.cli.running import port as ports
 from umbel.cli.running import processes
 from umbel.cli.running.identities import Identities
-from umbel.cli.running.processes import Commands
+from umbel.cli.running.processes import CommandLines
 from umbel.cli.running.progress import Presenter
 from umbel.cli.running.restarts import Again, Done, GaveUp, Restarts, shortfall
 from umbel.cli.running.status import Status, StatusReader, read_endpoints
@@ -38,7 +38,7 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
+class RunResult:
     """How a run ended. ``outcome``: Complete, Failed, Stopped or Misconfigured. ``status``: the server's last one."""
 
     outcome: str
@@ -51,7 +51,7 @@ class Supervisor:
 
     def __init__(
         self,
-        commands: Commands,
+        commands: CommandLines,
         identities: Identities,
         silos: Mapping[str, str],
         *,
@@ -75,12 +75,12 @@ class Supervisor:
         self._status: Status | None = None
         self._reader = StatusReader(identities.observer_credentials, identities.server_name)
 
-    async def run(self) -> Result:
+    async def run(self) -> RunResult:
         """Run until the job has ended, or until it is interrupted. At the end, no process of the run is left."""
         with ports.reserved(self._port) as self._port:
             return await self._watch()
 
-    async def _watch(self) -> Result:
+    async def _watch(self) -> RunResult:
         loop = asyncio.get_running_loop()
         # Only the main thread gets signals. Those that are ignored, as by nohup, stay ignored.
         here = threading.current_thread() is threading.main_thread()
@@ -104,7 +104,7 @@ class Supervisor:
             for number in signals:
                 loop.remove_signal_handler(number)
         outcome, reason = self._end.result()
-        return Result(outcome, reason, self._status)
+        return RunResult(outcome, reason, self._status)
 
     async def _until_ended(self, tasks: list[asyncio.Task[None]]) -> None:
         """Wait for the end. If a task fails, raise its exception."""

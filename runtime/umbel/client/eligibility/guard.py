@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from umbel.client.work import Reply, Work
+from umbel.client.work import Reply, RunningTask
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
@@ -24,7 +24,7 @@ class Guard:
         self._partial = partial
         self._every = every
 
-    async def admits(self, work: Work) -> bool:
+    async def admits(self, work: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
         reason = await asyncio.to_thread(self._look)
         if reason is not None:
@@ -32,7 +32,7 @@ class Guard:
             work.reply = work.declined(pb.DECLINE_NOT_ELIGIBLE)
         return reason is None
 
-    async def watch(self, work: Work, perform: Coroutine[Any, Any, Reply]) -> Reply:
+    async def watch(self, work: RunningTask, perform: Coroutine[Any, Any, Reply]) -> Reply:
         """Returns the result of `perform`. If the silo stops being eligible, it is a partial update, or a decline.
 
         After a decline the user's code may still be running; it was told to stop.

@@ -15,8 +15,8 @@ from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, se
 from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
-from umbel.client.usercode.process import Died, Fault, Process, Start, start
-from umbel.client.usercode.requests import Job, Setup
+from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
+from umbel.client.usercode.requests import JoinedJob, Setup
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
 
@@ -58,14 +58,14 @@ class Follower:
     async def _ask(self, request: Message, keep: bool) -> None:
         fault = ""
         if request["ask"] == "join":
-            memory.grow(self._process.shared.model, size := Job.from_message(request["job"]).model.nbytes)
+            memory.grow(self._process.shared.model, size := JoinedJob.from_message(request["job"]).model.nbytes)
             memory.grow(self._process.shared.working, size)
         try:
             answer = await self._process.ask(request, keep=keep)
             if request["ask"] == "perform":
                 self._process.finished_one()
                 fault = answer.get("reason", "")
-        except Fault as error:
+        except CodeFault as error:
             log.error("%s", error)
             fault = f"`{request['ask']}` failed; its log says why"
         except Died as error:

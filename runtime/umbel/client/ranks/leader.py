@@ -25,8 +25,8 @@ from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.process import Died, Fault, Process, Start, start
-from umbel.client.usercode.requests import Declined, Job, Message, Setup, to_message
+from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
+from umbel.client.usercode.requests import DeclinedReply, JoinedJob, Message, Setup, to_message
 from umbel.errors import UmbelError
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
@@ -98,7 +98,7 @@ class Leader:
         return self._process.shared
 
     async def ask(self, request: Message, *, keep: bool = False) -> Any:
-        """Returns the answer of the user's code at rank 0, once every rank has finished. Raises Fault, and Died."""
+        """Returns the answer of the user's code at rank 0, once every rank has finished. Raises CodeFault, and Died."""
         asking = asyncio.ensure_future(self._ask(request, keep))
         asking.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it for asyncio
         return await asyncio.shield(asking)
@@ -133,7 +133,7 @@ class Leader:
     async def _ask(self, request: Message, keep: bool) -> Any:
         async with self._turn:
             if request["ask"] == "join":
-                self._model_bytes = Job.from_message(request["job"]).model.nbytes
+                self._model_bytes = JoinedJob.from_message(request["job"]).model.nbytes
             request, buffers = await self._with_parameters(request)
             self._points.reset()
             try:
@@ -149,9 +149,9 @@ class Leader:
                 self._running = 0
                 self._cancel_giving_up()
             if faults and request["ask"] == "perform":
-                return to_message(Declined(faults))
+                return to_message(DeclinedReply(faults))
             if faults:
-                raise Fault(faults)
+                raise CodeFault(faults)
             return answer
 
     async def _with_parameters(self, request: Message) -> tuple[Message, dict[str, Flat]]:
@@ -176,7 +176,7 @@ class Leader:
             await self._kill_others()
             await self._faults()
             raise
-        except Fault:
+        except CodeFault:
             self._failed("rank 0 failed")
             await self._faults()
             raise

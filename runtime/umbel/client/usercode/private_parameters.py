@@ -34,7 +34,7 @@ def _read(data: bytes) -> dict[str, Array]:
 
 
 class ReceivedState:
-    """Replaces `SavedState` at every rank but the first. Has the parameters of the last request and stores nothing."""
+    """Replaces `ClientFiles` at every rank but the first. Has the parameters of the last request and stores nothing."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor

@@ -33,7 +33,7 @@ END_SECONDS = 3.0  # for exit handlers of the user's code
 ANSWER_BYTES = 1 << 24
 
 
-class Fault(UmbelError):
+class CodeFault(UmbelError):
     """The user's code cannot do what it was asked for. The text is one line."""
 
 
@@ -151,7 +151,7 @@ class Process:
         self._closed = False
 
     async def ask(self, request: Message, *, keep: bool = False) -> Any:
-        """Returns the answer to a request. Raises Fault, and Died if no answer will come.
+        """Returns the answer to a request. Raises CodeFault, and Died if no answer will come.
 
         ``keep``: the request is repeated to every later process.
         """
@@ -209,11 +209,11 @@ class Process:
         if answer is None:
             raise Died(await self._count_death(child))
         if "fault" in answer:
-            raise Fault(answer["fault"])
+            raise CodeFault(answer["fault"])
         return answer["answer"]
 
     async def _count_death(self, child: _Child) -> str:
-        """Returns how the process ended. Raises Fault if too many have died in a row."""
+        """Returns how the process ended. Raises CodeFault if too many have died in a row."""
         how = await child.end()
         if self._closed:
             return "was ended with the client"
@@ -221,5 +221,5 @@ class Process:
         self._deaths += 1
         log.error("the process of the client's code %s", how)
         if self._deaths >= MAX_DEATHS:
-            raise Fault(f"the process of the client's code died {self._deaths} times in a row; the last one {how}")
+            raise CodeFault(f"the process of the client's code died {self._deaths} times in a row; the last one {how}")
         return how

@@ -13,8 +13,8 @@ from umbel.client.ranks.leader import Leader
 from umbel.client.transfer import Transfer
 from umbel.client.usercode import memory
 from umbel.client.usercode.process import Died, Process
-from umbel.client.usercode.requests import Declined, Message, to_result
-from umbel.client.work import Reply, Work
+from umbel.client.usercode.requests import DeclinedReply, Message, to_result
+from umbel.client.work import Reply, RunningTask
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
@@ -24,7 +24,7 @@ class UserCode:
     """``examples``: the last count. ``max_abs``: the largest value that the job accepts, or 0 if the server did not
     tell it.
 
-    All methods except `perform` raise Fault if the user's code cannot take part.
+    All methods except `perform` raise CodeFault if the user's code cannot take part.
     """
 
     def __init__(self, process: Process | Leader, state: Path) -> None:
@@ -68,8 +68,8 @@ class UserCode:
     async def count(self) -> None:
         self.examples = int(await self._ask_until_answered({"ask": "count"}))
 
-    async def perform(self, work: Work) -> Reply:
-        """Trains or evaluates. If the user's process dies, the task is declined. Raises Fault if it has died too
+    async def perform(self, work: RunningTask) -> Reply:
+        """Trains or evaluates. If the user's process dies, the task is declined. Raises CodeFault if it has died too
         often."""
         self._calls += 1
         call = self._calls
@@ -83,7 +83,7 @@ class UserCode:
             log.error("round %d: declined, as the process of the client's code %s", work.task.round, error)
             self.notices.tell(notices.CODE, f"the process of the client's code {error}")
             self.notices.code_failed(True)
-            result = Declined(f"its process {error}")
+            result = DeclinedReply(f"its process {error}")
         return messages.reply(work, self.job_uid, result, self.transfer.length, self.transfer.codec)
 
     async def finish(self, round_: int) -> Path:

@@ -19,11 +19,11 @@ from umbel.client.context import Dataset
 from umbel.client.loader import LoadError, load
 from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
-from umbel.client.state import SavedState
+from umbel.client.state import ClientFiles
 from umbel.client.usercode import memory, private_parameters, requests
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.requests import Assignment, Job, Message, Setup
+from umbel.client.usercode.requests import Assignment, JoinedJob, Message, Setup
 from umbel.client.working_copy import WorkingCopy
 
 
@@ -84,14 +84,14 @@ class RequestHandler:
 
     def _join(self, request: Message) -> None:
         assert self._app is not None, "set by _begin"
-        job = Job.from_message(request["job"])
+        job = JoinedJob.from_message(request["job"])
         size = job.model.nbytes
         model, working = memory.view(self._shared.model, size), memory.view(self._shared.working, size)
         working_copy = WorkingCopy(job.model, job.local_parameters, model, working)
         state = (
             private_parameters.ReceivedState(self._shared.private)
             if self._place.rank
-            else SavedState(self._info.state, job.uid)
+            else ClientFiles(self._info.state, job.uid)
         )
         self._client = CheckedClient(
             self._app, self._info, job, working_copy, state, self._place, self._setup.rendezvous

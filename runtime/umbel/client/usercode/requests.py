@@ -1,6 +1,6 @@
 """The requests to the user's process, and its answers. They are plain values, so that neither side needs protobuf.
 
-Layouts and settings are sent once, with `Job`. Parameters are never sent; they are in shared memory.
+Layouts and settings are sent once, with `JoinedJob`. Parameters are never sent; they are in shared memory.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Setup:
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class JoinedJob:
     """What a silo learns when it joins. ``local_parameters``: patterns for the names that stay in the silo. ``ranges``:
     the range of each metric that the server uses; empty if the server did not tell them."""
 
@@ -59,7 +59,7 @@ class Job:
         return {**named, "local_parameters": local, "tensors": tensors, "frozen": frozen}
 
     @classmethod
-    def from_message(cls, message: Message) -> Job:
+    def from_message(cls, message: Message) -> JoinedJob:
         tensors = tuple(
             Tensor(n, d, tuple(shape), offset, buffer) for n, d, shape, offset, buffer in message["tensors"]
         )
@@ -88,7 +88,7 @@ class Assignment:
 
 
 @dataclass(frozen=True, slots=True)
-class Trained:
+class TrainingReply:
     """The update itself is in shared memory. ``steps_planned`` is 0 if it is unknown."""
 
     steps_done: int
@@ -98,13 +98,13 @@ class Trained:
 
 
 @dataclass(frozen=True, slots=True)
-class Evaluated:
+class EvaluationReply:
     num_examples: int
     metrics: Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)
-class Declined:
+class DeclinedReply:
     """``reason``: which call failed, and the type of its exception. Details stay in the silo's log. ``unsupported``:
     the client cannot do what the task asks for."""
 
@@ -112,12 +112,12 @@ class Declined:
     unsupported: bool = False
 
 
-Result = Trained | Evaluated | Declined
+Result = TrainingReply | EvaluationReply | DeclinedReply
 
-_KINDS: dict[str, type[Trained] | type[Evaluated] | type[Declined]] = {
-    "trained": Trained,
-    "evaluated": Evaluated,
-    "declined": Declined,
+_KINDS: dict[str, type[TrainingReply] | type[EvaluationReply] | type[DeclinedReply]] = {
+    "trained": TrainingReply,
+    "evaluated": EvaluationReply,
+    "declined": DeclinedReply,
 }
 
 
