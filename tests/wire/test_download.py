@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -23,10 +23,12 @@ FRAME = 64 * 1024
 MODEL = np.random.default_rng(0).integers(0, 256, 16 * FRAME + 1, dtype=np.uint8)
 SENT = frames.broadcast(3, MODEL, FRAME)
 
+Dial = Callable[[], Awaitable[Connection]]
+
 
 @asynccontextmanager
-async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Connection, Mock]]:
-    """Yields a client at one end of such a line, and the service of a server with one model at the other."""
+async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Dial, Mock]]:
+    """Yields such a line, what connects a client to one end, and the service of a server at the other."""
     authority = pki.Authority.create(folder / "ca")
     certified = authority.issue(folder / "server", pki.server_id("umbel.local", "default", "tiny"), [SERVER_NAME])
     own = authority.issue(folder / "silo", pki.silo_id("umbel.local", "silo-1"))
@@ -40,21 +42,27 @@ async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Conn
     limits = Limits(members=1, trust_domain="umbel.local", round_timeout_seconds=60)
     listener = await GrpcTransport().listen("grpcs://127.0.0.1:0", service, certified, limits)
     line = Shaped(listener.address.removeprefix("grpcs://"), shape)
-    async with line.listening() as address:
-        connection = await GrpcTransport().connect(f"grpcs://{address}", own, SERVER_NAME)
-        yield line, connection, service
-        await connection.close()
-    await listener.stop(0)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(listener.stop, 0)
+        address = await stack.enter_async_context(line.listening())
+
+        async def dial() -> Connection:
+            connection = await GrpcTransport().connect(f"grpcs://{address}", own, SERVER_NAME)
+            stack.push_async_callback(connection.close)
+            return connection
+
+        yield line, dial, service
 
 
 async def test_a_download_that_broke_off_continues(tmp_path: Path) -> None:
+    """Each try dials anew. Right after a break, gRPC may still give a call to the broken connection."""
     request, into, offsets = pb.GetModelRequest(model_version=3), np.zeros_like(MODEL), [0]
-    async with behind(tmp_path, Shape(mbit=20, cuts=(len(MODEL) // 2, len(MODEL) // 4))) as (line, connection, _):
+    async with behind(tmp_path, Shape(mbit=20, cuts=(len(MODEL) // 2, len(MODEL) // 4))) as (line, dial, _):
         while line.broken < 2:
             with pytest.raises(TransportError):
-                await connection.get_model(request, into)
+                await (await dial()).get_model(request, into)
             offsets.append(request.offset)
-        assert await connection.get_model(request, into) == SENT.digest
+        assert await (await dial()).get_model(request, into) == SENT.digest
     assert 0 == offsets[0] < offsets[1] <= offsets[2] < len(MODEL)
     assert np.array_equal(into, MODEL)
 
@@ -64,8 +72,8 @@ async def test_a_client_calls_the_server_regularly_during_a_download(
 ) -> None:
     """Otherwise the server would send a PING, whose answer comes too late on a slow line."""
     monkeypatch.setattr(grpc_connection, "CALL_SECONDS", 0.05)
-    async with behind(tmp_path, Shape(mbit=20)) as (_, connection, service):
-        await connection.get_model(pb.GetModelRequest(job_uid="uid", model_version=3), np.zeros_like(MODEL))
+    async with behind(tmp_path, Shape(mbit=20)) as (_, dial, service):
+        await (await dial()).get_model(pb.GetModelRequest(job_uid="uid", model_version=3), np.zeros_like(MODEL))
     service.get_held.assert_awaited_with("silo-1", pb.UpdateHeader(job_uid="uid"))
 
 

@@ -187,7 +187,8 @@ class Capitals:
     async def close(self) -> None:
         self._listening.close()
         for writer in self._writers:
-            writer.transport.abort()
+            with contextlib.suppress(AttributeError):  # Python 3.11.2 cannot abort a TLS connection that has ended
+                writer.transport.abort()
             with contextlib.suppress(OSError, ssl.SSLError):
                 await writer.wait_closed()
 
