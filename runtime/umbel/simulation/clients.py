@@ -13,9 +13,7 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from umbel.client.api import Client
 from umbel.client.gradient_terms import GradientTerms
-from umbel.client.many import ManyClients
 from umbel.client.reported_metrics import valid_metrics
 from umbel.errors import UmbelError
 from umbel.simulation.settings import Plan
@@ -48,7 +46,7 @@ class Layouts:
 
 class Clients(ABC):
     """All virtual clients of a job, wherever they train. ``batch``: how many are trained in one call.
-    ``partitions``: the digests that `rehearse` has returned."""
+    ``partitions``: the digests that the rehearsal has returned."""
 
     batch = 1
     partitions: Sequence[str] = ()
@@ -68,10 +66,6 @@ class Clients(ABC):
 
     def close(self) -> None:  # noqa: B027, only clients in other processes have something to end
         """End the processes that belong to the clients."""
-
-    @abstractmethod
-    def rehearse(self, work: Work) -> list[str]:
-        """Does what `rehearsal.rehearse` does, where the clients train."""
 
     @abstractmethod
     def count(self, silos: Sequence[str]) -> list[int]: ...
@@ -95,11 +89,6 @@ class LocalClients(Clients):
         self.strategy_parameters: Mapping[str, float] = dict(spec.strategy.parameters)
         self._ranges = {metric.name: metric.range for metric in spec.metrics}
         self._told: set[tuple[str, str]] = set()  # remarks about metrics
-
-    def rehearse(self, work: Work) -> list[str]:
-        from umbel.simulation.rehearsal import rehearse
-
-        return rehearse(self, work)
 
     def train_each(self, works: Iterable[Work]) -> Results:
         for work in works:
@@ -146,19 +135,6 @@ class LocalClients(Clients):
         if terms.needed and not terms.used:
             remedy = "create umbel.Proximal there, and add its `gradient` to yours"
             raise ClientError(f"`{method}` ignores what {self.strategy} adds to the gradients; {remedy}")
-
-
-def clients_of(app: Client, plan: Plan, layouts: Layouts) -> LocalClients:
-    """Clients trained at once share their settings: where silos have some of their own, each is trained by itself.
-
-    So is each under q-FedAvg, which needs the loss of every client before its training.
-    """
-    from umbel.simulation.one_by_one import OneByOne
-    from umbel.simulation.together import Together
-
-    if isinstance(app, ManyClients) and not plan.config.own and plan.job.spec.strategy.name != "q-FedAvg":
-        return Together(app, plan, layouts)
-    return OneByOne(app, plan, layouts)
 
 
 def fault_of(method: str, error: BaseException) -> str:

@@ -12,9 +12,11 @@ from umbel.client import initial
 from umbel.client.api import Client, Unsupported
 from umbel.server import initial_model, memory
 from umbel.simulation.baselines import Baseline, Central, Local
-from umbel.simulation.clients import ClientError, Clients, Layouts
+from umbel.simulation.clients import ClientError, Clients, Layouts, LocalClients
 from umbel.simulation.create_method import client_store, create_method
 from umbel.simulation.machines import ALONE, Machines
+from umbel.simulation.rehearsal import rehearse
+from umbel.simulation.remote_clients import RemoteClients
 from umbel.simulation.settings import Plan
 from umbel.simulation.simulator import Simulator
 from umbel.simulation.work import Bytes, Work
@@ -66,12 +68,12 @@ def create_simulator(
     return Simulator(plan, clients(), method, model, complain, feedback)
 
 
-def _rehearsed(clients: Clients, model: Bytes, private: Bytes | None) -> Clients:
+def _rehearsed(clients: LocalClients | RemoteClients, model: Bytes, private: Bytes | None) -> Clients:
     """Lets the first client rehearse. It gets the model as a row, which no process keeps for later work."""
     plan, own = clients.plan, None if private is None else private[None]
     work = Work(model[None], 0, 1, [plan.name(0)], [1.0], plan.job.spec.strategy.parameters, own)
     try:
-        clients.partitions = clients.rehearse(work)
+        clients.partitions = rehearse(clients, work) if isinstance(clients, LocalClients) else clients.rehearse(work)
     except BaseException:
         clients.close()
         raise

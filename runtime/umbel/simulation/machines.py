@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from umbel.client.api import Client
-from umbel.simulation.clients import ClientError, Clients, Layouts, clients_of
+from umbel.simulation.clients import ClientError, Layouts, LocalClients
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.performer import WorkerSetup
-from umbel.simulation.remote_clients import Division
+from umbel.simulation.performer import WorkerSetup, clients_of
+from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.settings import Plan
 
 
@@ -22,7 +22,7 @@ class Machines:
     source: str = ""
     log: str = ""
 
-    def clients(self, app: Client, plan: Plan, layouts: Layouts) -> Clients:
+    def clients(self, app: Client, plan: Plan, layouts: Layouts) -> LocalClients | RemoteClients:
         """Raises ClientError."""
         here = clients_of(app, plan, layouts)
         setup = WorkerSetup(plan, layouts, self.source, self.log)

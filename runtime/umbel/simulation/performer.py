@@ -8,10 +8,15 @@ from typing import Any
 
 import numpy as np
 
+from umbel.client.api import Client
 from umbel.client.loader import LoadError, load
+from umbel.client.many import ManyClients
 from umbel.server import memory
-from umbel.simulation.clients import ClientError, Layouts, clients_of
+from umbel.simulation.clients import ClientError, Layouts, LocalClients
+from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.rehearsal import rehearse
 from umbel.simulation.settings import Plan
+from umbel.simulation.together import Together
 from umbel.simulation.work import Bytes, Work
 
 KEEP = "keep"  # a method that only hands over the model for later work
@@ -27,6 +32,16 @@ class WorkerSetup:
     layouts: Layouts
     source: str
     log: str = ""
+
+
+def clients_of(app: Client, plan: Plan, layouts: Layouts) -> LocalClients:
+    """Clients trained at once share their settings: where silos have some of their own, each is trained by itself.
+
+    So is each under q-FedAvg, which needs the loss of every client before its training.
+    """
+    if isinstance(app, ManyClients) and not plan.config.own and plan.job.spec.strategy.name != "q-FedAvg":
+        return Together(app, plan, layouts)
+    return OneByOne(app, plan, layouts)
 
 
 class Performer:
@@ -47,7 +62,7 @@ class Performer:
     def perform(self, method: str, work: Work) -> Any:
         """``method``: `KEEP`, rehearse, count, train or evaluate. Raises ClientError."""
         if method == "rehearse":
-            return self._clients.rehearse(work)
+            return rehearse(self._clients, work)
         if method == "count":
             return self._clients.count(work.silos)
         if work.model.ndim == 1:

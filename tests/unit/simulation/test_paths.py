@@ -11,8 +11,9 @@ from umbel.client import initial
 from umbel.client.api import Client
 from umbel.client.loader import imports_from, load
 from umbel.job import Silo, Strategy
-from umbel.simulation.clients import Layouts, clients_of
+from umbel.simulation.clients import Layouts
 from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.performer import clients_of
 from umbel.simulation.settings import prepare
 from umbel.simulation.together import Together
 from umbel.simulation.work import Work
