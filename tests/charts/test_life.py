@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -45,7 +44,7 @@ def last_release(folder: Path) -> Path:
         return ROOT / "helm"
     archive = ["git", "archive", "--format=tar", f"--output={folder}/release.tar", tags[0], "helm"]
     subprocess.run(archive, cwd=ROOT, check=True)
-    shutil.unpack_archive(folder / "release.tar", folder / "release", filter="data")
+    subprocess.run(["tar", "--extract", "--one-top-level", "--file=release.tar"], cwd=folder, check=True)
     return folder / "release/helm"
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import tarfile
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -20,8 +20,8 @@ LOCAL = {"output.weight", "output.bias"}
 
 def unpacked(file: Path, folder: Path) -> Path:
     """The directory of the run. What it knows of its job's folder is where that lies now."""
-    with tarfile.open(file) as archive:
-        archive.extractall(folder, filter="data")
+    # The module tarfile has no filters in Debian 12's Python, and warns without one in later versions.
+    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", file, "--directory", folder], check=True)
     facts = folder / "run/run.json"
     facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
     return folder / "run"
