@@ -222,7 +222,7 @@ def test_interrupted_and_outdated_watches_miss_nothing(api: Api, proxy: Proxy, o
     for client in clients(api, "unwatched"):
         _ask(api, client)
     until(lambda: all(c["spec"].get("certificate") for c in clients(api, "unwatched")), "signed", told=operator.log)
-    assert proxy.too_old == 0
+    until(lambda: proxy.too_old == 0, "the other watches have come back too", told=operator.log)
 
     until(proxy.cut_watches, "watches again")
     api.kubectl("patch", "fj", "unwatched", "--type=merge", "-p", '{"spec":{"suspend":true}}')
