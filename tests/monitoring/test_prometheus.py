@@ -14,7 +14,7 @@ from umbel_monitoring import alerts
 from .course import Scene, played
 from .pages import ENDS, FILES, Asked, queries, read, substituted, values_of_variables, without_clock
 
-pytestmark = pytest.mark.api
+pytestmark = [pytest.mark.api, pytest.mark.serial]
 
 VARIABLES = {"namespace": "default", "job": "steered", "__rate_interval": "15s"}
 ALL = [query for path in FILES for query in queries(read(path))]
