@@ -16,7 +16,6 @@ from umbel.wire import address, frames, grpc_credentials, grpc_keepalive, proxie
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.download import Download
-from umbel.wire.grpc_listener import SERVICE
 from umbel.wire.identity import DEVICE
 from umbel.wire.transport import Bytes, TransportError
 
@@ -48,6 +47,7 @@ TRANSFER_OPTIONS: list[tuple[str, int]] = [
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", frames.WINDOW_BYTES),
 ]
+SERVICE = "umbel.v1.Federation"
 CALL_SECONDS = 7.0  # twice this is well below the silence after which the server sends a PING
 
 

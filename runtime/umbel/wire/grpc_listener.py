@@ -11,12 +11,12 @@ from typing import Any
 from umbel.wire import address, frames, grpc_credentials, grpc_keepalive, identity, pki
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
+from umbel.wire.grpc_connection import SERVICE
 from umbel.wire.reading import Received, read
 from umbel.wire.transport import Bytes, Limits, Refusal, Service
 
 import grpc  # isort: skip  (after grpc_credentials, which sets a variable for it)
 
-SERVICE = "umbel.v1.Federation"
 HEADER_SECONDS = 5.0  # until the header of an upload has to be there
 Context = Any  # grpc.aio.ServicerContext: grpcio ships no types
 

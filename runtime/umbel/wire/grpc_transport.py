@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from umbel.wire.credentials import Credentials
 from umbel.wire.grpc_connection import GrpcConnection
-from umbel.wire.grpc_listener import GrpcListener
-from umbel.wire.transport import Limits, Service, TransportError
+from umbel.wire.transport import Limits, Listener, Service, TransportError
 
 
 class GrpcTransport:
-    async def listen(self, url: str, service: Service, credentials: Credentials | None, limits: Limits) -> GrpcListener:
+    async def listen(self, url: str, service: Service, credentials: Credentials | None, limits: Limits) -> Listener:
+        from umbel.wire.grpc_listener import GrpcListener  # imports cryptography, which clients do not need
+
         if credentials is None:
             raise ValueError("grpcs:// needs a certificate, a key and a trust bundle")
         listener = GrpcListener(service, limits)

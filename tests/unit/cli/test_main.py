@@ -125,3 +125,10 @@ def test_a_full_disk_is_one_line_and_worth_another_try() -> None:
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
     assert done.returncode == exit_codes.UNUSABLE_DISK
     assert done.stderr == "umbel: No space left on device; make room, then try again\n"
+
+
+def test_a_client_over_grpc_starts_without_the_servers_libraries() -> None:
+    code = "import sys, umbel.cli.client, umbel.wire.grpc_transport; print(*sys.modules)"
+    imported = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert "grpc" in imported
+    assert not {"aiohttp", "cryptography", "pydantic"} & set(imported)

@@ -108,7 +108,7 @@ class UserCode:
         await self._process.close()
 
     async def _ask_until_answered(self, request: Message, *, keep: bool = False) -> Any:
-        """Repeats the request if the process dies. After several deaths in a row `Process` raises Fault."""
+        """Repeats the request if the process dies. After several deaths in a row `Process` raises CodeFault."""
         while True:
             try:
                 return await self._process.ask(request, keep=keep)
