@@ -36,23 +36,22 @@ def write(path: Path, reference: str, layer: Path, config: dict[str, Any]) -> Pa
     ).encode()
     unfinished = path.with_suffix(".part")
     with tarfile.open(unfinished, "w") as archive:
-        _add(archive, "oci-layout", b'{"imageLayoutVersion":"1.0.0"}')
-        _add(archive, "index.json", _index(_descriptor(f"{media}.manifest.v1+json", manifest), reference))
-        for blob in (described, manifest):
-            _add(archive, _blob(_hash(blob)), blob)
+        _add_manifest(archive, manifest, reference)
+        _add(archive, _blob(_hash(described)), described)
         archive.add(layer, _blob(digest))
     unfinished.rename(path)
     return path
 
 
 def pack(path: Path, reference: str, folder: Path) -> Path:
-    """The archive of an OCI layout with one image, which gets the name that containerd knows it by."""
-    (descriptor,) = json.loads((folder / "index.json").read_text())["manifests"]
-    (folder / "index.json").write_bytes(_index(descriptor, reference))
+    """Writes the archive of an image that was pushed to `dir:folder`, under the name that containerd knows it by."""
+    manifest = (folder / "manifest.json").read_bytes()
+    parts = json.loads(manifest)
     unfinished = path.with_suffix(".part")
-    with tarfile.open(unfinished, "w") as archive:
-        for name in ("oci-layout", "index.json", "blobs"):
-            archive.add(folder / name, name)
+    with tarfile.open(unfinished, "w", copybufsize=2**20) as archive:
+        _add_manifest(archive, manifest, reference)
+        for digest in sorted({part["digest"] for part in (parts["config"], *parts["layers"])}):
+            archive.add(folder / digest.partition(":")[2], _blob(digest))
     unfinished.rename(path)
     return path
 
@@ -80,6 +79,12 @@ def of_program(path: Path, reference: str, program: Path) -> Path:
     write(path, reference, layer, {"Entrypoint": [f"/{program.name}"], "User": "65534:65534"})
     layer.unlink()
     return path
+
+
+def _add_manifest(archive: tarfile.TarFile, manifest: bytes, reference: str) -> None:
+    _add(archive, "oci-layout", b'{"imageLayoutVersion":"1.0.0"}')
+    _add(archive, "index.json", _index(_descriptor("application/vnd.oci.image.manifest.v1+json", manifest), reference))
+    _add(archive, _blob(_hash(manifest)), manifest)
 
 
 def _index(descriptor: dict[str, Any], reference: str) -> bytes:

@@ -23,7 +23,7 @@ VERSION = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["v
 CLIENT = "registry.local/umbel:dev"
 CONTROL = f"registry.local/umbel-control:{VERSION}"  # what the charts install, unless told otherwise
 SOURCES = ["runtime", "pyproject.toml", "constraints.txt", "README.md", "LICENSE"]
-KEPT = 3
+KEPT = 2
 
 
 def client() -> Path:
@@ -72,8 +72,9 @@ def _archive(reference: str, containerfile: Path, context: Path, made_of: list[P
             *pip.volumes(workspace / "pip"),
             *(f"--tag={reference}", f"--file={containerfile}", str(context)),
         )
-        _buildah("push", "--disable-compression", reference, f"oci:{workspace}/layout:it")
-        archives.pack(path, reference, workspace / "layout")
+        # Only for dir: does buildah leave layers uncompressed. Compressing them takes longer than the build.
+        _buildah("push", "--disable-compression", "--format=oci", reference, f"dir:{workspace}/image")
+        archives.pack(path, reference, workspace / "image")
     for old in sorted(path.parent.glob(f"{name}-*.tar"), key=os.path.getmtime)[:-KEPT]:
         old.unlink()
     return path

@@ -145,8 +145,10 @@ def ctr(layout: Layout, *args: str) -> list[str]:
 
 
 def import_image(layout: Layout, archive: Path) -> None:
-    """It is there by its name and by its digest."""
+    """Makes the image known by its name and by its digest. An image that the node has is not read again."""
     name, by_digest = archives.named(archive)
+    if succeeds(ctr(layout, "images", "tag", "--force", by_digest, name)):
+        return
     for command in ("import", str(archive)), ("tag", "--force", name, by_digest):
         done = subprocess.run(ctr(layout, "images", *command), capture_output=True, text=True)
         if done.returncode:
