@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-
-for folder in ("hack/cluster", "hack/slurm"):
-    sys.path.append(str(Path(__file__).parents[2] / folder))
-
-from umbel_slurm import site as _site  # noqa: E402
+from umbel_slurm import site as _site
 
 
 @pytest.fixture(scope="session")

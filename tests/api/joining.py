@@ -19,7 +19,7 @@ from agent.ordinary import ORDINARY
 from cluster.federation import unasked
 from commands import umbel
 from umbel_cluster.api import Api
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel_operator import joining

@@ -20,7 +20,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from umbel_cluster.api import Api
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 from umbel_cluster.tools import ClusterError
 
 from umbel.wire import pki

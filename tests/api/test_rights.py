@@ -14,7 +14,7 @@ import yaml
 from commands import umbel
 from umbel_cluster import charts
 from umbel_cluster.api import Api
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel_operator import access, names, silo_access

@@ -6,7 +6,7 @@ import json
 import urllib.request
 
 import pytest
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 from umbel_cluster.tools import ClusterError
 
 from umbel_operator.agent.join.decisions import HubMembership, Removed

@@ -5,10 +5,8 @@ The machines are folders of this one: the page's host name and ports are replace
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
-import socket
 import subprocess
 import time
 import urllib.request
@@ -18,6 +16,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 from safetensors.numpy import load_file
+from umbel_cluster.ports import free_port
 
 from .copy import ENVIRONMENT, PATIENCE, shell
 from .text import ROOT, blocks
@@ -28,23 +27,16 @@ PAGE = ROOT / "docs/running.md"
 SILOS = ("silo-1", "silo-2", "silo-3")
 
 
-def free_ports(number: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(number)]
-        return [held.getsockname()[1] for held in sockets]
-
-
 class Machines:
     """One folder; ``ports``: what the page's are replaced by."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.ports = dict(zip(("8443", "9443", "9090"), map(str, free_ports(3)), strict=True))
+        self.ports = {port: str(free_port()) for port in ("8443", "9443", "9090")}
         self._started: list[subprocess.Popen[bytes]] = []
 
     def here(self, text: str) -> str:
-        for port, free in self.ports.items():
-            text = text.replace(port, free)
+        text = re.sub("|".join(self.ports), lambda port: self.ports[port[0]], text)
         return text.replace("hub.example.org", "127.0.0.1").replace("0.0.0.0", "127.0.0.1")
 
     def run(self, text: str) -> str:

@@ -21,7 +21,8 @@ from typing import Any
 from api.hub import PATIENCE, UMBEL, beat, install, until
 from process.harness import APP, Control, Processes
 from umbel_cluster.plane import ControlPlane, Ports, kubectl
-from umbel_cluster.processes import Components, free_port, stopping
+from umbel_cluster.ports import free_port
+from umbel_cluster.processes import Components, stopping
 from umbel_cluster.rest import UMBEL as UMBEL_API
 
 from umbel.wire import pki
@@ -223,7 +224,7 @@ class Job:
 
 @contextlib.contextmanager
 def running(folder: Path, processes: Processes, silos: list[str]) -> Iterator[Hub]:
-    ports = Ports(*(free_port() for _ in range(5)))
+    ports = Ports(*(free_port() for _ in range(3)))
     with stopping(Components(folder / "logs")) as components:
         control = ControlPlane(folder, components, "127.0.0.1", [], ports, services=SERVICES)
         control.start("controller-manager")

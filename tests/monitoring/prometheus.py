@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 from process.harness import wait_for
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 
 SCRAPE_SECONDS = 1
 PATIENCE = 180.0

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from process.harness import Run, manifest, processes
-from umbel_cluster.processes import free_port
+from umbel_cluster.ports import free_port
 
 pytestmark = pytest.mark.process
 

@@ -3,20 +3,17 @@ session."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from process import harness
+from umbel_slurm import site
+from umbel_slurm.site import Site
+
+from .user import SlurmUser
 
 ROOT = Path(__file__).parents[2]
-sys.path.append(str(ROOT / "hack/slurm"))
-
-from process import harness  # noqa: E402
-from umbel_slurm import site  # noqa: E402
-from umbel_slurm.site import Site  # noqa: E402
-
-from .user import SlurmUser  # noqa: E402
 
 
 @pytest.fixture(scope="session")

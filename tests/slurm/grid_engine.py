@@ -9,7 +9,8 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from umbel_slurm.processes import PATH, Daemons, free_ports, until
+from umbel_cluster.ports import free_port
+from umbel_slurm.processes import PATH, Daemons, until
 
 PROGRAMS = Path("/usr/lib/gridengine")
 TEMPLATES = Path("/usr/share/gridengine")
@@ -36,7 +37,7 @@ class GridEngine:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._common, self._spool = folder / "default/common", folder / "default/spool"
-        master, node = free_ports(2)
+        master, node = (free_port() for _ in range(2))
         self._environment = {
             **{"SGE_ROOT": str(folder), "SGE_CELL": "default", "SGE_ND": "1", "LD_LIBRARY_PATH": str(PROGRAMS)},
             **{"SGE_QMASTER_PORT": str(master), "SGE_EXECD_PORT": str(node), "PATH": f"{PROGRAMS}:{PATH}"},

@@ -13,7 +13,8 @@ from typing import Any
 from . import plane
 from .pki import write_kubeconfig
 from .plane import ControlPlane, Ports
-from .processes import Components, free_port, stopping
+from .ports import free_port
+from .processes import Components, stopping
 
 
 class Api:
@@ -66,7 +67,7 @@ class Api:
 @contextlib.contextmanager
 def serving(folder: Path) -> Iterator[Api]:
     """An API server with its controllers for as long as the block lasts; everything is in `folder`."""
-    ports = Ports(*(free_port() for _ in range(5)))
+    ports = Ports(*(free_port() for _ in range(3)))
     with stopping(Components(folder / "logs")) as components:
         # Services have addresses of this machine's, so that what stands in for a pod can be reached at them.
         services = f"127.{64 + ports.api % 64}.0.0/16"

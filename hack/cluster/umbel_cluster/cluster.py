@@ -16,7 +16,8 @@ from . import cgroups, layout, network, plane, removal, supervisor
 from .layout import Layout
 from .node import ctr, import_image
 from .pki import Authority
-from .processes import free_port, mortal, until
+from .ports import free_port
+from .processes import mortal, until
 from .tools import ClusterError, built
 
 

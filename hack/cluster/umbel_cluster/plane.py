@@ -18,8 +18,6 @@ class Ports:
     etcd: int = 2379
     etcd_peer: int = 2380
     api: int = 6443
-    controllers: int = 10257
-    scheduler: int = 10259
 
 
 ADMINISTRATOR = "umbel-cluster-admin"
@@ -126,8 +124,7 @@ class ControlPlane:
         return [
             kubernetes("kube-controller-manager"),
             f"--kubeconfig={kubeconfig}",
-            "--bind-address=127.0.0.1",
-            f"--secure-port={self.ports.controllers}",
+            "--secure-port=0",  # nothing asks it for its health or its metrics
             "--leader-elect=false",
             "--use-service-account-credentials=true",
             f"--service-account-private-key-file={self.authority.signing_key('service-accounts')}",
@@ -143,8 +140,7 @@ class ControlPlane:
         return [
             kubernetes("kube-scheduler"),
             f"--kubeconfig={kubeconfig}",
-            "--bind-address=127.0.0.1",
-            f"--secure-port={self.ports.scheduler}",
+            "--secure-port=0",
             "--leader-elect=false",
             "--profiling=false",
         ]

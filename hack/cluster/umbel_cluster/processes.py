@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import random
 import signal
-import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -27,15 +25,6 @@ def until(happened: Callable[[], bool], what: str, seconds: float = 60, every: f
         if time.monotonic() > deadline:
             raise ClusterError(f"{what}: not within {seconds:.0f} s")
         time.sleep(every)
-
-
-def free_port() -> int:
-    """A port of loopback below the ephemeral ones, so that no connection takes it while its server is away."""
-    while True:
-        port = random.randint(20000, 32000)
-        with contextlib.suppress(OSError), socket.socket() as probe:
-            probe.bind(("127.0.0.1", port))
-            return port
 
 
 @dataclass

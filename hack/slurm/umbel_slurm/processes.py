@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -36,18 +34,6 @@ def until(happened: Callable[[], bool], what: str, seconds: float = 120, every: 
             raise SlurmError(f"{what}: not within {seconds:.0f} s")
         time.sleep(max(every, now - looked))
         looked = time.monotonic()
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports of loopback below the ephemeral ones, so that no connection takes one while its daemon is away."""
-    found: list[int] = []
-    while len(found) < count:
-        port = random.randint(20000, 32000)
-        with contextlib.suppress(OSError), socket.socket() as probe:
-            probe.bind(("127.0.0.1", port))
-            if port not in found:
-                found.append(port)
-    return found
 
 
 def marked(mark: str) -> set[int]:

@@ -14,10 +14,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from umbel_cluster.ports import free_port
+
 from . import accounting
 from .accounting import ACCOUNTING, DATABASE
 from .config import Layout, gres_conf, slurm_conf
-from .processes import PATH, Daemons, SlurmError, descendants, free_ports, is_alive, kill, marked, program, until
+from .processes import PATH, Daemons, SlurmError, descendants, is_alive, kill, marked, program, until
 
 CONTROLLER = "slurmctld"
 MUNGE = "munged"
@@ -32,7 +34,7 @@ class Site:
         self, name: str, nodes: int = 1, *, within: Sequence[str] = (), accounting: bool = False, **more: Any
     ) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix=f"umbel-slurm-{name}-"))
-        controller, storage, database, *others = free_ports(3 + nodes)
+        controller, storage, database, *others = (free_port() for _ in range(3 + nodes))
         host = socket.gethostname().partition(".")[0]
         cluster = f"umbel-{name}-{secrets.token_hex(4)}"
         ports = (storage, database) if accounting else None
