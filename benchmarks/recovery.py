@@ -101,11 +101,11 @@ def main(
 
 @contextmanager
 def in_own_clusters() -> Iterator[Any]:
-    tests = import_module("cluster.conftest")  # of tests/, which are not checked with what is here
+    clusters, tests = import_module("clusters"), import_module("cluster.conftest")  # by name: mypy does not read tests/
     with (
         tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder,
-        tests.running("a") as hub,
-        tests.running("b") as other,
+        clusters.running("a") as hub,
+        clusters.running("b") as other,
         tests.federated(hub, other, Path(folder)) as federation,
     ):
         yield federation

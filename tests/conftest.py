@@ -6,13 +6,12 @@ import gc
 import os
 import signal
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import HealthCheck, settings
+from umbel_cluster.api import Api, serving
 
-if TYPE_CHECKING:
-    from umbel_cluster.api import Api
+pytest_plugins = ["clusters"]
 
 # Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
 gc.disable()
@@ -39,8 +38,6 @@ settings.load_profile("umbel")
 @pytest.fixture(scope="session")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     """One API server for each worker and the whole session. Every test makes its own namespaces."""
-    from umbel_cluster.api import serving  # Only the folders that need it know where it is.
-
     with serving(tmp_path_factory.mktemp("api")) as started:
         yield started
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import subprocess
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,12 @@ PATIENCE = 240.0
 LOOK_SECONDS = 0.5
 
 Object = dict[str, Any]
+
+
+def at_once(action: Callable[[str], object], silos: Sequence[str] = SILOS) -> None:
+    """Runs the action for all silos at the same time, because Helm mostly waits."""
+    with ThreadPoolExecutor(len(silos)) as threads:
+        list(threads.map(action, silos))
 
 
 class Installed:

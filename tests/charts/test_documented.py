@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from umbel_cluster import cluster
+from clusters import borrowed
+from umbel_cluster.cluster import Cluster
 from umbel_cluster.tools import built
 
 from .conftest import ROOT
@@ -40,10 +41,10 @@ def plain(command: str) -> str:
 
 
 @pytest.fixture
-def name() -> Iterator[str]:
-    name = f"test-{os.getpid()}-documented"
-    yield name
-    cluster.down(name)
+def name(cluster_a: Cluster) -> Iterator[str]:
+    """`make cluster` finds this cluster running. `test_nothing_is_left` lets it start a new one."""
+    with borrowed(cluster_a):
+        yield cluster_a.name
 
 
 def test_the_pages_commands_train_to_a_model(name: str, tmp_path: Path) -> None:

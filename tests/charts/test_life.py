@@ -8,12 +8,14 @@ from pathlib import Path
 
 import pytest
 import yaml
+from cluster.federation import TROUBLED
+from clusters import borrowed
 from umbel_cluster import charts, images
 from umbel_cluster.cluster import Cluster
 from umbel_cluster.tools import ClusterError
 
 from .conftest import ROOT
-from .installed import HUB, SILOS, SYSTEM, Installed
+from .installed import HUB, SILOS, SYSTEM, Installed, at_once
 
 pytestmark = pytest.mark.cluster
 
@@ -23,8 +25,14 @@ BY_KUBERNETES = {"ConfigMap/kube-root-ca.crt", "ServiceAccount/default"}
 
 
 @pytest.fixture(scope="module")
+def node(cluster_a: Cluster) -> Iterator[Cluster]:
+    with borrowed(cluster_a, ROOT / "examples/digits", TROUBLED):
+        yield cluster_a
+
+
+@pytest.fixture(scope="module")
 def whole(node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Installed:
-    """As the charts of the last release install it, where there is one; their image is of now."""
+    """A hub and three silos, installed by the last release's charts if there are any, with today's image."""
     folder = tmp_path_factory.mktemp("installed")
     made, released = Installed(node, folder), last_release(folder)
     for chart in (released / "umbel-hub", released / "umbel-silo"):
@@ -32,8 +40,7 @@ def whole(node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Installed:
         if image != images.CONTROL:
             node.ctr("images", "tag", "--force", images.CONTROL, image)
     made.install_hub(chart=released / "umbel-hub")
-    for silo in SILOS:
-        made.install_silo(silo, chart=released / "umbel-silo")
+    at_once(lambda silo: made.install_silo(silo, chart=released / "umbel-silo"))
     return made
 
 
@@ -52,8 +59,7 @@ def last_release(folder: Path) -> Path:
 def installed(whole: Installed) -> Iterator[Installed]:
     """A hub and three silos; what a test changed or removed of them is put right."""
     whole.install_hub("--reset-values")
-    for silo in SILOS:
-        whole.install_silo(silo)
+    at_once(whole.install_silo)
     yield whole
     if whole.names("crd", "-l", "app.kubernetes.io/part-of=umbel"):
         whole.kubectl("delete", "fj", "--all", "--wait=true", "--timeout=120s")
@@ -76,13 +82,11 @@ def test_a_job_goes_on_through_an_upgrade_and_a_rollback(whole: Installed) -> No
     server, operator = _uid(whole, "default", "umbel.dev/job=long"), _uid(whole, SYSTEM, OPERATOR)
     before = whole.round("long")
     whole.install_hub(KEEPING, "--set=image.tag=next", "--set=podAnnotations.some=changed")
-    for silo in SILOS:
-        whole.install_silo(silo, KEEPING, "--set=image.tag=next", "--set=site.state.size=2Gi")
+    at_once(lambda silo: whole.install_silo(silo, KEEPING, "--set=image.tag=next", "--set=site.state.size=2Gi"))
     assert _uid(whole, SYSTEM, OPERATOR) != operator, "the operator is another pod"
     whole.until(lambda: whole.round("long") > before + 1, "rounds after the upgrade")
     whole.helm("rollback", HUB, "-n", SYSTEM, "--wait")
-    for silo in SILOS:
-        whole.helm("rollback", "umbel-silo", "-n", silo, "--wait")
+    at_once(lambda silo: whole.helm("rollback", "umbel-silo", "-n", silo, "--wait"))
     after = whole.round("long")
     whole.until(lambda: whole.round("long") > after + 1, "rounds after the rollback")
     assert _uid(whole, "default", "umbel.dev/job=long") == server, "the server was never touched"
@@ -155,8 +159,8 @@ def test_uninstalled_with_everything(running: Installed) -> None:
     assert not running.items("ns", "-l", "umbel.dev/silo")
     left = running.items("sts,svc,cm,secret,sa,netpol,pvc", "-l", "app.kubernetes.io/managed-by=umbel")
     assert {item["kind"] for item in left} == {"PersistentVolumeClaim"}, "model volumes are retained"
+    at_once(lambda silo: running.helm("uninstall", "umbel-silo", "-n", silo))
     for silo in SILOS:
-        running.helm("uninstall", "umbel-silo", "-n", silo)
         states = running.items("pvc", "-n", silo)
         assert all(state["metadata"]["labels"]["umbel.dev/retained"] == "true" for state in states)
         _left(running, silo, {f"PersistentVolumeClaim/{state['metadata']['name']}" for state in states})

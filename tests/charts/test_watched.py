@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import yaml
 from cluster.federation import TROUBLED
+from clusters import borrowed
 from monitoring.pages import ENDS, FILES, Asked, queries, read, substituted, without_clock
 from monitoring.prometheus import PATIENCE, Prometheus
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
@@ -21,8 +22,7 @@ from umbel_cluster import charts
 from umbel_cluster.cluster import Cluster
 
 from . import watched
-from .conftest import cluster_with_images
-from .installed import HUB, SILOS, SYSTEM, Installed
+from .installed import HUB, SILOS, SYSTEM, Installed, at_once
 
 pytestmark = pytest.mark.cluster
 
@@ -66,13 +66,12 @@ class Scene:
 
 
 @pytest.fixture(scope="module")
-def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
-    """Both clusters are removed as a whole, which takes seconds."""
+def scene(cluster_a: Cluster, cluster_b: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     folder = tmp_path_factory.mktemp("watched")
     rules = next(obj["spec"] for obj in monitors(charts.HUB, HUB, SYSTEM) if obj["kind"] == "PrometheusRule")
     with (
-        cluster_with_images("near", TROUBLED) as near,
-        cluster_with_images("far", TROUBLED) as far,
+        borrowed(cluster_a, TROUBLED) as near,
+        borrowed(cluster_b, TROUBLED) as far,
         watched.prometheus(near, folder / "at-hub", rules) as hub,
         watched.prometheus(far, folder / "at-silo", {"groups": []}) as silo,
         watched.collector(near, folder / "traces", COLLECTOR_PORT),
@@ -94,8 +93,7 @@ def play(scene: Scene) -> None:
     install_hub(installed)
     hub.target("operator", one(installed, installed.node, operator))
     hub.until("fl_jobs_unlisted", 0)
-    for name in SILOS[:-1]:
-        installed.install_silo(name)
+    at_once(installed.install_silo, SILOS[:-1])
     installed.apply_endless_job(JOB, expose={"type": "NodePort"})
     hub.target("server", one(installed, installed.node, servers))
     for shown in ("fl_federatedjob_silos", "fl_silos"):

@@ -1,48 +1,16 @@
-"""Tests on real Kubernetes nodes: a hub's cluster with two silos in it, and a second cluster with two more.
-
-Started when the first test needs them, gone when the session ends, however it ends.
-"""
+"""Tests on real Kubernetes nodes: a hub's cluster with two silos in it, and a second cluster with two more."""
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from umbel_cluster import images
+from umbel_cluster.cluster import Cluster
 
-ROOT = Path(__file__).parents[2]
-for tool in ("hack/cluster", "hack/slurm"):
-    sys.path.append(str(ROOT / tool))
-
-from umbel_cluster import cluster, images  # noqa: E402
-from umbel_cluster.cluster import Cluster  # noqa: E402
-
-from .federation import TROUBLED, Federation  # noqa: E402
-
-
-@pytest.fixture(scope="session")
-def cluster_a() -> Iterator[Cluster]:
-    with running("a") as started:
-        yield started
-
-
-@pytest.fixture(scope="session")
-def cluster_b() -> Iterator[Cluster]:
-    with running("b") as started:
-        yield started
-
-
-@contextmanager
-def running(name: str) -> Iterator[Cluster]:
-    """Nobody else's: another checkout's tests may run on this machine at the same time."""
-    name = f"test-{os.getpid()}-{name}"
-    try:
-        yield cluster.up(name, mortal=True)
-    finally:
-        cluster.down(name)
+from .federation import ROOT, TROUBLED, Federation
 
 
 @pytest.fixture(scope="session")
