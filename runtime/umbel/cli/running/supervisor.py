@@ -29,6 +29,7 @@ from umbel.cli.running.status import Status, StatusReader, read_endpoints
 from umbel.rounds.reasons import TOO_FEW_EXAMPLES
 
 POLL_SECONDS = 0.2
+START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then
 STORE_SECONDS = 30.0  # for the clients to store the final model after the server has ended
 STOP_SECONDS = 15.0  # between TERM and KILL
 SERVER_DONE = frozenset({exit_codes.DONE, exit_codes.FAILED})
@@ -199,7 +200,7 @@ class Supervisor:
                         self._status = status
                         self._end_without_enough_examples(status)
                         self._presenter.show(status)
-                await asyncio.sleep(POLL_SECONDS)
+                await asyncio.sleep(POLL_SECONDS if admin else START_POLL_SECONDS)
         finally:
             await reader.close()
 
