@@ -23,8 +23,9 @@ from pathlib import Path
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
 import distributed
-from busy import train
+from busy import app
 
+from umbel import Context
 from umbel.client.loader import load as load_client
 from umbel.manifest.built import Job
 from umbel.simulation.create_simulator import create_simulator
@@ -52,8 +53,12 @@ def simulator(work: tuple[int, int], machines: Machines) -> Simulator:
 
 
 def bare(work: tuple[int, int], clients: int = COHORT) -> None:
+    """Calls the client's own code, as a round does."""
+    context = Context(config={"size": work[0], "steps": work[1]})
+    parameters = app.initial(context)
     for _ in range(clients):
-        train(*work)
+        app.num_examples(context)
+        app.fit(parameters, context)
 
 
 def bare_in(processes: ProcessPoolExecutor, count: int) -> None:

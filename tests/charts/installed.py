@@ -65,8 +65,8 @@ class Installed:
         on.kubectl("apply", "--server-side", "-f", "-", input=json.dumps(made))
 
     def install_silo(self, silo: str, *args: str, chart: Path = charts.SILO) -> None:
-        """With what the hub's administrator was printed, in a namespace of its own. The last is added, not invited,
-        where it can reach the API server as pods do."""
+        """Installs a silo into its own namespace, with a bundle. The last silo gets a kubeconfig instead, if it is in
+        the hub's cluster."""
         invited = silo != SILOS[-1] or silo in self.elsewhere
         file = self.folder / f"{silo}.hub"
         if f"Silo/{silo}" not in self.names("silo"):

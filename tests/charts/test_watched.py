@@ -44,7 +44,7 @@ FAULTS = {
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind the last round A", "Bytes moved B"}
 # What says that there is a job, and that it has ended.
 COURSE = {"Job A", "Jobs A", "Jobs by phase A"}
-# What moves faster than a machine is, or before a server that was just made is found.
+# Panels whose changes Prometheus may miss, because they are brief or come before its first scrape.
 LUCK = {"Updates held A", "How long an update is held A", "How long an update is held B"}
 
 MOVING = [query for query in ALL if query.said not in STEADY | LUCK | ENDS]
@@ -128,7 +128,7 @@ def values(chart: Path) -> Object:
 
 
 def one(installed: Installed, cluster: Cluster, monitor: Object) -> str:
-    """The one address that it leads to, as soon as there is one."""
+    """Waits for the one address that the monitor selects."""
     (address,) = installed.until(lambda: watched.addresses(cluster, monitor), monitor["metadata"]["name"])
     return str(address)
 

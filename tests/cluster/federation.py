@@ -24,7 +24,7 @@ IMAGE = "registry.local/umbel-digits:dev"
 TROUBLED = ROOT / "tests/cluster/troubled"  # a client that can be told to misbehave, and that needs next to no CPU time
 SILOS = ("silo-1", "silo-2", "silo-3", "silo-4")
 PATIENCE = 120.0  # for what takes seconds on an idle machine
-# What is promised, in seconds: until who is no longer of a job has no session, and until nothing is left of a job.
+# The promised seconds until a removed member's session ends, and until nothing is left of a deleted job.
 OUT_SECONDS, GONE_SECONDS = 5.0, 30.0
 OPERATOR_HTTP = "127.0.0.1:18080"  # in the network of the hub's cluster
 JOIN = "127.0.0.1:18444"  # there too
@@ -64,7 +64,7 @@ class Federation:
             self.start_agent(silo)
 
     def start_operator(self) -> None:
-        """As its own account: what the shipped role does not grant, it cannot do."""
+        """Starts the operator under its own account, with only the rights that the chart grants."""
         token = self.hub.kubectl("create", "token", "umbel-operator", "-n", "umbel-system", "--duration=24h").strip()
         config = yaml.safe_load(Path(self.hub.kubeconfig_inside).read_text())
         config["users"][0]["user"] = {"token": token}
@@ -98,7 +98,7 @@ class Federation:
 
     @contextmanager
     def sites(self, more: Mapping[str, Object]) -> Iterator[None]:
-        """By silo, what its site file says more. An agent reads that when it starts."""
+        """Adds fields to the silos' site files for this block, and restarts their agents."""
         self._rewrite(more)
         try:
             yield
@@ -152,7 +152,7 @@ class Federation:
     # ---- jobs
 
     def left(self, job: str) -> list[str]:
-        """All that is there of a job, but for what is kept on purpose: the model's volume, the silos' states. Each
+        """Returns a job's objects, except those kept on purpose: the model's volume, the silos' states. Each
         begins with its namespace."""
         own = ("pod", "deployment", "statefulset", "service", "secret", "configmap", "networkpolicy", "serviceaccount")
         found = []
@@ -259,8 +259,8 @@ class Job:
         self.until(lambda job: job.status.get("round", {}).get("number", 0) >= number, f"round {number}")
 
     def until_mid_round(self) -> int:
-        """The number of a round that trains. It has been open for a second: its server has it on disk. And it has not
-        been for two and a half: of one of seconds there is time left."""
+        """Waits for a round that has been open for 1 to 2.5 s, and returns its number. The server has it on disk by
+        then, and the clients still train."""
         timeout = self.get()["spec"]["rounds"]["timeoutSeconds"]
 
         def number(job: Job) -> int | None:
@@ -287,7 +287,7 @@ class Job:
         return cluster.client.listed(f"/api/v1/namespaces/{silo}/pods", f"umbel.dev/job={self.name}")
 
     def client_pod(self, silo: str) -> str:
-        """The name of the one that runs."""
+        """Returns the name of the silo's running pod."""
         return str(self.until(lambda job: _running(job.client_pods(silo)), f"a client in {silo}"))
 
     def client_log(self, silo: str) -> str:

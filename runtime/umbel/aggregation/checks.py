@@ -60,8 +60,8 @@ def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> 
                 squares += np.einsum("ij,ij->i", block, block)
     harmless = ROUNDING * max_abs * max_abs
     return [
-        Examined(math.sqrt(square), None) if square <= harmless else examine(update, layout, max_abs)
-        for square, update in zip(squares.tolist(), updates, strict=True)
+        Examined(math.sqrt(square), None) if square <= harmless else examine(updates[row], layout, max_abs)
+        for row, square in enumerate(squares.tolist())
     ]
 
 

@@ -29,7 +29,7 @@ class StrategyError(UmbelError, ValueError):
 class RoundStart:
     """The facts that are known when an attempt begins.
 
-    ``members``: number of invited members. ``examples``: of all of them together. ``planned_steps``: mean number of
+    ``members``: number of invited members. ``examples``: their examples in total. ``planned_steps``: mean number of
     steps that earlier updates planned; 0 if there were none. ``fewest``: the smallest number of examples of a member; 0
     if it is unknown.
     """

@@ -25,7 +25,9 @@ def copied(settings: Any) -> Any:
     call."""
     if type(settings) in SCALARS:
         return settings
-    if type(settings) is dict or isinstance(settings, Mapping):
+    if type(settings) is dict and SCALARS.issuperset(map(type, settings.values())):
+        return settings.copy()
+    if isinstance(settings, Mapping):
         return {key: copied(value) for key, value in settings.items()}
     return [copied(value) for value in settings] if isinstance(settings, list) else settings
 
@@ -111,13 +113,12 @@ class Context:
         self._progress.report(done, planned)
 
 
-def changed(context: Context, **changes: Any) -> Context:
+def changed(context: Context, changes: dict[str, Any]) -> Context:
     """Returns a context that differs from the given one in ``changes``. A simulation makes thousands in a second, and
     the constructor of a frozen dataclass is slow."""
-    made = object.__new__(Context)
-    fields = vars(made)
-    fields.update(vars(context))
+    fields = context.__dict__ | changes
     fields.pop("generator", None)
-    fields.update(changes)
     fields["config"] = copied(fields["config"])
+    made = object.__new__(Context)
+    object.__setattr__(made, "__dict__", fields)
     return made

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import pickle
 import random
 import sys
 from collections.abc import Sequence
@@ -27,7 +28,7 @@ def sequence(seed: int, round_: int, silo: str) -> np.random.SeedSequence:
     The built-in hash of ``silo`` would differ from process to process.
     """
     name = int.from_bytes(hashlib.sha256(silo.encode()).digest()[:8], "little")
-    words: list[int] = []  # of 32 bits, the lowest first, as `SeedSequence` itself splits numbers, but twice as fast
+    words: list[int] = []  # 32 bits each, the lowest first, as `SeedSequence` itself splits numbers, but twice as fast
     for number in (seed, round_, name):
         words.append(number & 0xFFFFFFFF)
         while (number := number >> 32) > 0:
@@ -87,6 +88,15 @@ def seed_each(first: int, second: int, third: int) -> None:
             torch.manual_seed(third)
         else:  # a hundred times as fast, and the same for processors
             torch.default_generator.manual_seed(third)
+
+
+def generator_states() -> object | None:
+    """Returns a value that changes when one of these generators is used, or None if an accelerator has more of them."""
+    torch = sys.modules.get("torch")
+    if torch is not None and _has_accelerator(torch):
+        return None
+    numpy = pickle.dumps(np.random.get_state(legacy=False))  # as bytes, because it holds an array
+    return random.getstate(), numpy, torch and torch.get_rng_state().numpy().tobytes()
 
 
 @cache

@@ -30,7 +30,7 @@ class Transfer:
         self._working = working
         self._difference = Difference(down, up)
         self.codec = codec if codec in codecs.CODECS else ""  # a newer server may allow others
-        self.length = codecs.encoded_length(self.codec, up)  # of an update that is sent, in bytes
+        self.length = codecs.encoded_length(self.codec, up)  # bytes in an update that is sent
         self._accepted: object = before._accepted if before else None  # the last task whose update was accepted
         self._feedback: Feedback | None = before._feedback if before and before.up == up else None
         if self.codec == codecs.TOPK and self._feedback is None:

@@ -75,7 +75,7 @@ class Attempt:
     training: dict[str, Participant] = field(default_factory=dict)  # the part of the cohort that is still awaited
     accepted: int = 0
     accepted_examples: int = 0
-    awaited_examples: int = 0  # of the members in ``training``
+    awaited_examples: int = 0  # the sum over the members in ``training``
     taken_over: dict[str, Attempt] = field(default_factory=dict)
     earlier: list[Attempt] = field(default_factory=list)
     continues: bool = False

@@ -21,7 +21,7 @@ ARRIVALS = 2  # for each update that a round wants, so many devices are to come 
 
 
 class PoolMembership(Membership):
-    """``name``: of the pool; the names of its devices begin with it and a slash. ``updates``: wanted in each round.
+    """``name``: the pool's name; its devices' names begin with it and a slash. ``updates``: wanted in each round.
     ``waiting``: the most devices that stay connected while they have no task. ``rest``: the seconds for which a device
     that was selected stays away; 0: it need not.
 
@@ -37,9 +37,9 @@ class PoolMembership(Membership):
         self._generator = random.Random(f"{seed}/pool")
         self._pace = Pace(ARRIVALS * updates, self._generator)
         self._idle = Draw()
-        self._examples = 0  # of all idle devices
+        self._examples = 0  # the sum over all idle devices
         self._seen = 0  # devices that could have been idle since the last round opened
-        self._cohort: set[str] = set()  # of the last round
+        self._cohort: set[str] = set()  # the devices of the last round
         self._evaluating: set[str] = set()
         self._dismissed: list[EndSession] = []
 

@@ -48,7 +48,7 @@ class State:
         self.phase = Phase.GATHERING
         self.gathering_since = now
         self.attempt: Attempt | None = None
-        self.outcomes: do.RoundOutcomes | None = None  # of the attempt that is being committed
+        self.outcomes: do.RoundOutcomes | None = None  # kept while an attempt is being committed
         self.evaluation: EvaluationAttempt | None = None
         self.evaluate_at_once = False  # True after a commit; a server that has just started waits for its members
         self.end: do.Finish | None = None  # how the job will end, once every committed round is released

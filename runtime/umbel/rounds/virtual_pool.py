@@ -40,7 +40,7 @@ class VirtualPool(PoolMembership):
         self._presence = presence
         self._timed = timed
         self._arrivals = random.Random(f"{spec.seed}/arrivals")
-        self._numbers: dict[str, int] = {}  # of the connected devices
+        self._numbers: dict[str, int] = {}  # each connected device's number
         self._arrive(())
 
     def is_member(self, silo: str) -> bool:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import copy
 import copyreg
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
 from typing import TypeVar
 
 from umbel.client.api import Client
@@ -16,12 +17,19 @@ OF_COPIES = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")  # that a
 ONLY_FOR_COPIES = ("__copy__", "__deepcopy__", "__setstate__", "__getnewargs__", "__getnewargs_ex__")
 
 
-def copy_of(app: App) -> App:
-    """Returns a deep copy. If a part of the client cannot be copied, such as a lock, all copies share the parts."""
-    if _is_flat(app):
-        copied = object.__new__(type(app))  # the same as the copy below, but much faster
-        copied.__dict__.update(vars(app))
-        return copied
+def copier(app: App) -> Callable[[], App]:
+    """Returns a function that makes deep copies. The client must not change afterwards."""
+    return partial(_flat_copy if _is_flat(app) else _deep_copy, app)
+
+
+def _flat_copy(app: App) -> App:
+    copied = object.__new__(type(app))
+    copied.__dict__.update(app.__dict__)
+    return copied
+
+
+def _deep_copy(app: App) -> App:
+    """If a part of the client cannot be copied, such as a lock, all copies share the parts."""
     try:
         return copy.deepcopy(app)
     except Exception:  # libraries raise various exceptions here

@@ -17,7 +17,8 @@ from umbel.wire.layout import Layout
 
 
 class ClientStore:
-    """``first``: the record of every client that has none of its own. ``folder``: of the file; None: in memory."""
+    """``first``: the record of every client that has none of its own. ``folder``: holds the file; with None, the
+    records are in memory."""
 
     def __init__(self, layout: Layout, first: Bytes, folder: Path | None) -> None:
         self._layout = layout

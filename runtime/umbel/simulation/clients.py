@@ -32,8 +32,7 @@ class ClientError(UmbelError):
 
 @dataclass(frozen=True)
 class Layouts:
-    """``down``: of the model. ``up``: of an update. ``private``: of a client's private parameters; None if there are
-    none."""
+    """The layouts of the model (``down``), an update (``up``), and a client's private parameters if it has any."""
 
     down: Layout
     up: Layout
@@ -113,6 +112,8 @@ class LocalClients(Clients):
     def measured(self, silo: str, method: str, metrics: Any) -> tuple[dict[str, float], list[str]]:
         """Returns one client's metrics that are numbers, and new remarks about those that do not count."""
         found, remarks = valid_metrics(metrics, self._ranges)
+        if not remarks:
+            return found, []
         new = [text for about, text in remarks if (method, about) not in self._told]
         self._told.update((method, remark.about) for remark in remarks)
         return found, [f"{silo}: `{method}`: {text}" for text in new]

@@ -35,7 +35,7 @@ class Beside:
     def __init__(self, common: Common) -> None:
         self.simulation = common.simulation
         self._folder: tempfile.TemporaryDirectory[str] | None = None
-        self._version = -1  # of the model that the process has
+        self._version = -1  # the model version that the process has
         setup = replace(common.setup, log="", source=self._source(common.setup.source, common.files))
         self._process = _starter.submit(WorkerProcess, setup).result()
         try:

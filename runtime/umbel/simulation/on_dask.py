@@ -27,7 +27,7 @@ from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.work import Work
 from umbel.simulation.workers import checked
 
-PIECES = 6  # of a round for each thread of the cluster; all of them are given at once
+PIECES = 6  # pieces of a round for each thread of the cluster; all of them are given at once
 CONNECT_SECONDS = 10
 LARGEST_SOURCE = 10 << 20  # bytes of all modules beside the client's
 SMALL = 100_000  # bytes of a model that each piece of work brings along
@@ -116,7 +116,7 @@ class OnDask(RemoteClients):
             return self._cluster.gather([first, *takewhile(distributed.Future.done, others)])
         except ClientError:
             raise
-        except Exception as error:  # of Dask, or of an import on the worker
+        except Exception as error:  # raised by Dask, or by an import on the worker
             raise ClientError(f"the Dask cluster could not do the work: {type(error).__name__}: {error}") from error
 
 

@@ -25,10 +25,11 @@ from umbel.client.reported_metrics import as_count
 from umbel.client.seeding import Seeds, seed_each, seed_globals, seeds_of
 from umbel.client.steps import Progress
 from umbel.client.working_copy import returned_arrays
-from umbel.simulation.client_copies import copy_of, is_untouched
+from umbel.simulation.client_copies import copier, is_untouched
 from umbel.simulation.clients import ClientError, Layouts, LocalClients, allowed_steps, fault_of
+from umbel.simulation.counting import Counting
 from umbel.simulation.settings import Plan
-from umbel.simulation.work import Bytes, Measurement, Trained, Work, copies, row
+from umbel.simulation.work import Bytes, Measurement, Trained, Work, copies, row, stacked
 from umbel.wire.layout import FLOATS, Layout, LayoutError
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
@@ -43,6 +44,7 @@ class OneByOne(LocalClients):
         super().__init__(plan, layouts)
         self.batch = max(1, min(MOST, BATCH_BYTES // max(1, layouts.down.nbytes)))
         self.app = app
+        self._copy = copier(app)
         self._working = layouts.down.empty()
         self._views = list(layouts.down.views(self._working).items())
         self._common = Context(config=plan.config.of(""), seed=self.seed, strategy=self.strategy)
@@ -50,11 +52,12 @@ class OneByOne(LocalClients):
         self._shares: Callable[[Any], None] | None = app.share_with if isinstance(app, Adapter) else None
         self._lasting = lasting or bool(plan.silos)
         self._counts_first = True  # until it is seen that counting leaves nothing on the object
+        self._counting = Counting(self._count, self.seed, repeatable=not self._lasting)
 
     def _app(self, silo: str) -> Client:
         if silo in self._copies:
             return self._copies[silo]
-        copied = copy_of(self.app)
+        copied = self._copy()
         if self._lasting:
             self._copies[silo] = copied
         elif self._shares is not None:
@@ -71,10 +74,9 @@ class OneByOne(LocalClients):
         return app
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        return [self._count(silo, seeds) for silo, seeds in zip(silos, seeds_of(self.seed, 0, silos), strict=True)]
+        return self._counting.of(silos)
 
-    def _count(self, silo: str, seeds: Seeds) -> int:
-        seed_each(*seeds)
+    def _count(self, silo: str) -> int:
         try:
             returned = self._app(silo).num_examples(self._context(silo, 0, self.strategy_parameters))
         except (Exception, SystemExit) as error:
@@ -89,9 +91,10 @@ class OneByOne(LocalClients):
         models = copies(work.model, count, self.layouts.down)
         trained = Trained(models, [0] * count, [0] * count, [{}] * count, [False] * count)
         trained.private = self.copied(work.private)
+        tensors = stacked(self.layouts.down, models)
         for place, seeds in enumerate(seeds_of(self.seed, work.round, work.silos)):
             try:
-                self._train(trained, place, work, seeds)
+                self._train(trained, tensors, place, work, seeds)
             except LayoutError as error:
                 trained.failed[place] = f"what `fit` returned does not fit the model: {error}"
             except ClientError:
@@ -102,8 +105,9 @@ class OneByOne(LocalClients):
                 trained.models[place] = row(work.model, place)
         return trained
 
-    def _train(self, into: Trained, place: int, work: Work, seeds: Seeds) -> None:
-        silo, model = work.silos[place], row(work.model, place)
+    def _train(self, into: Trained, tensors: dict[str, Any], place: int, work: Work, seeds: Seeds) -> None:
+        """``tensors``: the rows of ``into.models`` by name."""
+        silo = work.silos[place]
         progress = _limited(work.shares[place])
         terms = GradientTerms(
             _views(self.layouts.down, work.anchor, place), _views(self.layouts.up, work.correction, place)
@@ -123,16 +127,28 @@ class OneByOne(LocalClients):
         if progress.planned and not progress.done:
             into.failed[place] = "the round closes before a single step was done"
             return
-        arrays = returned_arrays(update)
-        self._keep_private(arrays, into, place)
-        if update.gradients:
-            arrays = self._untrained(model) | arrays
-        self.layouts.down.pack(arrays, into.models[place])
+        if not self._copy_if_exact(update.parameters, tensors, place):
+            arrays = returned_arrays(update)
+            self._keep_private(arrays, into, place)
+            if update.gradients:
+                arrays = self._untrained(row(work.model, place)) | arrays
+            self.layouts.down.pack(arrays, into.models[place])
         into.done[place], into.planned[place] = progress.done, progress.planned
         metrics, remarks = self.measured(silo, "fit", update.metrics)
         into.remarks += remarks
         into.scalars[place] = metrics | scalars
         into.gradients[place] = update.gradients
+
+    def _copy_if_exact(self, returned: object, tensors: dict[str, Any], place: int) -> bool:
+        """Copies arrays that have exactly the model's names, shapes and types. Returns False for anything else."""
+        if type(returned) is not dict or len(returned) != len(tensors):
+            return False
+        for name, like in self._views:
+            array = returned.get(name)
+            if type(array) is not np.ndarray or array.dtype is not like.dtype or array.shape != like.shape:
+                return False
+            tensors[name][place] = array
+        return True
 
     def _keep_private(self, arrays: dict[str, Any], into: Trained, place: int) -> None:
         """Move the private parameters from the returned arrays into the client's own row."""
@@ -166,7 +182,7 @@ class OneByOne(LocalClients):
 
     def _parameters(self, work: Work, place: int) -> dict[str, Any]:
         """Returns a copy of the client's model and private parameters by name."""
-        np.copyto(self._working, row(work.model, place))
+        self._working[...] = row(work.model, place)
         parameters: dict[str, Any] = {name: view[...] for name, view in self._views}
         if self.layouts.private is not None and work.private is not None:
             parameters |= self.layouts.private.views(work.private[place].copy())
@@ -184,19 +200,19 @@ class OneByOne(LocalClients):
         progress: Progress | None = None,
         terms: GradientTerms | None = None,
     ) -> Context:
-        own: dict[str, Any] = {"config": self.plan.config.of(silo)} if self.plan.silos else {}
+        own: dict[str, Any] = {
+            "silo": silo,
+            "dataset": Dataset(self.plan.dataset_of(silo)),
+            "round": round,
+            "strategy_parameters": parameters,
+            "_progress": progress or Progress(stop=NEVER),
+            "_terms": terms or GradientTerms(),
+        }
+        if self.plan.silos:
+            own["config"] = self.plan.config.of(silo)
         if self.plan.folder is not None:
             own["state_dir"] = _state_dir(self.plan.folder, silo)
-        return changed(
-            self._common,
-            **own,
-            silo=silo,
-            dataset=Dataset(self.plan.dataset_of(silo)),
-            round=round,
-            _progress=progress or Progress(stop=NEVER),
-            strategy_parameters=parameters,
-            _terms=terms or GradientTerms(),
-        )
+        return changed(self._common, own)
 
 
 def _state_dir(folder: Path, silo: str) -> Path | None:

@@ -46,7 +46,7 @@ class Reception:
         if self._feedback is not None:
             add_rest(self._up, updates, self._feedback.of(work.silos))
             missing = updates.copy()
-        errors = [codecs.as_sent(self._codec, self._up, it) if self._codec else 0.0 for it in updates]
+        errors = [codecs.as_sent(self._codec, self._up, it) for it in updates] if self._codec else [0.0] * len(updates)
         if missing is not None:
             keep_rest(self._up, missing, updates)
         return Received(work, trained, updates, examine_rows(updates, self._up, self._max_abs), errors, missing)

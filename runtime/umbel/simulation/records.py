@@ -12,7 +12,7 @@ class Records:
     """Keeps the record of the open attempt, or of the committed round until it is released.
 
     ``down``, ``up``: bytes of the model and of an update. ``saved``: bytes that encoding saves in an update.
-    ``floors``: of the job.
+    ``floors``: the job's minimums for releasing a value.
     """
 
     def __init__(self, down: int, up: int, saved: int, floors: Floors) -> None:

@@ -22,7 +22,7 @@ from umbel.simulation.performer import SAME, WorkerSetup
 from umbel.simulation.remote_clients import Division, RemoteClients
 from umbel.simulation.work import Work
 
-PIECES = 32  # of a round, at least, so that all processes end at about the same time
+PIECES = 32  # a round has at least this many pieces, so that all processes end at about the same time
 WAITING = 4  # times the number of processes: works whose results nobody has taken yet
 END_SECONDS = 5.0
 
@@ -37,7 +37,7 @@ class WorkerProcess:
         with theirs:
             self._process = subprocess.Popen(command, pass_fds=[theirs.fileno()], env=environment)
         self._connection = Connection(ours.detach())
-        self._version = -1  # of the model that the process has
+        self._version = -1  # the model version that the process has
         self.busy = False
         self.answers: deque[Any] = deque()
         self._send("begin", setup)

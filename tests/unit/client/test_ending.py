@@ -17,7 +17,7 @@ from umbel.wire import umbel_pb2 as pb
 
 from .fakes import FakeServer
 
-UID = "uid"  # of the job that `FakeServer` serves
+UID = "uid"  # the job that `FakeServer` serves
 
 
 def with_model(folder: Path, round_: int, job: str = UID) -> Path:

@@ -8,7 +8,11 @@ from typing import Any
 import pytest
 
 import umbel
-from umbel.simulation.client_copies import copy_of
+from umbel.simulation.client_copies import copier
+
+
+def copy_of(app: Any) -> Any:
+    return copier(app)()
 
 
 class Plain(umbel.Client):

@@ -19,7 +19,7 @@ from .stage import example, plan, run
 from .test_simulating import history
 
 SILOS = {"population": None, "cohort": 5}
-ALL = {"population": 12}  # of which each trains in every round
+ALL = {"population": 12}  # each client trains in every round
 COUNTER = "self.calls = step = getattr(self, 'calls', 0) + 1"
 IN_FILE = "(ctx.state_dir / str(ctx.round)).touch(); step = len(list(ctx.state_dir.iterdir()))"
 

@@ -21,7 +21,7 @@ from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart,
 from umbel.manifest import rules
 
 CAP = 16.0
-LARGEST = 2.0**16  # of r^q
+LARGEST = 2.0**16  # the bound for r^q
 FLOOR = 1e-10
 TRAINING_LOSS = "training_loss"
 

@@ -26,7 +26,7 @@ class RunFacts:
     """What a resumed run and a report need besides the manifest.
 
     ``source``: the folder of the original manifest. ``data``: path of each dataset. ``eligibility``: file of each silo.
-    ``versions``: of the software when the run began. ``partitions``: their digests, in a simulation.
+    ``versions``: the software's versions when the run began. ``partitions``: their digests, in a simulation.
     """
 
     uid: str
@@ -58,7 +58,7 @@ class RunDirectory:
         """Make the directory for a new run. Raises CliError if ``path`` is not empty or cannot be made, and JobError
         for an invalid energy.yaml beside the manifest.
 
-        ``text``: of the manifest, if it is not on disk or may have changed there. Without it, the file is read.
+        ``text``: the manifest, if it is not on disk or may have changed there. Without it, the file is read.
         """
         assumptions = manifest.parent / energy.FILE
         energy.read_for_run(assumptions)

@@ -23,7 +23,7 @@ class CommandLines:
     """The command lines of one run.
 
     ``client``: as module:object. ``job``: a manifest for the server; None for the one in the run's directory.
-    ``debugged``: the silo that runs in the terminal; empty if there is none. ``scheme``: of the server's URL.
+    ``debugged``: the silo that runs in the terminal; empty if there is none. ``scheme``: grpcs or https.
     """
 
     run: RunDirectory

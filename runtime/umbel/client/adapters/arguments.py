@@ -12,7 +12,7 @@ POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR
 COLLECTING = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 NAME = "ctx"
 DEVICE = "device"
-OWN = {"optimizer", "optim", "criterion", "loss_fn", "scheduler", "epoch", "epochs", "lr"}  # of many scripts
+OWN = {"optimizer", "optim", "criterion", "loss_fn", "scheduler", "epoch", "epochs", "lr"}  # common in scripts
 
 Function = Callable[..., Any]
 
