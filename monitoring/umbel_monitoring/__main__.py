@@ -13,7 +13,7 @@ CHART = Path(__file__).parents[2] / "helm/umbel-hub"
 
 
 def files() -> dict[str, str]:
-    """Path in the chart -> content."""
+    """Returns the content of each generated file, by its path in the chart."""
     encoder = JSONEncoder(sort_keys=True, indent=2)
     pages = {JOBS: fleet.build(), JOB: job_page.build()}
     found = {f"dashboards/{uid}.json": encoder.encode(built.build()) + "\n" for uid, built in pages.items()}

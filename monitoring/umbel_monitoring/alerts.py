@@ -6,14 +6,14 @@ from umbel_monitoring.rule import Alert, Group
 
 JOB = "{{ $labels.fl_namespace }}/{{ $labels.fl_job }}"
 PER_JOB = "by (fl_namespace, fl_job)"
-RUNBOOKS = "docs/runbooks/"  # what the pages' addresses begin with, unless a value says otherwise
+RUNBOOKS = "docs/runbooks/"  # the default prefix of the runbooks' addresses
 
 CERTIFICATE_HOURS = 6
 CHECKPOINT_ROUNDS = 2
 HEARTBEAT_SECONDS = 120
 AUTHORITY_DAYS = 30
 REJECTED_RATIO = 0.2
-# By name, never by `or`: that leaves out a series whose labels another metric of the same process has too.
+# The metrics are selected by name, because `or` drops a series that has the same labels as one of another metric.
 CERTIFICATES_END = (
     "fl_(federatedjob_certificate_earliest|silo_certificate_earliest|server_certificate)_expiry_timestamp_seconds"
 )

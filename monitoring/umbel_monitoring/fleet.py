@@ -1,4 +1,4 @@
-"""The page of the whole hub: which jobs run, how they do, and whether silos, certificates and operator are well."""
+"""The page of the whole hub. It shows the jobs' progress, and the health of silos, certificates and operator."""
 
 from __future__ import annotations
 

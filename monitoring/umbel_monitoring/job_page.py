@@ -11,7 +11,7 @@ from umbel_monitoring.pages import JOB, SELECTED, by_job, page, per_interval
 from umbel_monitoring.panels import BAD, GOOD, Panel, Query, graph, number, states
 
 HOUR = 3600
-OF_SERVER = f"on (job, instance) (fl_job_round{{{SELECTED}}})"  # which process is this job's server
+OF_SERVER = f"on (job, instance) (fl_job_round{{{SELECTED}}})"  # matches the process of this job's server
 
 
 def build() -> dashboard.Dashboard:

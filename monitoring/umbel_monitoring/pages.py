@@ -1,4 +1,4 @@
-"""What both pages share: names, variables, the way from one to the other."""
+"""The names, variables and links that both pages share."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from grafana_foundation_sdk.models import dashboard as models
 
 from umbel_monitoring.panels import SOURCE, Panel
 
-JOBS, JOB = "umbel-jobs", "umbel-job"  # uids: part of the pages' addresses
+JOBS, JOB = "umbel-jobs", "umbel-job"  # Grafana's uids, which appear in the pages' addresses
 TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job"}
 TAG = "umbel"
-KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # what a server or an operator says of a job
+KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
 SELECTED = 'fl_namespace=~"$namespace", fl_job=~"$job"'
 
 Rows = Sequence[tuple[str, Sequence[Panel]]]
 
 
 def by_job(metric: str, how: str = "max", *labels: str, where: str = "") -> str:
-    """One series a job (and ``labels``), whichever pod it came from."""
+    """Returns a query with one series for each job and each value of ``labels``, whichever pod reported it."""
     selector = f"{SELECTED}, {where}" if where else SELECTED
     return f"{how} by ({', '.join(('fl_namespace', 'fl_job', *labels))}) ({metric}{{{selector}}})"
 
 
 def per_interval(metric: str, *labels: str, where: str = "") -> str:
-    """How much a counter grew, for each interval that is drawn."""
+    """Returns a query for the increase of a counter in each interval that is drawn."""
     selector = f"{SELECTED}, {where}" if where else SELECTED
     return f"sum by ({', '.join(labels)}) (increase({metric}{{{selector}}}[$__rate_interval]))"
 
 
 def to_job() -> dashboard.DashboardLink:
-    """From a value to the page of its job."""
+    """Returns the link from a value to the page of its job."""
     address = (
         f"/d/{JOB}?${{datasource:queryparam}}&var-namespace=${{__field.labels.fl_namespace}}"
         "&var-job=${__field.labels.fl_job}&${__url_time_range}"
@@ -69,7 +69,7 @@ def page(uid: str, description: str, span: str, content: Rows, *, one_job: bool)
     )
     for variable in _variables(one_job):
         made = made.with_variable(variable)
-    number = itertools.count(1)  # Grafana's addresses of single panels
+    number = itertools.count(1)  # Grafana addresses a single panel by this id
     for title, panels in content:
         made = made.with_row(dashboard.Row(title).id(next(number)))
         for panel in panels:

@@ -22,12 +22,12 @@ COLORS = {  # these names have the same colour in every graph
 COLUMNS = 24  # the width of Grafana's grid
 
 Panel = timeseries.Panel | stat.Panel | table.Panel | statetimeline.Panel
-Step = tuple[float | None, str]  # from which value on; None: the lowest
+Step = tuple[float | None, str]  # a threshold and the colour above it; None for the base colour
 
 
 @dataclass(frozen=True)
 class Query:
-    """``legend``: Grafana's format, ``{{label}}`` is replaced."""
+    """A PromQL query. ``legend`` has Grafana's format, in which ``{{label}}`` stands for the label's value."""
 
     expr: str
     legend: str = ""
@@ -75,7 +75,7 @@ def graph(
     width: int = 8,
     link: dashboard.DashboardLink | None = None,
 ) -> timeseries.Panel:
-    """Values over time. ``stacked``: as bars on one another; ``steps``: drawn as lines."""
+    """Returns a graph over time. ``stacked`` draws stacked bars. ``steps`` are thresholds, drawn as dashed lines."""
     panel = _headed(timeseries.Panel(), title, description, unit, width, 8).targets(_targets(queries))
     panel = panel.legend(common.VizLegendOptions().show_legend(True).placement(common_models.LegendPlacement.BOTTOM))
     panel = panel.tooltip(common.VizTooltipOptions().mode(common_models.TooltipDisplayMode.MULTI))
@@ -106,7 +106,7 @@ def number(
     names: bool = False,
     width: int = 4,
 ) -> stat.Panel:
-    """The latest value, large. ``names``: the legend is what matters."""
+    """Returns a panel that shows the latest value in large type. With ``names``, it shows the legend instead."""
     mode = common_models.BigValueTextMode.NAME if names else common_models.BigValueTextMode.AUTO
     latest = common.ReduceDataOptions().calcs(["lastNotNull"]).values(False)
     panel = _headed(stat.Panel(), title, description, unit, width, 4).targets(_targets(queries, instant=True))
@@ -117,7 +117,7 @@ def number(
 def states(
     title: str, description: str, query: Query, mapping: dict[str, tuple[str, str]], width: int = 24
 ) -> statetimeline.Panel:
-    """Which of several states over time; ``mapping``: value -> text and colour."""
+    """Returns a timeline of states. ``mapping`` gives the text and the colour of each value."""
     panel = _headed(statetimeline.Panel(), title, description, "none", width, 7).targets(_targets([query]))
     texts = {value: models.ValueMappingResult(text=text, color=color) for value, (text, color) in mapping.items()}
     return panel.mappings([models.ValueMap(options=texts)]).show_value(common_models.VisibilityMode.NEVER)
@@ -125,7 +125,7 @@ def states(
 
 @dataclass(frozen=True)
 class Column:
-    """``name``: heading; empty for one of which only the labels are shown. ``unit`` and ``steps`` as elsewhere."""
+    """A column of a table. ``name`` is its heading; if that is empty, only the query's labels are shown."""
 
     name: str
     expr: str
@@ -142,7 +142,8 @@ def rows(
     link: dashboard.DashboardLink,
     leads: str,
 ) -> table.Panel:
-    """One row for each combination of the labels ``keys`` (label -> heading). ``leads``: the label with the link."""
+    """Returns a table with one row for each combination of labels. ``keys`` maps these labels to their headings.
+    ``leads`` is the label whose cells carry the link."""
     panel = _headed(table.Panel(), title, description, "none", COLUMNS, 9)
     targets = _targets([Query(column.expr) for column in columns], instant=True)
     panel = panel.targets([target.format(PromQueryFormat.TABLE) for target in targets])

@@ -25,7 +25,7 @@ from umbel_monitoring.units import size, written
 
 CHART = Path(__file__).parents[2] / "helm/umbel-hub/dashboards"
 COLUMNS = 24
-WIDTH, ROW = 15.0, 0.42  # inches: of the page, and of one unit of Grafana's height
+WIDTH, ROW = 15.0, 0.42  # the page's width, and one unit of Grafana's height, in inches
 PALETTE = ("#3f9b4f", "#e0a800", "#4a90d9", "#d9534f", "#8e6bbf", "#e67e22", "#17a2b8", "#7f8c8d")
 NAMED = {"green": "#3f9b4f", "orange": "#e67e22", "red": "#d9534f", "blue": "#4a90d9", "text": "#222222"}
 NOTE = "Preview, drawn from the data of a Prometheus; Grafana draws it in its own way."
@@ -71,7 +71,7 @@ def _steps(panel: Panel) -> list[tuple[float, str]]:
 
 
 def _colors(panel: Panel, lines: list[Line]) -> list[str]:
-    """Those that the page fixes, and the palette's."""
+    """Returns each line's colour: the one that the page sets, or else one from the palette."""
     fixed = {
         override["matcher"]["options"]: NAMED[override["properties"][0]["value"]["fixedColor"]]
         for override in panel["fieldConfig"]["overrides"]
@@ -108,7 +108,7 @@ def _graph(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source
 
 
 def _scale(axes: Axes, lines: list[Line], floor: float | None, unit: str) -> None:
-    """With room above, and at round numbers of the unit in which they are written."""
+    """Scales the y axis, with room at the top and ticks at round numbers of the displayed unit."""
     low, high = axes.get_ylim()
     if not any(value for line in lines for value in line.values):
         low, high = 0.0, 1.0
@@ -122,7 +122,7 @@ def _scale(axes: Axes, lines: list[Line], floor: float | None, unit: str) -> Non
 
 
 def _clock(axes: Axes, source: Source) -> None:
-    """Minutes and seconds since the start."""
+    """Labels the x axis with minutes and seconds since the start."""
     axes.set_xlim(source.start, source.end)
     axes.xaxis.set_major_locator(MaxNLocator(5))
     axes.xaxis.set_major_formatter(
@@ -188,7 +188,7 @@ def _states(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Sourc
 
 
 def _table(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source) -> None:
-    """As Grafana's merge does it: rows with the same values of shared labels are one."""
+    """Draws a table. The results for one job are merged into one row, as Grafana does it."""
     (organise,) = (t["options"] for t in panel["transformations"] if t["id"] == "organize")
     order = sorted(organise["indexByName"], key=organise["indexByName"].__getitem__)
     headings = {name: organise["renameByName"][name] for name in order if name not in organise["excludeByName"]}
@@ -213,7 +213,7 @@ DRAWN = {"timeseries": _graph, "stat": _number, "state-timeline": _states, "tabl
 
 
 def write(source: Source, folder: Path) -> None:
-    """A picture of each page."""
+    """Writes a picture of each page into the folder."""
     for path in sorted(CHART.glob("*.json")):
         draw(json.loads(path.read_text("utf-8")), source).savefig(folder / f"{path.stem}.png")
 

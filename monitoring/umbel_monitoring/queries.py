@@ -16,7 +16,7 @@ LABEL = re.compile(r"{{\s*(\w+)\s*}}")
 
 @dataclass(frozen=True)
 class Line:
-    """``times`` and ``values``: without gaps."""
+    """One series of a query's result. ``times`` and ``values`` have no gaps."""
 
     labels: Mapping[str, str]
     name: str

@@ -1,6 +1,7 @@
 """What an alert is, and the two forms it is written in: the chart's template, and rules for promtool.
 
-Expressions and texts name a parameter as ``<<name>>``; in the chart it becomes a value, elsewhere what is given.
+Expressions and texts name a parameter as ``<<name>>``. The template refers to a value of the chart there, and the rules
+contain the given value.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ Parameters = Mapping[str, Any]
 
 @dataclass(frozen=True)
 class Alert:
-    """``key``: in the chart's values, beneath ``alerts``. ``hold``: how long before it fires. ``parameters``: besides
-    ``enabled``, ``for`` and ``severity``, with the value shipped and the comment that explains it."""
+    """One alert. ``key``: its name beneath ``alerts`` in the chart's values. ``hold``: how long the expression must
+    hold before it fires. ``parameters``: the default and the explanation of each value other than ``enabled``, ``for``
+    and ``severity``."""
 
     name: str
     key: str
@@ -43,12 +45,12 @@ class Group:
 
 
 def defaults(groups: Sequence[Group]) -> dict[str, Any]:
-    """The chart's values beneath ``alerts``, one entry an alert."""
+    """Returns the chart's values beneath ``alerts``, with one entry for each alert."""
     return {alert.key: alert.values for group in groups for alert in group.alerts}
 
 
 def rules(groups: Sequence[Group], values: Mapping[str, Parameters], runbooks: str) -> dict[str, Any]:
-    """As Prometheus reads them."""
+    """Returns the enabled alerts in the format of a Prometheus rule file."""
     found = []
     for group in groups:
         alerts = [_rule(alert, values[alert.key], runbooks) for alert in group.alerts if values[alert.key]["enabled"]]
@@ -74,7 +76,7 @@ def _rule(alert: Alert, values: Parameters, runbooks: str) -> dict[str, Any]:
 
 
 def template(groups: Sequence[Group]) -> str:
-    """For Helm's ``tpl``: the same rules with values in place of parameters."""
+    """Returns the rules as a template for Helm's ``tpl``, with the chart's values in place of parameters."""
     lines = ["groups:"]
     for group in groups:
         wanted = " ".join(f".Values.alerts.{alert.key}.enabled" for alert in group.alerts)
@@ -89,7 +91,7 @@ def _templated(alert: Alert) -> list[str]:
     where = f".Values.alerts.{alert.key}"
 
     def filled(text: str) -> str:
-        kept = ANNOTATION.sub(lambda match: "{{`" + match[0] + "`}}", text)  # Prometheus's own templates
+        kept = ANNOTATION.sub(lambda match: "{{`" + match[0] + "`}}", text)  # hides Prometheus's templates from Helm
         return PARAMETER.sub(lambda match: f"{{{{ {where}.{match[1]} }}}}", kept)
 
     def block(name: str, text: str, indent: int) -> list[str]:
@@ -112,7 +114,7 @@ def _templated(alert: Alert) -> list[str]:
 
 
 def commented(groups: Sequence[Group], comment: Callable[[str], str] = lambda text: f"# {text}") -> str:
-    """The chart's values beneath ``alerts`` as YAML, each with the comment that explains it."""
+    """Returns the chart's values beneath ``alerts`` as YAML, each with the comment that explains it."""
     lines = []
     for group in groups:
         for alert in group.alerts:

@@ -1,4 +1,4 @@
-"""Numbers as Grafana writes them, in the units that the pages use."""
+"""Formats numbers as Grafana does, in the units that the pages use."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class Access:
 
     @property
     def without_token(self) -> Access:
-        """The same without the token, which is sent with each request. A renewed token needs no new connection."""
+        """This access without the token, which is sent with each request. A renewed token needs no new connection."""
         return replace(self, token=None)
 
 

@@ -9,7 +9,7 @@ import click
 
 from umbel.imports import without_authorities, without_collection, without_rest_of
 
-# These import a second client, and that needs half a second.
+# These packages import a second API client, which takes half a second.
 KUBERNETES = ("kubernetes", "kubernetes.aio", "kubernetes.aio.config")
 
 

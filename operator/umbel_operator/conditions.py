@@ -14,7 +14,7 @@ Status = Literal["True", "False", "Unknown"]
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A condition as it is now. `merge` adds since when."""
+    """A condition as it is now. `merge` adds the time of its last transition."""
 
     type: str
     status: Status

@@ -71,7 +71,7 @@ class ApiConnection:
         return self._access
 
     def forget(self) -> None:
-        """Has the credentials read again, because the server did not accept them."""
+        """Marks the credentials to be read again, because the server did not accept them."""
         self._access = None
 
     async def close(self) -> None:

@@ -47,8 +47,9 @@ def stored(live: Mapping[str, Any]) -> str:
 
 
 def same(wanted: Mapping[str, Any], live: Mapping[str, Any] | None, applied: AppliedDigest | None) -> bool:
-    """Whether ``live`` still is ``wanted`` (not stamped) as it was applied. ``applied``: by this process; None if an
-    earlier process applied the object. Then its content is compared, because somebody may have changed it since."""
+    """Whether ``live`` still is ``wanted`` (not stamped) as it was applied. ``applied``: what this process has applied;
+    None if an earlier process applied the object. Then its content is compared, because somebody may have changed it
+    since."""
     if live is None:
         return False
     said = (live["metadata"].get("annotations") or {}).get(DIGEST)

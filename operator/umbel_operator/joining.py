@@ -20,9 +20,10 @@ from umbel.manifest import document
 from umbel.manifest.text import read_text
 
 JOIN_PATH, RENEW_PATH = "/v1/join", "/v1/renew"
-SERVER_NAME = "join.umbel.internal"  # in the join service's certificate, independent of the address that a silo dials
+# The name in the join service's certificate. It does not depend on the address that a silo dials.
+SERVER_NAME = "join.umbel.internal"
 BUNDLE_KIND = "JoinBundle"
-MAX_NAME = 50  # of a silo's name, as in the CustomResourceDefinition
+MAX_NAME = 50  # the longest name of a silo, as in the CustomResourceDefinition
 ACCEPT_EXPIRED = 0x200000  # X509_V_FLAG_NO_CHECK_TIME of OpenSSL, which Python's ssl module does not define
 SILO_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
 
@@ -42,8 +43,8 @@ class BundleError(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """``url``: of the join service. ``authorities``: PEM; the silo trusts no others there. ``expires``: when the
-    invitation ends, for people. The hub decides whether it has ended."""
+    """``url``: the address of the join service. ``authorities``: PEM; the silo trusts no others there. ``expires``:
+    when the invitation ends, for people. The hub decides whether it has ended."""
 
     silo: str
     url: str

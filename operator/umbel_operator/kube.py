@@ -119,7 +119,7 @@ class Kube:
     def __init__(self, read: Callable[[], access.Access], changed: Callable[[], object] = lambda: None) -> None:
         self._connection = ApiConnection(read, changed)
         self._slots = asyncio.Semaphore(CALLS_AT_ONCE)
-        self._server_lead: float | None = None  # of the server's clock before this machine's monotonic one
+        self._server_lead: float | None = None  # how far the server's clock is ahead of the monotonic clock
 
     @classmethod
     def from_kubeconfig(cls, paths: Path | Sequence[Path], context: str | None = None) -> Kube:

@@ -40,7 +40,7 @@ FAILURES = (
 )
 RELEASED = ("train", "evaluate")
 ERRORS = ("ApplyFailed", "Unreachable", "AccessError", "Fault")
-MAX_JOBS = 500  # that have metrics of their own
+MAX_JOBS = 500  # the most jobs that have metrics of their own
 
 
 @dataclass(frozen=True)

@@ -32,7 +32,7 @@ STUCK_SECONDS = 600.0
 
 @dataclass(frozen=True, slots=True)
 class AgentIdentity:
-    """``namespace``: of the silo at the hub. ``holder``: the name under which the agent holds its Lease."""
+    """``namespace``: the silo's namespace at the hub. ``holder``: the name under which the agent holds its Lease."""
 
     namespace: str
     holder: str
@@ -50,7 +50,7 @@ class Agent:
         self._hub_fault = ""
         self._renew_now = asyncio.Event()  # set to renew the token although it is not due
         self._renewal_pauses = Backoff(first=1.0, longest=300.0)  # a hub that refuses is called less often
-        self._listed = asyncio.Event()  # set after the hub has told all its clients
+        self._listed = asyncio.Event()  # set once the hub has listed all its clients
         self._removed = False  # whether the silo was removed from the hub
         self._over = asyncio.Event()
         self.successor = ""  # the other agent of this silo that has taken over
@@ -101,7 +101,6 @@ class Agent:
         return bool(self._tasks) and not stuck and (self._over.is_set() or not any(task.done() for task in self._tasks))
 
     def count(self) -> None:
-        """Updates the gauges."""
         metrics = self._context.metrics
         states = [worker.state for worker, _ in self._workers.values() if not worker.gone]
         for state in STATES:
@@ -110,8 +109,8 @@ class Agent:
     # ---- reports of watches
 
     async def _watch_hub(self) -> None:
-        """Removes orphans whenever the watch has listed everything, because only after a gap an event may be
-        missing."""
+        """Removes orphans whenever the watch has listed everything, because events can only be missed in a gap of the
+        watch."""
         async for change, obj in self._context.hub.watch(kube.FEDERATED_CLIENT, self._identity.namespace):
             if change == "SYNCED":
                 self._listed.set()
@@ -125,7 +124,7 @@ class Agent:
 
     async def _apply_policy_without_hub(self) -> None:
         await without_hub.apply_policy(self._context, self._listed)
-        await asyncio.Event().wait()  # the workers do it from now on
+        await asyncio.Event().wait()  # the workers apply the policy from now on
 
     async def _watch_silo(self) -> None:
         await self._context.backend.watch(self._wake)

@@ -22,7 +22,7 @@ ADD_AGAIN = (
     "the hub does not accept this silo's token any more: "
     "have the hub's administrator add it again with `umbel silo add`"
 )
-RENEW_AFTER = 0.5  # of a token's life, so that a silo may be away for the other half
+RENEW_AFTER = 0.5  # the fraction of a token's life after which it is renewed; a silo may be away for the rest
 SECRET_KEY = "kubeconfig"
 
 
@@ -30,8 +30,8 @@ class HubCredentials:
     """The kubeconfig for the hub, and the newest token for it.
 
     ``path``: the file that the hub's administrator gave the silo; None if there is only an adopted kubeconfig. A
-    renewed token is written to that file, to which a link may lead, or to a copy if the file cannot be written. Of file
-    and copy, the one whose token expires later is used. So a silo that is added again goes on with its new file.
+    renewed token is written to that file, to which a link may lead, or to a copy if the file cannot be written. If both
+    exist, the one whose token expires later is used. So a silo that is added again goes on with its new file.
     """
 
     def __init__(self, path: Path | None) -> None:
@@ -135,8 +135,8 @@ class TokenSource(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RenewedToken:
-    """For a silo that was added by hand: its token may renew itself. ``silo``, ``secret``: a Secret that keeps it,
-    too."""
+    """Renews the token of a silo that was added by hand, using the token itself. ``silo``, ``secret``: the cluster and
+    the name of a Secret that also keeps the token."""
 
     credentials: HubCredentials
     silo: kube.Kube | None = None

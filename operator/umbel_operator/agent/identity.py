@@ -23,7 +23,7 @@ UNREADABLE = (
 
 
 def new_key() -> bytes:
-    """PEM of an EC P-256 key."""
+    """Returns a new EC P-256 key as PEM."""
     return ec.generate_private_key(ec.SECP256R1()).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -61,7 +61,8 @@ def request(key: PrivateKey, before: str, certificate: str, now: float) -> str:
 
 
 def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str, silo: str, now: float) -> str | None:
-    """Returns why ``certificate`` must not be used; None if it is for this silo and of one of the hub's authorities."""
+    """Returns why ``certificate`` must not be used; None if it is for this silo and signed by one of the hub's
+    authorities."""
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())
         issuers = x509.load_pem_x509_certificates(authorities.encode())

@@ -33,8 +33,8 @@ async def serve(
     audit: Audit,
     address: tuple[str, int] | None,
 ) -> None:
-    """Runs until SIGTERM or SIGINT, or until the silo was removed from the hub. ``address``: of /healthz and /metrics.
-    Raises CliError or AccessError."""
+    """Runs until SIGTERM or SIGINT, or until the silo was removed from the hub. ``address``: where /healthz and
+    /metrics are served. Raises CliError or AccessError."""
     async with contextlib.AsyncExitStack() as stack:
         opened = await stack.enter_async_context(opening)
         endpoint = HealthEndpoint(AgentMetrics(version("umbel-operator")))

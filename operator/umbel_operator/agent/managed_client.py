@@ -9,7 +9,7 @@ from umbel_operator.agent.identity import PrivateKey
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.conditions import Condition
 
-GOING_SECONDS = 2.0  # until an object that is being deleted is looked for again
+GOING_SECONDS = 2.0  # how often an object that is being deleted is checked
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class ManagedClient(Protocol):
 
     @property
     def key(self) -> PrivateKey | None:
-        """None if there is no usable key."""
+        """The client's key; None if there is no usable one."""
         ...
 
     @property

@@ -1,4 +1,4 @@
-"""What a pass over one FederatedClient wants to have done."""
+"""The plan that results from a pass over one FederatedClient."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class ClientPlan:
-    """``actions``: of the backend, in order. ``status``: the whole status to report to the hub; None if it has not
-    changed. ``again``: seconds until the next pass, although nothing changes."""
+    """``actions``: what the backend is to do, in order. ``status``: the whole status to report to the hub; None if it
+    has not changed. ``again``: seconds until the next pass, if nothing changes."""
 
     actions: tuple[object, ...] = ()
     status: Object | None = None

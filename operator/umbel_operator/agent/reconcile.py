@@ -104,7 +104,7 @@ def _plan_refusal(client: FederatedClient, decision: Decision, managed: ManagedC
 def _install_certificate(
     client: FederatedClient, key: identity.PrivateKey, managed: ManagedClient, now: float, draft: Draft
 ) -> str | None:
-    """Has the certificate stored beside the key. Returns None if it can be used, "" if there is none, else its
+    """Plans to store the certificate beside the key. Returns None if it can be used, "" if there is none, else its
     fault."""
     draft.look_again(_seconds_until(identity.renew_at(client.certificate), now))
     if not client.certificate:
@@ -118,7 +118,7 @@ def _install_certificate(
 def _start_or_stop(
     client: FederatedClient, managed: ManagedClient, fault: str | None, way: ClientStage, clocks: Clocks, draft: Draft
 ) -> Condition:
-    """Has the client started or stopped, and returns the condition Ready."""
+    """Plans to start or stop the client, and returns the condition Ready."""
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
     managed.run(way.runs and (managed.runs or fault is None), draft)
     if client.desired == "Suspended":

@@ -18,12 +18,12 @@ from umbel_operator.agent.reconcile import plan_stop
 from umbel_operator.agent.time_limit import within_time_limit
 from umbel_operator.agent.worker import AgentContext
 
-UNANSWERED_SECONDS = 30.0  # before a hub counts as away
+UNANSWERED_SECONDS = 30.0  # the hub counts as away after this time without an answer
 LOOK_SECONDS = 10.0
 
 
 async def apply_policy(context: AgentContext, listed: asyncio.Event) -> None:
-    """Runs until ``listed`` is set, which means that the hub has told all its clients."""
+    """Runs until ``listed`` is set, which means that the hub has listed all its clients."""
     unchecked: set[str] = set()
     await _wait(listed, UNANSWERED_SECONDS)
     while not listed.is_set():

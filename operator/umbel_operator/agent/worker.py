@@ -46,8 +46,8 @@ class AgentContext:
 
 
 class Worker:
-    """``name``: of a FederatedClient, which may be gone. The worker ends when it is gone and nothing of it is left in
-    the silo."""
+    """The loop of the FederatedClient called ``name``. It ends when that object is gone and nothing of the client is
+    left in the silo."""
 
     def __init__(self, name: str, context: AgentContext, obj: kube.Object | None) -> None:
         self.name = name
@@ -132,7 +132,8 @@ class Worker:
             pass
 
     async def _pass(self) -> float | None:
-        """Raises BackendError, which the hub has been told already, or ApiError and AccessError of the hub."""
+        """Raises BackendError, which was already reported to the hub, or ApiError or AccessError if a call to the hub
+        fails."""
         obj = self._obj
         if obj is None:
             return await self._remove()

@@ -124,7 +124,7 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, where: dict[str
         raise CliError("somebody else answers at the same time; look again and repeat it")
 
     async def work(stores: Sequence[ApprovalStore]) -> dict[str, ApprovalRequest]:
-        """Each hub's agent has its own store. A name that is in none of them is asked of the first, which refuses."""
+        """Each hub's agent has its own store. A name that is in none of them goes to the first, which refuses it."""
         where_found = dict.fromkeys(names, stores[0])
         for store in stores[1:]:
             known = _requests((await store.read()).requests)

@@ -16,7 +16,7 @@ def read_authorities(option: str, named: str) -> str:
     try:
         text = Path(named).read_text()
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
-    except OSError as error:  # an SSLError is one
+    except OSError as error:  # includes SSLError
         raise CliError(f"{option} {named}: {error.strerror or error}; {remedy}") from None
     except ValueError as error:
         raise CliError(f"{option} {named}: is not PEM ({error}); {remedy}") from None

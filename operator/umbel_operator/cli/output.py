@@ -15,7 +15,8 @@ from umbel.files import replacing
 @contextlib.contextmanager
 def writing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
     """Replaces the file that ``path`` leads to after everything was written, or not at all. Writes directly into
-    anything that is not a regular file, such as a pipe or /dev/stdout. ``mode``: of a new file. Raises OSError."""
+    anything that is not a regular file, such as a pipe or /dev/stdout. ``mode``: the permissions of a new file. Raises
+    OSError."""
     target = path.resolve()
     if is_special(path):
         with path.open("wb") as file:

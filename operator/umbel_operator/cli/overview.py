@@ -16,16 +16,16 @@ from umbel_operator.hub.join import address
 from umbel_operator.hub.rotation import CA_SECRET, Keys
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
 
-AUTHORITY_ENDS_SECONDS = 60 * 86_400.0  # a warning appears so long before the authority's end
-SHOWN = 10  # warnings of one kind
+AUTHORITY_ENDS_SECONDS = 60 * 86_400.0  # a warning appears this long before the authority expires
+SHOWN = 10  # the most warnings of one kind that are shown
 
 Objects = Sequence[Object]
 
 
 @dataclass(frozen=True, slots=True)
 class HubState:
-    """``now``: by the hub's clock, because this machine's may be wrong. ``heartbeat``: Unix time; None if no operator
-    has ever run. ``fault``: why ``keys`` could not be read."""
+    """``now``: the time by the hub's clock, because this machine's may be wrong. ``heartbeat``: Unix time; None if no
+    operator has ever run. ``fault``: why ``keys`` could not be read."""
 
     now: float
     heartbeat: float | None

@@ -20,7 +20,7 @@ from umbel_operator.kube import POD, PVC, ApiError, Kube
 
 START_SECONDS = 120.0
 READER = "reader"  # the container's name; a cluster may add containers of its own to every pod
-IDLE_SECONDS = 600  # the reading pod ends after so long, in case its command was killed
+IDLE_SECONDS = 600  # the reading pod ends after this time, in case its command was killed
 # Every command that reads from the pod is a process in its container.
 UNTIL_IDLE = f"""
 import os, time
@@ -140,7 +140,7 @@ async def _reader(kube: Kube, volume: Volume, image: str) -> AsyncIterator[str]:
     except ApiError as error:
         if error.status not in (403, 422):
             raise
-        # The user may be the reason: OpenShift has other users in each namespace, and chooses them itself.
+        # The pod's fixed user may be the reason: OpenShift chooses the users of each namespace itself.
         await kube.create(_pod(volume, name, image, fixed_user=False))
     try:
         await _running(kube, volume.namespace, name)

@@ -14,7 +14,8 @@ from umbel.wire.pki import server_name
 from umbel_operator.hub.observed import ServerTerms
 
 SECONDS = 3.0
-READ = ("uid", "epoch", "phase", "reason", "message", "history", "metrics", "model", "output")  # others always change
+# The fields of /status that a pass reads. The others change all the time.
+READ = ("uid", "epoch", "phase", "reason", "message", "history", "metrics", "model", "output")
 
 
 class Unreachable(UmbelError):
@@ -22,7 +23,8 @@ class Unreachable(UmbelError):
 
 
 class Unknown(Unreachable):
-    """The server does not know the path. As every error of a pass, the class gives its name to a condition's reason."""
+    """The server does not know the path. As with every error of a pass, the class's name becomes a condition's
+    reason."""
 
 
 class Admin:

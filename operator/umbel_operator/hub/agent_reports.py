@@ -14,13 +14,13 @@ from umbel_operator.conditions import seconds, timestamp
 from umbel_operator.hub.observed import Object
 
 MAX_DATASETS = 256
-MAX_CHARACTERS = 63  # of a text in a Silo's status
+MAX_CHARACTERS = 63  # the longest text in a Silo's status
 SAID = "said"  # key of a trimmed Lease: the renewal time by the agent's own clock
 
 
 def received(lease: Object, before: Object | None, now: float) -> dict[str, Any]:
-    """Returns what is kept of a Lease, with the time at which the hub saw it change, because an agent's clock may be
-    minutes off. ``before``: what was kept of it; None at first, when only the agent's clock tells how old the Lease
+    """Returns the trimmed Lease, with the time at which the hub saw it change, because an agent's clock may be minutes
+    off. ``before``: its previous trimmed version; None at first, when only the agent's clock tells how old the Lease
     is."""
     said = (lease.get("spec") or {}).get("renewTime")
     notes = lease["metadata"].get("annotations") or {}

@@ -98,7 +98,7 @@ class HubAuthority:
         return True
 
     async def changed(self, version: int, seconds: float) -> None:
-        """Returns when ``version`` is not current any more, or after so many seconds."""
+        """Returns when ``version`` is not current any more, or when the time is up."""
         if self.version == version:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
@@ -157,7 +157,8 @@ class HubAuthority:
         return self._authority.sign_request(request.encode(), uri, self._settings.certificate_hours).decode()
 
     def _fits(self, certificate: str, request: str, now: float) -> bool:
-        """Whether the certificate is for the request's key and of this authority, and need not be renewed yet."""
+        """Whether the certificate is for the request's key and was signed by this authority, and need not be renewed
+        yet."""
         try:
             have = x509.load_pem_x509_certificate(certificate.encode())
             asked = x509.load_pem_x509_csr(request.encode())
@@ -204,7 +205,7 @@ def _fits_key(certificate: bytes, key: bytes) -> bool:
 
 
 def _names(pem: bytes, wanted: Sequence[str]) -> bool:
-    """Whether the certificate is for all of these DNS names. Most jobs want none, and nothing is read."""
+    """Whether the certificate is for all of these DNS names. Most jobs need none; then it is not parsed."""
     return not wanted or {*wanted} <= {*pki.names_in(pem, x509.DNSName)}
 
 

@@ -31,14 +31,14 @@ APPLIED = ("StatefulSet", "FederatedClient", "TLSRoute")
 BY_NAME = {kind.kind: kind for kind in KINDS.values()}
 NOT_ABOUT_THE_OBJECT = (0, 401, 429)  # errors that concern every request to the API server
 RETRY_SECONDS = (1.0, 300.0)  # the first and the longest pause before a FederatedClient is tried again
-MESSAGE_CHARACTERS = 200  # of the API server's message about one silo
+MESSAGE_CHARACTERS = 200  # the API server's message about one silo is cut to this length
 
 
 @dataclass(slots=True)
 class WriteRecord:
     """What this process has written for one job. ``applied``: digests of the objects. ``terms``: what the job's server
-    was told last. ``failures``: of writes to FederatedClients. ``invalid``: what the API server rejected about an
-    object that the server needs."""
+    was told last. ``failures``: the failed writes to FederatedClients. ``invalid``: what the API server rejected about
+    an object that the server needs."""
 
     applied: dict[Key, AppliedDigest]
     terms: ServerTerms | None = None
@@ -68,9 +68,9 @@ class PlanExecutor:
     async def execute(
         self, obj: Object, plan: JobPlan, writes: WriteRecord, address: str | None, wrote: Callable[[Object], None]
     ) -> Object:
-        """Returns the job as it is afterwards. ``address``: of the server's admin port. ``wrote``: called with each
-        object that was written, as the API server returned it. Raises ApiError or Unreachable; ``writes`` has what was
-        done until then."""
+        """Returns the job as it is afterwards. ``address``: the address of the server's admin port. ``wrote``: called
+        with each object that was written, as the API server returned it. Raises ApiError or Unreachable; ``writes`` has
+        what was done until then."""
         meta = obj["metadata"]
         await self._apply([a for a in plan.actions if isinstance(a, Apply)], meta, writes, wrote)
         for action in plan.actions:
@@ -136,14 +136,15 @@ class PlanExecutor:
         wrote(live)
 
     async def _written(self, wanted: Object, uid: str | None) -> Object:
-        """Writes an object and returns it. ``uid``: of the existing object, which may be changed; None if none may
-        exist. Raises ApiError 409 or 422, and changes nothing, if another object has the name."""
+        """Writes an object and returns it. ``uid``: the uid of the existing object, which may be changed; None if none
+        may exist. Raises ApiError 409 or 422, and changes nothing, if another object has the name."""
         meta = wanted["metadata"]
         if uid is None and wanted["kind"] not in APPLIED:
             return await self._kube.create(dict(wanted), manager=names.HUB_MANAGER)
         if uid is None:
             return await self._kube.apply(dict(wanted), manager=names.HUB_MANAGER, force=False)
-        if wanted["kind"] == SERVICE.kind:  # the only kind of those that loses fields: annotations of the job's own
+        # Among the created kinds, only a Service can lose fields: the job may drop its annotations.
+        if wanted["kind"] == SERVICE.kind:
             await count_as_applied(self._kube, SERVICE, meta["name"], meta["namespace"], names.HUB_MANAGER)
         if wanted["kind"] != PVC.kind:
             return await self._kube.apply({**wanted, "metadata": {**meta, "uid": uid}}, manager=names.HUB_MANAGER)

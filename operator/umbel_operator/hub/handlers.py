@@ -23,7 +23,7 @@ from umbel_operator.hub.loop import JobLoop
 from umbel_operator.kube import ApiError
 
 RETRY_SECONDS = 2.0
-RELEASE_SECONDS = 1.0  # between two looks at the server of a job that has ended and is being deleted
+RELEASE_SECONDS = 1.0  # how often the server of an ended job is checked while the job is being deleted
 
 
 def is_managed(spec: Mapping[str, Any], **_: Any) -> bool:
@@ -85,7 +85,7 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
 async def _release(loop: JobLoop) -> None:
     """Waits until the server of a deleted job has handed the final model to the silos, or has none. Raises ApiError or
     AccessError."""
-    end = time.monotonic() + LINGER_SECONDS  # the job's deletionTimestamp is of another machine's clock
+    end = time.monotonic() + LINGER_SECONDS  # the job's deletionTimestamp comes from another machine's clock
     while time.monotonic() < end:
         try:
             if await loop.release():

@@ -32,7 +32,7 @@ class JobLoops:
         self.by_uid.pop(uid, None)
 
     def client_changed(self, uid: str, name: ClientName, version: int | None) -> None:
-        """``uid``: of the client's job. ``version``: as in `JobLoop.client_changed`."""
+        """``uid``: the uid of the client's job. ``version``: as in `JobLoop.client_changed`."""
         if uid in self.by_uid:
             self.by_uid[uid].client_changed(name, version)
 

@@ -14,7 +14,7 @@ from umbel_operator.hub.server_pod import NODE_LOST_SECONDS, PodState
 
 LINGER_SECONDS = 90.0  # a server waits at most 60 s for its silos to fetch the final model
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
-SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server has been silent for so long
+SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server has been silent this long
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
 
 
@@ -85,7 +85,7 @@ def _was_kept(obj: Object, observed: Observed) -> bool:
 
 def _answer_due(observed: Observed, now: float) -> float:
     """Returns until when the server may still answer. It counts the job's active time itself, without the time in which
-    it did not run, so its word is preferred."""
+    it did not run, so its answer takes precedence."""
     return (now if observed.server.status is not None else observed.server.silent_since) + SILENT_SECONDS
 
 

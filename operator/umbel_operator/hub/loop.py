@@ -42,8 +42,8 @@ class JobLoop:
         self._woken = asyncio.Event()
         self._wakes = 0
         self._pauses = Backoff(*timing.RETRY_SECONDS)
-        self._silent_since: float | None = None  # while the server of a deleted job does not answer
-        self._started_again = False  # whether such a server was started again, so that it tells its job's outcome
+        self._silent_since: float | None = None  # set while the server of a deleted job does not answer
+        self._started_again = False  # whether such a server was restarted to report its job's outcome
 
     @property
     def obj(self) -> Object:
@@ -52,7 +52,7 @@ class JobLoop:
     # ---- what wakes the loop
 
     def wake(self) -> None:
-        """Has a pass made soon, because something has changed that the job depends on."""
+        """Requests a pass soon, because something that the job depends on has changed."""
         self._wakes += 1
         self.controller.cache.idle_until = None
         self._woken.set()
@@ -148,8 +148,8 @@ class JobLoop:
 
     async def release(self) -> bool:
         """Makes a pass over a job that is being deleted. Returns False while its server still hands the final model to
-        the silos, or may still tell that there is one; then it has to be called again. Raises ApiError, AccessError or
-        Unreachable."""
+        the silos, or may still report that there is one; then it has to be called again. Raises ApiError, AccessError
+        or Unreachable."""
         controller = self.controller
         controller.cache.clear()
         async with self._context.passes:
@@ -171,7 +171,7 @@ class JobLoop:
         return not plan.lingers
 
     async def _outcome_may_come(self) -> bool:
-        """Whether the server may still tell that its job is complete, although it has not answered now. A server that
+        """Whether the server may still report that its job is complete, although it has not answered now. A server that
         has ended with a complete job is started again at once, and not only after the kubelet's pause."""
         controller, now = self.controller, time.monotonic()
         pod = controller.cache.observed.pod

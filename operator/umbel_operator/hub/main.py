@@ -69,7 +69,7 @@ async def serve(
 
 
 def _watches(loops: JobLoops, context: HubContext) -> Iterator[Work]:
-    """What runs beside kopf for as long as the operator does."""
+    """Yields the parts that run beside kopf until the operator stops."""
     kube, clients = context.kube, context.clients
     yield context.silos.run()
     yield clients.run()

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from umbel_operator.conditions import find, seconds
 from umbel_operator.hub.observed import Object
 
-AWAY_SECONDS = 300.0  # a node is given up after it has not been ready for so long
+AWAY_SECONDS = 300.0  # a node is given up when it has not been ready for this long
 KINDS = ("ExternalIP", "InternalIP")
 
 

@@ -64,7 +64,7 @@ class WriteFailure:
 class Observed:
     """All mappings with a `Key` are by kind, namespace and name."""
 
-    objects: Mapping[Key, Object] = field(default_factory=dict)  # in the job's namespace, with the job's label
+    objects: Mapping[Key, Object] = field(default_factory=dict)  # the job's labelled objects in its namespace
     pod: Object | None = None
     pod_node_lost: float | None = None  # Unix time since when the pod's node does not answer
     gateway: Object | None = None
@@ -74,13 +74,14 @@ class Observed:
     server: ServerAnswer = ServerAnswer()
     tls: TlsFiles | None = None
     bundle: str = ""
-    certificates: Mapping[str, str] = field(default_factory=dict)  # that each FederatedClient is to have, by its name
+    # The certificate that each FederatedClient is to have, by the client's name.
+    certificates: Mapping[str, str] = field(default_factory=dict)
     request_faults: Mapping[str, str] = field(default_factory=dict)  # why certificate requests were refused, by client
-    addresses: tuple[str, ...] = ()  # of the hub's nodes, the preferred one first
+    addresses: tuple[str, ...] = ()  # the addresses of the hub's nodes, the preferred one first
     applied: Mapping[Key, AppliedDigest] = field(default_factory=dict)  # what this process has applied
     terms: ServerTerms | None = None  # what this process has told the server
     occupants: Mapping[Key, Occupant] = field(default_factory=dict)  # objects that already have a name the job needs
-    write_failures: Mapping[Key, WriteFailure] = field(default_factory=dict)  # of FederatedClients
+    write_failures: Mapping[Key, WriteFailure] = field(default_factory=dict)  # failed writes of FederatedClients
     config_failures: int = 0  # how often in a row the server has exited with status 2
     pod_refused: str = ""  # why the API server refuses the server's pod
     invalid: str = ""  # what the API server rejects about an object that the server needs
@@ -100,7 +101,7 @@ def with_written(seen: Observed, written: Iterable[Object]) -> Observed:
 
 @dataclass(frozen=True, slots=True)
 class ServerTerms:
-    """What a server is told: its members and the job's current settings. ``epoch``: of the server's process.
+    """What a server is told: its members and the job's current settings. ``epoch``: the server epoch.
     ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``: as resolved from the
     manifest. ``settings``: the `config` of each silo that has one, by its name."""
 

@@ -12,7 +12,7 @@ from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.observed import Object, SiloState
 
-NAMED = 20  # of silos in one message
+NAMED = 20  # the most silos that one message names
 
 
 @dataclass(frozen=True, slots=True)

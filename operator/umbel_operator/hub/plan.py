@@ -1,4 +1,4 @@
-"""What a pass over a FederatedJob wants to have done: actions that are carried out in order and may be repeated."""
+"""The plan of a pass over a FederatedJob: actions that are carried out in order and may be repeated."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from umbel_operator.hub.observed import Key, ServerTerms
 
 Object = dict[str, Any]
 
-RESYNC_SECONDS = 600.0  # between two passes over a job while nothing happens
+RESYNC_SECONDS = 600.0  # the time between two passes over a job while nothing happens
 REST_SECONDS = 3600.0  # the same for a job that is suspended or has ended, because there may be thousands of them
 
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Writes ``obj``. ``uid``: of the existing object, which belongs to the job; None if there is none yet."""
+    """Writes ``obj``. ``uid``: the uid of the existing object, which belongs to the job; None if there is none yet."""
 
     obj: Object
     uid: str | None = None

@@ -94,7 +94,7 @@ class ApiReader:
     async def _objects(
         self, job: Object, route_version: str, applied: Container[Key]
     ) -> tuple[dict[Key, Object], dict[Key, Occupant]]:
-        """Returns the objects of the job in its namespace, and the objects of others that have the names of some."""
+        """Returns the objects of the job in its namespace, and other objects that have a name which the job needs."""
         meta = job["metadata"]
         server, admin = names.server(meta["name"]), names.admin(meta["name"])
         wanted = [(kind, server) for kind in (SERVICE, NETWORK_POLICY, SERVICE_ACCOUNT, CONFIG_MAP, STATEFUL_SET)]

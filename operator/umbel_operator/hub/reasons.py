@@ -23,10 +23,10 @@ WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
 TOO_FEW_SILOS: Final = "TooFewSilos"  # the job's selector does not match enough silos
 
 # The reason of Complete, besides those of the round engine.
-SERVER_EXITED: Final = "ServerExited"  # only the server's exit code has told that the job is complete
+SERVER_EXITED: Final = "ServerExited"  # only the server's exit code shows that the job is complete
 
 # Reasons of Failed, besides those of the round engine.
-NAME_TAKEN: Final = "NameTaken"  # also of Reconciled, for a running job
+NAME_TAKEN: Final = "NameTaken"  # for a running job, also a reason of Reconciled
 INVALID_SPEC: Final = "InvalidSpec"
 SERVER_MISCONFIGURED: Final = "ServerMisconfigured"
 DEADLINE_EXCEEDED: Final = "DeadlineExceeded"
@@ -52,5 +52,5 @@ NO_REPORT: Final = "NoReport"
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})
 
 VOLUME_DELETED: Final = "VolumeDeleted"
-PROGRESS_LOST: Final = "ProgressLost"  # of an Event only
+PROGRESS_LOST: Final = "ProgressLost"  # used only in Events
 APPLY_FAILED: Final = "ApplyFailed"

@@ -39,7 +39,7 @@ from umbel_operator.hub.server_pod import NODE_LOST_SECONDS, PodState
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.view import JobView
 
-GOING_SECONDS = 2.0  # between two looks at objects that the API server is about to delete
+GOING_SECONDS = 2.0  # how often objects are checked that the API server is about to delete
 
 
 def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float) -> JobPlan:

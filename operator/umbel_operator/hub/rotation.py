@@ -31,7 +31,7 @@ Phase = Literal["Settled", "Trusting", "Signing"]
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The content of the Secret. ``next_key``: of the new authority, which is trusted and does not sign yet."""
+    """The content of the Secret. ``next_key``: the key of the new authority, which is trusted and does not sign yet."""
 
     bundle: bytes
     key: bytes

@@ -1,7 +1,7 @@
 """Finds out with which spec a job's server runs. Pure.
 
 The hub writes that spec into a ConfigMap, from which the server reads it. A digest in the ConfigMap tells whether
-somebody else has changed it. Such a ConfigMap is not believed: the hub writes it again from the job.
+somebody else has changed it. Such a ConfigMap is not trusted: the hub writes it again from the job.
 """
 
 from __future__ import annotations

@@ -12,9 +12,9 @@ from umbel_operator.hub.observed import Object
 
 PULL_ERRORS = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
 FINISHED = (exit_codes.DONE, exit_codes.FAILED)
-TRIES = 3  # ends with status 2 in a row before the job fails, because an object store may have been late
-STEADY_SECONDS = 60.0  # after the server has run for so long, its earlier ends do not count any more
-NODE_LOST_SECONDS = 300.0  # the pod is deleted by force after its node has been silent for so long
+TRIES = 3  # the job fails after this many exits with status 2 in a row; an object store may only have been late
+STEADY_SECONDS = 60.0  # once the server has run this long, its earlier exits no longer count
+NODE_LOST_SECONDS = 300.0  # the pod is deleted by force once its node has been silent this long
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class ConfigFailures:
 
 
 def count_config_failures(before: ConfigFailures, pod: Object | None) -> ConfigFailures:
-    """Adds what the pod's status tells now, which is about the last two ends at most."""
+    """Adds the exits that the pod's status shows now, which are at most the last two."""
     container = _container(pod)
     if pod is None or (number := _last_end(container)) is None:
         return before
@@ -92,7 +92,8 @@ def runs(pod: Object | None) -> bool:
 
 
 def has_completed(pod: Object | None) -> bool:
-    """Whether the server's last end was that of a complete job. If it was not heard, it is started again and tells."""
+    """Whether the server last exited with the code of a complete job. If the operator has missed the outcome, the
+    server reports it again after its restart."""
     last = next(_terminations(_container(pod)), {})
     return last.get("exitCode") == exit_codes.DONE
 

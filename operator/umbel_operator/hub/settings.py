@@ -13,7 +13,7 @@ class TracingSettings:
     ``endpoint``: http(s)://host[:port], for OTLP over HTTP. ``headers_secret``: name of a Secret in the job's own
     namespace, whose key ``headers`` holds ``name=value,…``; no headers are sent if it does not exist. ``namespace``,
     ``cidrs``: where the collector is, for the servers' NetworkPolicy; it may be anywhere if neither is given.
-    ``ports``: of the collector's pods, if they differ from the endpoint's port.
+    ``ports``: the ports of the collector's pods, if they differ from the endpoint's port.
     """
 
     endpoint: str
@@ -42,8 +42,9 @@ class ServerSettings:
 
 @dataclass(frozen=True, slots=True)
 class HubSettings:
-    """``namespace``: the operator's own, which holds the authority's Secret and the heartbeat. ``operator_labels``: of
-    the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates live."""
+    """``namespace``: the operator's own, which holds the authority's Secret and the heartbeat. ``operator_labels``: the
+    labels of the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates
+    live."""
 
     namespace: str = "umbel-system"
     trust_domain: str = "umbel.local"
@@ -57,7 +58,7 @@ class HubSettings:
 class JoinSettings:
     """Where the join service listens, and what silos are told.
 
-    ``url``: by which silos reach the service. ``api_url``: by which they reach the hub's API; empty if they use the
+    ``url``: where silos reach the service. ``api_url``: where they reach the hub's API; empty if they use the
     operator's own address. ``api_authorities``: PEM of the authorities of that address; None for those that the
     operator trusts, empty for the public ones.
     """

@@ -19,9 +19,9 @@ from umbel_operator.hub import agent_reports as reports
 from umbel_operator.hub.observed import Object, SiloState
 from umbel_operator.kube import LEASE, SILO, ApiError, Kube
 
-LOOK_SECONDS = 5.0  # between two looks at which Leases have expired
+LOOK_SECONDS = 5.0  # how often the Leases are checked for expiry
 PAUSE_SECONDS = 1.0  # the least time between two looks at all silos, because a thousand agents renew their Leases
-SILENT_SECONDS = 40.0  # as in the agent's Lease
+SILENT_SECONDS = 40.0  # must equal the duration of the agent's Lease
 HEARTBEAT_SHOWN_SECONDS = 300.0  # the least time between two writes of a Silo's lastHeartbeatTime
 
 
@@ -33,7 +33,7 @@ class SiloRegistry:
         self._report = changed
         self._silos: dict[str, Object] = {}
         self._leases: dict[str, Object] = {}  # by namespace
-        self._known: dict[str, SiloState] = {}  # as it was reported last
+        self._known: dict[str, SiloState] = {}  # each silo's state as it was last reported
         self._silos_read, self._leases_read = asyncio.Event(), asyncio.Event()
         self._changed = asyncio.Event()
 

@@ -14,12 +14,12 @@ from umbel_operator.hub.observed import Object
 
 SETTLE_SECONDS = 0.1  # one change in a cluster usually causes several events
 PASSES_AT_ONCE = 16  # a pass holds its whole job in memory, and more passes would not make the API server faster
-POLL_SECONDS = 1.0  # between two requests for a server's /status
-POLLS_A_SECOND = 50.0  # of all servers together, because each request is a TLS handshake
-READ_SECONDS = 300.0  # between two reads of what no watch reports
+POLL_SECONDS = 1.0  # the time between two requests for a server's /status
+POLLS_A_SECOND = 50.0  # the limit for all servers together, because each request is a TLS handshake
+READ_SECONDS = 300.0  # how often the objects that no watch reports are read
 ADDRESS_SECONDS = 15.0  # the same interval while the server waits for an address, which another controller assigns
-POD_SECONDS = 60.0  # between two reads of a pod that is not ready, and of its node
-NO_POD_SECONDS = 15.0  # between two looks for a pod that should be there; it may have been refused
+POD_SECONDS = 60.0  # how often a pod that is not ready is read, along with its node
+NO_POD_SECONDS = 15.0  # how often a missing pod is looked for; it may have been refused
 RETRY_SECONDS = (1.0, 60.0)  # the first and the longest pause after failed passes
 CLEAR_SECONDS = 30.0  # the cache of a job without a server is cleared after this time without a change
 

@@ -33,13 +33,14 @@ from umbel_operator.kube import (
 from umbel_operator.scaling import scale_down
 
 LOOK_SECONDS = 1.0
-STOP_SECONDS = 45.0  # for the operator's pod, whose grace is 30 s; the chart's hook lives 60 s longer than its timeout
+# How long to wait for the operator's pod, whose grace is 30 s. The chart's hook lives 60 s longer than its timeout.
+STOP_SECONDS = 45.0
 SERVERS = f"{names.MANAGED_BY}=umbel,{names.JOB_UID}"  # the StatefulSets of all jobs
 
 
 class Uninstall:
-    """``namespace``, ``deployment``: of the operator. ``seconds``: the time limit for all waits together, except the
-    one for the operator's pod. ``say``: called with one line for each step."""
+    """``namespace``, ``deployment``: the operator's namespace and Deployment. ``seconds``: the time limit for all waits
+    together, except the one for the operator's pod. ``say``: called with one line for each step."""
 
     def __init__(
         self,

@@ -115,8 +115,8 @@ class ApprovalQueue:
         self._tried.set()
 
     def _adopt_requests(self, text: str) -> None:
-        """Takes over the requests of the agent that ran before. They are written again, as a released agent had another
-        place for them."""
+        """Takes over the requests of the agent that ran before. They are written again, because an earlier release
+        stored them elsewhere."""
         try:
             before = read_requests(text)
         except ValueError as error:

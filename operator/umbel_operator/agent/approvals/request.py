@@ -13,8 +13,8 @@ from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 
 @dataclass(frozen=True, slots=True)
 class ApprovalRequest:
-    """``name``: of the FederatedClient. The request contains everything that decides what runs, on which data and with
-    how many resources."""
+    """``name``: the FederatedClient's name. The request contains everything that decides what runs, on which data and
+    with how many resources."""
 
     name: str
     namespace: str

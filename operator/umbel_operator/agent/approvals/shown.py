@@ -10,11 +10,11 @@ from pathlib import Path
 from umbel.files import write_private
 from umbel_operator.agent.approvals.request import ApprovalRequest
 
-MOST = 10_000  # requests that are remembered
+MOST = 10_000  # the number of requests that are remembered
 
 
 class ShownRequests:
-    """``folder``: one that the user can write, which may not be true of the folder with the requests."""
+    """``folder`` must be writable for the user, which the folder with the requests may not be."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder.expanduser() / "approvals" / "seen.json"

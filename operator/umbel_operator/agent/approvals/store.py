@@ -157,7 +157,7 @@ class ConfigMapStore:
         return True
 
     async def changes(self) -> AsyncIterator[None]:
-        yield  # the reader hears why it may not read; a watch that is refused yields nothing
+        yield  # a refused watch yields nothing, so the caller has to read once to get the error
         async for change, _ in self._api.watch(kube.CONFIG_MAP, self._namespace, selector=_selector(self._silo)):
             if change != "LISTED":  # a list is followed by SYNCED
                 yield

@@ -41,7 +41,7 @@ class Backend(Protocol):
         ...
 
     async def known(self) -> Collection[str]:
-        """Returns the names of the clients of which something exists that has to be removed one day."""
+        """Returns the names of the clients that still have something in the silo to be removed."""
         ...
 
     async def watch(self, changed: Callable[[str], None]) -> None:

@@ -22,7 +22,7 @@ from umbel_operator.agent.join.decisions import HubMembership, JoinError, Remove
 from umbel_operator.conditions import MESSAGE_CHARACTERS, timestamp
 
 CALL_SECONDS = 60.0
-NOT_YET_VALID, EXPIRED = 9, 10  # OpenSSL's
+NOT_YET_VALID, EXPIRED = 9, 10  # OpenSSL's verification codes
 
 
 async def join(membership: HubMembership, token: str, now: float) -> HubMembership:

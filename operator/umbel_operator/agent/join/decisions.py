@@ -31,8 +31,8 @@ class AlreadyRemoved(JoinError):
 @dataclass(frozen=True, slots=True)
 class HubMembership:
     """What the agent stores. ``key``: PEM of the private key, which never leaves the silo. ``certificate``,
-    ``kubeconfig``: empty until the hub has admitted the agent. ``token_hash``: of the bundle's token, which is used
-    only once."""
+    ``kubeconfig``: empty until the hub has admitted the agent. ``token_hash``: the hash of the bundle's token, which is
+    used only once."""
 
     silo: str
     url: str
@@ -70,7 +70,7 @@ def read(text: str, where: str) -> HubMembership:
 
 
 def another_hub(kept: HubMembership, bundle: Bundle, where: str) -> str | None:
-    """Returns a message if the bundle is of another hub than the one that the silo has joined. ``where``: where the
+    """Returns a message if the bundle is from another hub than the one that the silo has joined. ``where``: where the
     membership is stored."""
     if (kept.url, kept.trust_domain) == (bundle.url, bundle.trust_domain):
         return None

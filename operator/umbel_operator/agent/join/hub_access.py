@@ -25,7 +25,7 @@ from umbel_operator.agent.join.tokens import JoinedToken
 from umbel_operator.joining import Bundle, BundleError, read_bundle
 
 START_SECONDS = 10.0
-LEFT_SECONDS = 10.0  # between two looks for a new bundle, after the silo was removed
+LEFT_SECONDS = 10.0  # how often a removed silo checks for a new bundle
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ def _needed_bundle(path: Path | None, kept: HubMembership | None, stays: bool) -
 
 
 def _warn_of_another_hub(kept: HubMembership, path: Path | None, store: MembershipStore) -> None:
-    """Warns if the bundle is of another hub, whose administrator would otherwise wait for the silo in vain."""
+    """Warns if the bundle is from another hub, whose administrator would otherwise wait for the silo in vain."""
     with contextlib.suppress(BundleError):  # a silo that has joined needs no bundle
         other = None if path is None else decisions.another_hub(kept, read_bundle(path), store.where)
         if other is not None:

@@ -23,7 +23,7 @@ class JoinedToken:
 
     async def renew(self, hub: kube.Kube, namespace: str) -> None:
         """Renews the access with the registered key, which works also after token and certificate have expired. Raises
-        JoinError, and ApiError of the silo's own cluster."""
+        JoinError, and ApiError from the silo's own cluster."""
         self._membership = await client.renew(self._membership, time.time())
         self._credentials.adopt(self._membership.kubeconfig)
         await self._store.save(self._membership)

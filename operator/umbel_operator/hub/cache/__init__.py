@@ -1,1 +1,1 @@
-"""What the operator keeps of one job between two passes over it."""
+"""The cache that holds the state of one job between two passes."""

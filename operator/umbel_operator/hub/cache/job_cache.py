@@ -32,7 +32,7 @@ class JobCache:
         self.config_failures = ConfigFailures()
         self.idle_until: float | None = None
         self._observed = Observed()
-        self._clients: bytes | None = None  # while compressed; `_observed` has no clients then
+        self._clients: bytes | None = None  # the compressed clients; while this is set, `_observed` has none
 
     @property
     def observed(self) -> Observed:

@@ -36,10 +36,9 @@ class Staleness:
     def reset(self) -> None:
         """Marks everything as stale, because the cache was cleared or may be wrong."""
         self._objects = self._pod = self._all_clients = True
-        self._versions: dict[ClientName, int] = {}  # at which each client was read or written last
-        self._stale: dict[
-            ClientName, int
-        ] = {}  # the version that a watch reported; the client is read at that or later
+        self._versions: dict[ClientName, int] = {}  # the version at which each client was last read or written
+        # The version that a watch has reported for each stale client. It is read at that version or a later one.
+        self._stale: dict[ClientName, int] = {}
         self._objects_read = self._pod_read = 0.0
 
     # ---- reports of watches
@@ -66,8 +65,8 @@ class Staleness:
     # ---- reads and writes of the operator
 
     def take(self, now: float, intervals: ReadIntervals) -> Stale:
-        """Returns what to read now, and counts it as fresh. `mark_read` has to follow the read, or `reset` its failure.
-        ``now`` is the time of a monotonic clock."""
+        """Returns what to read now, and counts it as fresh. `mark_read` has to follow the read, or `reset` if the read
+        fails. ``now`` is the time of a monotonic clock."""
         self._objects = self._objects or now - self._objects_read >= intervals.objects
         self._pod = self._pod or now - self._pod_read >= intervals.pod
         stale = Stale(self._objects, self._pod, None if self._all_clients else frozenset(self._stale))

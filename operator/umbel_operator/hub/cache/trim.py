@@ -30,7 +30,7 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 
 
 def trimmed(live: Object, compare: bool = False) -> dict[str, Any]:
-    """The fields to keep; with ``compare`` also the whole content, for a pass to compare."""
+    """Returns the fields to keep; with ``compare`` also the whole content, for a pass to compare."""
     meta = live["metadata"]
     found: dict[str, Any] = {"apiVersion": live["apiVersion"], "kind": live["kind"], STORED: stored(live)}
     found["metadata"] = {name: meta[name] for name in METADATA if name in meta}
@@ -57,7 +57,7 @@ def with_settled(observed: Observed, settled: Collection[Key], applied: dict[Key
 
 
 def compressed(clients: Mapping[str, Object]) -> bytes:
-    """The FederatedClients in about a tenth of the memory. In a large hub they are most of the cache."""
+    """Compresses the FederatedClients to about a tenth of their size. In a large hub they are most of the cache."""
     return zlib.compress(json.dumps(clients).encode(), 1)
 
 
@@ -73,5 +73,5 @@ def resource_version(obj: Object) -> int:
 
 
 def _condition(entry: Mapping[str, Any]) -> dict[str, str]:
-    """The condition without its message. Its strings are interned, because thousands of clients share them."""
+    """Returns the condition without its message. Its strings are interned, because thousands of clients share them."""
     return {name: intern(str(entry.get(name, ""))) for name in ("type", "status", "reason")}

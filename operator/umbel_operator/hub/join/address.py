@@ -32,7 +32,7 @@ async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, authori
 
 async def withdraw(kube: Kube, settings: HubSettings) -> None:
     """Empties the ConfigMap if an earlier operator had a join service and this one has none; otherwise administrators
-    would make invitations that nobody answers. Never returns, as `keep`."""
+    would make invitations that nobody answers. Like `keep`, it never returns."""
     while True:
         try:
             found = await kube.get(CONFIG_MAP, NAME, settings.namespace)

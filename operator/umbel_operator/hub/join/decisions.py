@@ -87,8 +87,8 @@ def requested_key(request: str, trust_domain: str, silo: str) -> str | JoinRefus
 
 
 def join(found: JoinInvitation | None, token: str, key: str, now: float) -> JoinGranted | JoinRefused:
-    """``key``: of the request. A caller without the token learns nothing about the silo. An agent that did not receive
-    its answer may call again with its token and its registered key."""
+    """``key``: the request's public key. A caller without the token learns nothing about the silo. An agent that did
+    not receive its answer may call again with its token and its registered key."""
     if found is None or not hmac.compare_digest(found.token_hash.encode(), joining.hashed(token).encode()):
         return JoinRefused(403, joining.TOKEN_NOT_VALID, f"the hub has no such invitation of this silo; {AGAIN}")
     if found.key and found.key != key:
@@ -101,7 +101,8 @@ def join(found: JoinInvitation | None, token: str, key: str, now: float) -> Join
 
 def renew(silo: Object | None, found: JoinInvitation | None, key: str) -> JoinGranted | JoinRefused:
     """``silo``: None only if the API server has said that it does not exist. ``found``: None if the silo's Secret is
-    lost or damaged. ``key``: of the certificate that the caller has proved to own; it may have expired."""
+    lost or damaged. ``key``: the key of the certificate that the caller has proved to own; the certificate may have
+    expired."""
     if silo is None or "deletionTimestamp" in silo["metadata"]:
         return JoinRefused(410, joining.REMOVED, f"the silo was removed from the hub; to take part again, {AGAIN}")
     if found is None:  # not a removal: after that answer an agent removes its clients and its key
@@ -129,7 +130,7 @@ def caller(certificate: bytes | None, trust_domain: str) -> tuple[str, str] | Jo
 
 
 def fields(body: object, wanted: Mapping[str, int]) -> dict[str, str] | JoinRefused:
-    """Checks the body of a request: it must have exactly these fields, each a text with at most so many characters."""
+    """Checks the body of a request: it must have exactly these fields, each a text within its length limit."""
     if not isinstance(body, dict) or set(body) != set(wanted):
         return JoinRefused(400, joining.REQUEST_NOT_VALID, f"send a JSON object with the fields {', '.join(wanted)}")
     for name, limit in wanted.items():

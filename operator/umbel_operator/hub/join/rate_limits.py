@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-CALLERS = 4096  # that are remembered; the one that has been quiet for longest is forgotten first
+CALLERS = 4096  # the number of callers that are remembered; the one that has been quiet longest is forgotten first
 
 
 class TokenBucket:

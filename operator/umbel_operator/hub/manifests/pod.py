@@ -13,7 +13,7 @@ from umbel_operator.quantity import larger, smaller
 
 FEDERATION, ADMIN, PLAIN = FIRST_PORT, 9443, 9090
 STOP_SECONDS = 30
-NODE_SECONDS = 30  # after which the pod is replaced if its node does not answer
+NODE_SECONDS = 30  # the pod is replaced if its node does not answer for this long
 
 # Every container needs limits. These apply where the job does not set its own.
 DEFAULT_RESOURCES: Object = {

@@ -161,8 +161,8 @@ def _tcp(port: int) -> Object:
 
 
 def tls_routes(job: JobIdentity, manifest: FederatedJob, version: str) -> Iterator[Object]:
-    """Yields a route for each transport if the job is exposed by a Gateway. It leads TLS connections to the
-    transport's port by the server's name. ``version``: of TLSRoute; "" if the cluster does not have that kind."""
+    """Yields a route for each transport if the job is exposed by a Gateway. It leads TLS connections to the transport's
+    port by the server's name. ``version``: the API version of TLSRoute; "" if the cluster does not have that kind."""
     gateway = manifest.spec.server.expose.gateway_ref
     if manifest.spec.server.expose.type != "Gateway" or gateway is None or not version:
         return

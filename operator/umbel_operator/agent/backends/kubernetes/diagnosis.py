@@ -32,7 +32,7 @@ POD_REFUSED = "PodNotAdmitted"
 
 PULLING = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "RegistryUnavailable"}
 CONFIGURING = {"CreateContainerConfigError", "CreateContainerError", "RunContainerError"}
-SETTLED_SECONDS = 10.0  # a restarted client counts as running after it has been alive for so long
+SETTLED_SECONDS = 10.0  # a restarted client counts as running once it has been alive this long
 PENDING_SECONDS = 300.0
 
 

@@ -31,9 +31,9 @@ from umbel_operator.agent.backends.local.records import ClientStart, Owner
 
 OWNER, ATTEMPT, REPORT, LOG = "owner.json", "attempt.json", "report.json", "client.log"
 BEGUN = "begun"  # seconds since the epoch, for policy.maxSeconds
-TOKEN = "token"  # of the wanted start; the client and its script compare it with their own
+TOKEN = "token"  # identifies the wanted start; the client and its script compare it with their own token
 TLS, STATE = "tls", "state"
-STATE_REPORT = f"{STATE}/umbel-{REPORT}"  # of a client that can write only to its state
+STATE_REPORT = f"{STATE}/umbel-{REPORT}"  # used by a client that can write only to its state
 KEY, CERTIFICATE, AUTHORITIES = "tls.key", "tls.crt", "ca.crt"
 READ_BYTES = 1 << 20
 LOG_BYTES = 16 << 20  # a larger log is moved aside, and a new one begins
@@ -191,8 +191,8 @@ def _read_folder(folder: Path) -> ClientFolder | None:
 
 
 def _read_report(path: Path) -> str | None:
-    """The client's code may have put anything there. What is no readable file counts as an empty report, so that the
-    agent can still stop the client."""
+    """The client's code may have put anything there. Anything but a readable file counts as an empty report, so that
+    the agent can still stop the client."""
     try:
         return _read_text(path)
     except OSError as error:

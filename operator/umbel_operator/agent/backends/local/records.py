@@ -9,7 +9,7 @@ from typing import Any
 
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 
-UID_CHARACTERS = 36  # of every object in Kubernetes
+UID_CHARACTERS = 36  # the length of a uid in Kubernetes
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,12 +9,12 @@ from umbel_operator.agent.backends.local.records import ClientStart
 
 FIRST_SECONDS = 1.0
 LONGEST_SECONDS = 300.0
-STEADY_SECONDS = 600.0  # earlier failures are forgotten after the client has been alive for so long
+STEADY_SECONDS = 600.0  # earlier failures are forgotten once the client has been alive this long
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """The next start. ``failures``: in a row, with the last one."""
+    """The next start. ``failures``: the number of failures in a row, including the last one."""
 
     at: float
     failures: int

@@ -24,7 +24,7 @@ POLL_SECONDS = 1.0
 
 
 class ProcessBackend:
-    """``directory``: held by this agent. The clients outlive the agent."""
+    """This agent must hold ``directory``. The clients outlive the agent."""
 
     name = "process"
 

@@ -36,7 +36,7 @@ echo $code >"$folder/exit.new" && mv "$folder/exit.new" "$folder/exit"
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """``code``: as a shell reports it, 128 and more for a signal."""
+    """``code``: the exit code as a shell reports it, 128 and more for a signal."""
 
     code: int
     at: float
@@ -44,7 +44,7 @@ class Exit:
 
 @dataclass(frozen=True, slots=True)
 class ProcessState:
-    """What was observed of a start. ``leader``: whether its shell is alive. ``alive``: whether any process of its
+    """The observed state of a start. ``leader``: whether its shell is alive. ``alive``: whether any process of its
     session is. ``exit``: how the client ended, if that was recorded."""
 
     leader: bool = False

@@ -25,7 +25,7 @@ from umbel_operator.names import short_hash
 RUNNING, PENDING = "Running", "Pending"
 CRASH_LOOP, REFUSED, NOT_STARTED = "CrashLoopBackOff", "Refused", "CreateContainerConfigError"
 SHELL_EXITS = (126, 127)  # the shell's exit codes if the program is missing or cannot be run
-SETTLED_SECONDS = 10.0  # a restarted client counts as running after it has been alive for so long
+SETTLED_SECONDS = 10.0  # a restarted client counts as running once it has been alive this long
 STOP_LOOK_SECONDS = 0.5
 
 

@@ -30,16 +30,16 @@ from umbel_operator.agent.plan import ClientPlan
 from umbel_operator.agent.site import SiteFile
 from umbel_operator.names import short_hash
 
-LOOK_SECONDS = 5.0  # between two looks at the clients' folders
-OUTAGE_SECONDS = 120.0  # the hub is told only after so long, because a controller may just be restarted
+LOOK_SECONDS = 5.0  # how often the clients' folders are checked
+OUTAGE_SECONDS = 120.0  # the hub is told only of longer outages, because the controller may just be restarting
 UNREACHABLE, REJECTED = "SchedulerUnreachable", "SubmissionRefused"
 FULL, FULL_WORDS = "QueueFull", "as many jobs are queued as the site allows; the client is submitted again in minutes"
 REJECTED_WORDS = "the site's scheduler refuses the job; the agent's log says why"
 
 
 class SlurmBackend:
-    """``directory``: held by this agent, and visible on the compute nodes. ``poll_seconds``: between two looks at the
-    queue while nothing happens. ``relay``: HOST:PORT of the agent's relay, "" if the compute nodes have a route to the
+    """``directory``: held by this agent, and visible on the compute nodes. ``poll_seconds``: how often the queue is
+    read while nothing happens. ``relay``: HOST:PORT of the agent's relay, "" if the compute nodes have a route to the
     servers."""
 
     name = "slurm"

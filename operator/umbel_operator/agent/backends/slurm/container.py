@@ -61,7 +61,7 @@ def command(
 
 def binds(slurm: SlurmSettings, folder: Path, data: str | None, *, first: bool = False) -> Iterator[str]:
     """Yields the client's folder, the jobs' modules and the data. The job's code can write only to its state, because
-    the agent trusts its own records beside it. ``first``: as the first version did it."""
+    the agent trusts its own records beside it. ``first``: yields the binds that the first version used."""
     if first:
         yield f"{folder}:{folder}"
         yield f"{folder / TLS}:{folder / TLS}:ro"

@@ -42,16 +42,16 @@ from umbel_operator.names import short_hash
 RUNNING, PENDING = "Running", "Pending"
 SUBMITTING, PENDING_TIMEOUT = "Submitting", "PendingTimeout"
 UNSEEN_SECONDS = 60.0  # how long a submitted job that is not in the queue may still appear there
-REFUSED_SECONDS = 300.0  # until a job that the scheduler has refused is submitted again
-LOOK_SECONDS = 5.0  # between two passes; `queue` decides when the scheduler is really asked
+REFUSED_SECONDS = 300.0  # the pause before a refused job is submitted again
+LOOK_SECONDS = 5.0  # the pause between two passes; `queue` decides when the scheduler is really asked
 TERM = "TERM"
-CANCEL_SECONDS = 60.0  # until a job is cancelled again
+CANCEL_SECONDS = 60.0  # the pause before a cancellation is repeated
 # Ends that are not the client's fault. The next start follows without a growing pause.
 INNOCENT = {"Preempted", "NodeFailed", "TimeLimit", STOPPED}
 
 
 class SlurmClient(FolderClient):
-    """``jobs``: those of all clients. ``environment``: the agent's own. ``relay``: as in `SlurmJob`."""
+    """``jobs``: the jobs of all clients. ``environment``: the agent's environment. ``relay``: as in `SlurmJob`."""
 
     def __init__(
         self,

@@ -17,10 +17,10 @@ from umbel_operator import logs
 from umbel_operator.agent.backends.slurm.relay import client_hello
 from umbel_operator.agent.backends.slurm.relay.routes import RouteAddress, Routes
 
-CHUNK = 1 << 16  # at most so much, or twice that, waits in each direction of a connection; then the sender has to wait
+CHUNK = 1 << 16  # each direction of a connection buffers at most two chunks; then the sender has to wait
 HELLO_SECONDS, DIAL_SECONDS = 10.0, 10.0
-STALL_SECONDS = 60.0  # a connection ends if its receiver takes no data for so long
-LINGER_SECONDS = 10.0  # from the end of one direction until the connection is closed
+STALL_SECONDS = 60.0  # a connection ends if its receiver takes no data for this long
+LINGER_SECONDS = 10.0  # how long a connection stays open after one direction has ended
 LOOK_SECONDS, FRESH_SECONDS = 5.0, 0.5
 KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 20, socket.TCP_KEEPCNT: 3}
 

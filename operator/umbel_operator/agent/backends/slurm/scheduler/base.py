@@ -35,9 +35,10 @@ class BatchJob:
     """One job as the scheduler shows it now.
 
     ``state`` and ``reason`` are the scheduler's words, which `job_status` explains. Times are seconds since the epoch.
-    ``exit_code`` and ``signal`` are of the batch script; None if there is none. ``restarts`` counts how often the job
-    was requeued, which does not change its id. ``limit``: the time limit in seconds; None without one. ``preempted``:
-    whether the job was told to give way; the accounting does not know that of a job that then ended by itself.
+    ``exit_code`` and ``signal`` are those of the batch script; None if there is none. ``restarts`` counts how often the
+    job was requeued, which does not change its id. ``limit``: the time limit in seconds; None without one.
+    ``preempted``: whether the job was told to give way; the accounting does not know that of a job that then ended by
+    itself.
     """
 
     id: str

@@ -11,7 +11,7 @@ from umbel_operator.agent.backends.slurm.scheduler.base import BatchJob
 
 REVOKED = "REVOKED"  # the state in a cluster whose job runs in another cluster of the federation
 STOPPED = "Stopped"
-EARLY_SECONDS = 60.0  # the scheduler may give notice of the time limit so much too early
+EARLY_SECONDS = 60.0  # the scheduler's notice of the time limit may come this much too early
 
 
 class JobPhase(Enum):

@@ -49,8 +49,8 @@ class JobOptions:
 
     ``name`` is different for each start of a client, so that a job is found again whose submission was interrupted.
     ``comment`` says to which client the job belongs. ``folder`` and ``output`` are visible on every node. TERM is sent
-    ``term_seconds`` before the time limit, as precisely as the scheduler keeps time. ``memory_mib``: of each node.
-    ``site``: the site file's options, without their dashes.
+    ``term_seconds`` before the time limit, as precisely as the scheduler keeps time. ``memory_mib``: the memory of each
+    node. ``site``: the site file's options, without their dashes.
     """
 
     name: str
