@@ -9,8 +9,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end }}
 
-{{/* Labels or annotations: `own`, as text, and under it the map `more`, so that a key that both have stands once: a parser
-     that is strict, such as kustomize's, refuses two. */}}
+{{/* Merges labels or annotations: the text `own` takes precedence over the map `more`. Each key appears once,
+     because a strict parser, such as kustomize's, refuses duplicates. */}}
 {{- define "umbel-hub.together" -}}
 {{- toYaml (merge (.own | fromYaml) (.more | default dict)) }}
 {{- end }}
@@ -25,7 +25,7 @@ app.kubernetes.io/name: umbel-operator
 app.kubernetes.io/name: umbel-hub-hook
 {{- end }}
 
-{{/* By these the operator's policy towards the servers knows its pod. */}}
+{{/* The labels by which NetworkPolicies recognise the operator's pod. */}}
 {{- define "umbel-hub.selector" -}}
 app.kubernetes.io/name: umbel-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -41,7 +41,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 {{- end }}
 
-{{/* What every pod of the chart has: the account's token where it is asked for, Pod Security `restricted`. */}}
+{{/* The settings that all pods of the chart share, including those for Pod Security `restricted`. */}}
 {{- define "umbel-hub.podSecurity" -}}
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}
@@ -129,7 +129,7 @@ helm.sh/hook-weight: {{ .weight | quote }}
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
-{{/* What the operator is told of the servers of all jobs: only what is not as usual. */}}
+{{/* The operator's settings for the servers of all jobs. Defaults are left out. */}}
 {{- define "umbel-hub.servers" -}}
 {{- $told := dict }}
 {{- if include "umbel-hub.choosesUsers" . }}{{ $_ := set $told "fixedUser" false }}{{ end }}
@@ -144,7 +144,7 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- if $told }}{{ toRawJson $told }}{{ end }}
 {{- end }}
 
-{{/* Where the authorities of join.apiUrl are, for the operator: in a file, unless everybody knows them. */}}
+{{/* Tells the operator where the authorities of join.apiUrl are: in a file, or "system" for the public ones. */}}
 {{- define "umbel-hub.apiAuthorities" -}}
 {{- with .Values.join }}
 {{- if and .enabled .apiAuthorities }}{{ ternary "system" "/etc/umbel/api/ca.crt" (eq .apiAuthorities "system") }}{{ end }}

@@ -1,5 +1,5 @@
 {{- if eq (include "umbel-hub.apiAuthorities" .) "/etc/umbel/api/ca.crt" }}
-# By these silos know the API server at join.apiUrl.
+# The authorities with which silos verify the API server at join.apiUrl.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,5 +1,5 @@
-{{- /* What Helm finds out only in the middle of an installation, said before it begins. Without a cluster (helm template)
-       nothing can be looked up. */}}
+{{- /* Reports faults early that Helm would find only in the middle of an installation. Without a cluster
+       (helm template) nothing can be looked up. */}}
 {{- if lookup "v1" "Namespace" "" "kube-system" }}
 {{- $name := "meta.helm.sh/release-name" }}
 {{- $namespace := "meta.helm.sh/release-namespace" }}

@@ -1,6 +1,6 @@
 {{- if .Values.crds.enabled }}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}
-{{- /* As text: numbers that are read and written again would lose their form. */}}
+{{- /* The file is copied as text, because parsing and printing it would change the form of numbers. */}}
 {{- $metadata := dict "labels" (include "umbel-hub.labels" $ | fromYaml) }}
 {{- if $.Values.crds.keep }}
 {{- $metadata = merge $metadata (dict "annotations" (dict "helm.sh/resource-policy" "keep")) }}

@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "umbel-hub.operatorLabels" . | nindent 4 }}
 spec:
-  # Never two at a time: what one writes, the other would not have seen.
+  # Only one operator may run at a time, because a second one would miss the writes of the first.
   replicas: 1
   strategy:
     type: Recreate
@@ -87,7 +87,7 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Fails when nothing comes back of what is written, never because the API server is away.
+          # Fails when the heartbeat does not come back on a watch, never because the API server is away.
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             initialDelaySeconds: 30

@@ -22,13 +22,13 @@ spec:
             {{- else }} {}
             {{- end }}
     {{- if .Values.join.enabled }}
-    # Silos, from anywhere.
+    # Silos may connect from anywhere.
     - ports:
         - {port: join, protocol: TCP}
     {{- end }}
   egress:
     {{- include "umbel-hub.egressToApi" . | nindent 4 }}
-    # The servers of jobs, by their admin port.
+    # The operator calls the admin port of each job's server.
     - ports:
         - {port: 9443, protocol: TCP}
       to:

@@ -1,5 +1,5 @@
 {{- if .Values.rbac.create }}
-# What the operator calls, and no more.
+# The operator may make only the calls that it needs.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -34,7 +34,7 @@ rules:
     resources: [secrets]
     verbs: [get, create, patch]
   {{- if .Values.join.enabled }}
-  # For silos that join and renew; every silo's account has this name.
+  # Silos get tokens when they join and renew. Every silo's account has this name.
   - apiGroups: [""]
     resources: [serviceaccounts/token]
     resourceNames: [umbel-agent]
@@ -85,7 +85,7 @@ metadata:
   labels:
     {{- include "umbel-hub.labels" . | nindent 4 }}
 rules:
-  # Its heartbeat.
+  # The operator writes its heartbeat into a Lease.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

@@ -15,7 +15,7 @@ spec:
     - port: metrics
       interval: {{ .interval }}
 ---
-# The servers of jobs, in whatever namespace they are: what they say names their job.
+# Scrapes the servers of jobs in all namespaces. Their metrics name their job.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

@@ -1,5 +1,5 @@
 {{- if .Values.uninstall.enabled }}
-{{- /* Its rights are there only while it runs. */}}
+{{- /* The hook's rights exist only while it runs. */}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -10,8 +10,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end }}
 
-{{/* Labels or annotations: `own`, as text, and under it the map `more`, so that a key that both have stands once: a parser
-     that is strict, such as kustomize's, refuses two. */}}
+{{/* Merges labels or annotations: the text `own` takes precedence over the map `more`. Each key appears once,
+     because a strict parser, such as kustomize's, refuses duplicates. */}}
 {{- define "umbel-silo.together" -}}
 {{- toYaml (merge (.own | fromYaml) (.more | default dict)) }}
 {{- end }}
@@ -45,7 +45,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "umbel-silo.name" . }}-hub-renewed
 {{- end }}
 
-{{/* What the silo's administrator wrote, and nothing else: the rest is the agent's own defaults. */}}
+{{/* The site file contains only what the silo's administrator wrote. The agent has defaults for the rest. */}}
 {{- define "umbel-silo.site" -}}
 {{- $site := merge (dict "silo" (include "umbel-silo.silo" .)) (deepCopy .Values.site) }}
 {{- if include "umbel-silo.choosesUsers" . }}
@@ -54,7 +54,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- toYaml $site }}
 {{- end }}
 
-{{/* The silo's name, which the bundle says too. */}}
+{{/* The silo's name, from the site file or else from the bundle. */}}
 {{- define "umbel-silo.silo" -}}
 {{- .Values.site.silo | default ((.Values.join.bundle | fromYaml).silo) }}
 {{- end }}
@@ -63,7 +63,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if or .Values.join.bundle .Values.join.existingSecret }}true{{ end }}
 {{- end }}
 
-{{/* Whatever the agent has read at its start, so that a change starts it again. */}}
+{{/* Checksums of what the agent reads at its start, so that a change restarts it. */}}
 {{- define "umbel-silo.checksums" -}}
 umbel.dev/site: {{ include "umbel-silo.site" . | sha256sum }}
 {{- with .Values.hub.kubeconfig | default .Values.join.bundle }}
@@ -71,7 +71,7 @@ umbel.dev/hub: {{ . | sha256sum }}
 {{- end }}
 {{- end }}
 
-{{/* Of a pod of the agent's image: what the agent, the test and the hook have in common. */}}
+{{/* The pod settings that the agent, the test and the hook share. */}}
 {{- define "umbel-silo.pod" -}}
 serviceAccountName: {{ include "umbel-silo.serviceAccount" . }}
 automountServiceAccountToken: true
@@ -107,7 +107,7 @@ priorityClassName: {{ . }}
 volumes:
   - name: site
     configMap: {name: {{ include "umbel-silo.name" . }}}
-  # Once the agent has its access, this may be gone: a used bundle is worth nothing.
+  # Once the agent has its access, this Secret may be deleted, because a bundle works only once.
   - name: hub
     secret: {secretName: {{ include "umbel-silo.hubSecret" . }}, defaultMode: 0440, optional: true}
   - name: tmp

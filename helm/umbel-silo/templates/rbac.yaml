@@ -1,5 +1,5 @@
 {{- if .Values.rbac.create }}
-# What the agent calls in its own cluster, and no more.
+# The agent may make only the calls that it needs in its own cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -14,7 +14,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
-  # `get` is for the renewed access to the hub alone.
+  # `get` is needed only to read the renewed access to the hub.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, list, create, patch, delete]
@@ -22,11 +22,11 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, create, patch, delete]
-  # What waits for approval, and the administrator's answers.
+  # These hold the requests for approval, and the administrator's answers.
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list, watch, create]
-  # Its requests alone: neither the answers nor the site file are the agent's to change.
+  # The agent may change only its requests, not the answers or the site file.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [umbel-requests-{{ include "umbel-silo.silo" . }}.{{ include "umbel-silo.renewedSecret" . }}]

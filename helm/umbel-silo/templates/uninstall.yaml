@@ -1,6 +1,6 @@
 {{- if .Values.uninstall.enabled }}
 {{- $name := printf "%s-uninstall" (include "umbel-silo.name" .) }}
-# What the agent itself may not: remove what its administrator was asked, and answered.
+# The hook may delete the requests for approval and their answers, which the agent itself may not.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-{{- /* helm test: what the API accepts, refuses and has, and three rounds of training inside one pod. */}}
+{{- /* helm test checks what the API has, accepts and refuses, and trains three rounds inside one pod. */}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,7 +10,7 @@ kind: Role
 metadata:
   {{- include "umbel-hub.test" (dict "context" . "weight" -1) | nindent 2 }}
 rules:
-  # Tried only, never made.
+  # The test creates jobs only as a dry run.
   - apiGroups: [umbel.dev]
     resources: [federatedjobs]
     verbs: [create]

@@ -1,4 +1,4 @@
-{{- /* helm test: as the agent, whether the hub is reached, what the policy allows, whether the data sets' volumes are there. */}}
+{{- /* helm test checks the access to the hub, the policy and the data sets' volumes, with the agent's rights. */}}
 apiVersion: v1
 kind: Pod
 metadata:
