@@ -1,4 +1,4 @@
-"""Writes what of the charts follows from something else, and is committed all the same, as Helm reads it:
+"""Writes the generated files of the charts. They are committed, because Helm reads them:
 
 - values.yaml and README.md from values.schema.json, which says every value, its default and what it is for;
 - in the schemas, umbel-silo's `site` from the agent's own model of a site file, umbel-hub's `alerts` from monitoring/;
@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import jobdoc
 import yaml
 
 from umbel_operator.agent.site import SiteFile
@@ -34,7 +35,7 @@ Schema = dict[str, Any]
 
 
 def files() -> dict[Path, str]:
-    """Every generated file, as it is to be."""
+    """Returns the content that each generated file should have."""
     made = {}
     for chart in ("umbel-hub", "umbel-silo"):
         folder = CHARTS / chart
@@ -46,7 +47,7 @@ def files() -> dict[Path, str]:
         made[folder / "values.schema.json"] = json.dumps(schema, indent=2, ensure_ascii=False) + "\n"
         made[folder / "values.yaml"] = values(schema)
         text = (folder / "README.template.md").read_text("utf-8")
-        made[folder / "README.md"] = text.replace(PLACE, table(schema))
+        made[folder / "README.md"] = text.replace(PLACE, value_list(schema))
     for source in sorted((ROOT / "crds").glob("*.yaml")):
         made[CHARTS / "umbel-hub/files/crds" / source.name] = source.read_text("utf-8")
     return made
@@ -56,8 +57,8 @@ def files() -> dict[Path, str]:
 
 
 def site() -> Schema:
-    """The site file's, without what is for other backends. Nothing of it has a default in the chart: what its
-    administrator does not write, the agent must not take for written."""
+    """Returns the site file's schema without the sections for other backends. The chart sets no defaults in it,
+    because the agent would take them for choices of the administrator."""
     whole = SiteFile.model_json_schema(by_alias=True)
     made = _plain(whole, whole["$defs"])
     for section in ("process", "slurm"):
@@ -69,7 +70,7 @@ def site() -> Schema:
 
 
 def alerts() -> Schema:
-    """Of each alert, whether and when it fires."""
+    """Returns the schema of the values that say whether and when each alert fires."""
     made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": "What the addresses of the runbooks begin with."}}
     made |= {alert.key: _alert(alert) for group in GROUPS for alert in group.alerts}
     return _object(
@@ -104,7 +105,7 @@ def _scalar(value: Any) -> Schema:
 
 
 def _plain(part: Schema, definitions: Schema) -> Schema:
-    """References followed, titles gone; what may be null may be left out instead."""
+    """Resolves references and drops titles. A field that may be null may be left out instead."""
     if "$ref" in part:
         part = {**definitions[part["$ref"].rpartition("/")[2]], **{k: v for k, v in part.items() if k != "$ref"}}
     if "anyOf" in part:
@@ -127,7 +128,7 @@ def _plain(part: Schema, definitions: Schema) -> Schema:
 
 
 def values(schema: Schema) -> str:
-    """Every value with its default, under what it is for."""
+    """Returns values.yaml: every value with its default, under a comment that explains it."""
     head = f"# {schema['title']}: every one of them, with its default. Made by `make charts` from values.schema.json."
     return "\n".join([head, *_lines(schema, "")]) + "\n"
 
@@ -147,7 +148,7 @@ def _lines(schema: Schema, indent: str) -> Iterator[str]:
 
 
 def _possible(part: Schema, indent: str) -> Iterator[str]:
-    """What may be written there, as comments: it has no default in the chart."""
+    """Yields the fields of a value as comments, because they have no default in the chart."""
     for name, inner in _written(part):
         told = inner["description"] + (f" Default: {_flow(inner['default'])}" if "default" in inner else "")
         yield from textwrap.wrap(
@@ -156,7 +157,7 @@ def _possible(part: Schema, indent: str) -> Iterator[str]:
 
 
 def _written(part: Schema, prefix: str = "") -> Iterator[tuple[str, Schema]]:
-    """(path, schema) of all that may be written into a value, but for what Kubernetes users know."""
+    """Yields path and schema of each field of a value, except those that Kubernetes users know."""
     for name, inner in part.get("properties", {}).items():
         path = f"{prefix}{name}"
         below = inner.get("additionalProperties")
@@ -180,24 +181,26 @@ def _flow(value: Any) -> str:
     return flow.removesuffix("\n").removesuffix("\n...")
 
 
-def table(schema: Schema) -> str:
-    rows = ["| value | what it is for | default |", "|---|---|---|"]
-    for path, part in leaves(schema):
-        for name, inner in ((path, part), *_written(part, f"{path}.")):
-            default = f"`{_flow(inner['default'])}`" if "default" in inner else ""
-            rows.append(f"| `{name}` | {_cell(inner)} | {default} |")
-    return "\n".join(rows)
+def value_list(schema: Schema) -> str:
+    """Returns the README's list of all values."""
+    return "\n".join(
+        jobdoc.item(f"`{name}`: {_explanation(inner)}")
+        for path, part in leaves(schema)
+        for name, inner in ((path, part), *_written(part, f"{path}."))
+    )
 
 
-def _cell(part: Schema) -> str:
-    told = part["description"]
+def _explanation(part: Schema) -> str:
+    text = str(part["description"])
     if "enum" in part:
-        told += " One of " + ", ".join(f"`{value}`" for value in part["enum"]) + "."
-    return str(told).replace("|", "\\|")
+        text += " One of " + ", ".join(f"`{value}`" for value in part["enum"]) + "."
+    if "default" in part:
+        text += f" Default: `{_flow(part['default'])}`."
+    return text
 
 
 def leaves(schema: Schema, prefix: str = "") -> Iterator[tuple[str, Schema]]:
-    """(path, schema) of every value that has a default."""
+    """Yields path and schema of every value that has a default."""
     for name, part in schema["properties"].items():
         if _holds_values(part):
             yield from leaves(part, f"{prefix}{name}.")

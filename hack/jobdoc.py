@@ -8,7 +8,9 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
+import textwrap
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -19,7 +21,10 @@ from umbel.manifest.scalars import PATTERN_WORDS
 
 TARGET = Path(__file__).resolve().parents[1] / "docs" / "job.md"
 SEPARATOR = " Default: "  # in a description: what an absent field means, where that is computed
-HEADER = "| Field | Default | Value | Meaning |\n|---|---|---|---|"
+WIDTH = 120
+# A line does not break within code, or before a word that Markdown would take for the start of a list.
+UNBROKEN = re.compile(r"`[^`]*`| (?:\d+[.)]|[-+*])(?= |$)")
+GLUE = "\N{NO-BREAK SPACE}"
 UNREAD = {"status"}
 
 BEGINNING = """\
@@ -111,22 +116,22 @@ def page() -> str:
             parts.append(f"## {title}\n\nAs [`{known}`](#{anchor(known)}).\n")
             continue
         inner: list[tuple[str, Mapping[str, Any]]] = []
-        rows = [row(field, path, part, schema, inner) for field in part["properties"] if field not in UNREAD]
-        parts.append("\n".join([f"## {title}", "", part["description"], "", HEADER, *rows, ""]))
+        items = [_field(field, path, part, schema, inner) for field in part["properties"] if field not in UNREAD]
+        parts.append("\n".join([f"## {title}", "", part["description"], "", *items, ""]))
         queue = inner + queue  # what belongs together stays together
     parts.append(RULES + "\n".join(_parameters()) + "\n")
     parts += ["\n".join([text, "", *_settings(kind), ""]) for text, kind in LISTS]
     return "\n".join(parts)
 
 
-def row(
+def _field(
     field: str,
     path: str,
     part: Mapping[str, Any],
     schema: Mapping[str, Any],
     inner: list[tuple[str, Mapping[str, Any]]],
 ) -> str:
-    """One line of a table; a mapping with fields of its own is put into ``inner``."""
+    """Returns the list item of a field. A mapping with fields of its own is added to ``inner``."""
     found = part["properties"][field]
     place = f"{path}.{field}".lstrip(".")
     value, reference = words(found, schema)
@@ -139,7 +144,25 @@ def row(
         inner.append((place, reference[1]))
         name = f"[`{field}`](#{anchor(place)})"
     absent = "required" if field in part.get("required", ()) else default(found, computed)
-    return f"| {name} | {absent} | {value} | {meaning} |"
+    return field_item(name, meaning, value, absent)
+
+
+def field_item(name: str, meaning: str, value: str, absent: str) -> str:
+    """Returns a field's meaning as a list item, with its values and its default beneath it."""
+    if_absent = "Required." if absent == "required" else f"Default: {absent}."
+    return item(f"{name}: {meaning}") + "\n" + item(f"{if_absent} Value: {value}.", indent="  ")
+
+
+def item(text: str, indent: str = "") -> str:
+    """Returns an item of a Markdown list, wrapped to the width of a page."""
+    return textwrap.fill(
+        UNBROKEN.sub(lambda found: found[0].replace(" ", GLUE), text),
+        WIDTH,
+        initial_indent=f"{indent}- ",
+        subsequent_indent=f"{indent}  ",
+        break_long_words=False,
+        break_on_hyphens=False,
+    ).replace(GLUE, " ")
 
 
 def default(found: Mapping[str, Any], computed: str) -> str:
@@ -220,7 +243,7 @@ def tidy(value: Any) -> Any:
 
 
 def anchor(path: str) -> str:
-    """Of a heading that is the path in backticks."""
+    """Returns the anchor of a heading that is the path in backticks."""
     return "".join(c for c in path.lower() if c.isalnum() or c in "-_")
 
 
@@ -234,7 +257,7 @@ def _parameters() -> Iterator[str]:
 
 
 def _settings(kind: str) -> Iterator[str]:
-    """What the rules force, or prefer."""
+    """Yields the settings that each strategy forces or prefers."""
     for name, rule in {**rules.BUILT_IN, **rules.SINGLE_UPDATES}.items():
         if settings := getattr(rule, kind):
             yield f"- `{name}`: " + ", ".join(f"`{path}: {value}`" for path, value in settings.items())

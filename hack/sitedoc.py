@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes the table of fields in docs/site.md from the models that read a site file, so that the two cannot disagree.
+"""Writes the list of fields in docs/site.md from the models that read a site file, so that the two cannot disagree.
 
 .venv/bin/python hack/sitedoc.py          # prints the page
-.venv/bin/python hack/sitedoc.py --write  # replaces the table in docs/site.md
+.venv/bin/python hack/sitedoc.py --write  # replaces the list in docs/site.md
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ Schema = Mapping[str, Any]
 
 
 def page() -> str:
-    """Returns docs/site.md with a new table between the two marks."""
+    """Returns docs/site.md with a new list between the two marks."""
     before, _, rest = TARGET.read_text("utf-8").partition(BEGIN)
     _, _, after = rest.partition(END)
     schema = SiteFile.model_json_schema(by_alias=True)
-    return "\n".join([before + BEGIN + jobdoc.HEADER, *_rows(schema, "", schema), END + after])
+    return "\n".join([before + BEGIN, *_items(schema, "", schema), "", END + after])
 
 
-def _rows(part: Schema, prefix: str, whole: Schema) -> Iterator[str]:
+def _items(part: Schema, prefix: str, whole: Schema) -> Iterator[str]:
     for name, field in part["properties"].items():
         path = f"{prefix}{name}"
         inner, step = _inner(field, whole)
-        # A mapping that is always there is told by its fields alone.
+        # A mapping that is always there is described by its fields alone.
         if not inner or "default" in field or step != ".":
-            yield _row(path, field, name in part.get("required", ()), whole)
+            yield _item(path, field, name in part.get("required", ()), whole)
         if inner and not field.get("default"):
-            yield from _rows(inner, path + step, whole)
+            yield from _items(inner, path + step, whole)
 
 
-def _row(path: str, field: Schema, required: bool, whole: Schema) -> str:
+def _item(path: str, field: Schema, required: bool, whole: Schema) -> str:
     value = "mapping from names to mappings" if _inner(field, whole)[1] == BY_NAME else jobdoc.words(field, whole)[0]
     meaning, _, computed = field["description"].partition(jobdoc.SEPARATOR)
     default = "required" if required else jobdoc.default(field, computed)
-    return f"| `{path}` | {default} | {value} | {meaning} |"
+    return jobdoc.field_item(f"`{path}`", meaning, value, default)
 
 
 def _inner(field: Schema, whole: Schema) -> tuple[Schema | None, str]:

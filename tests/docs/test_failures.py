@@ -25,15 +25,13 @@ from umbel_operator.hub.manifests import pod
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.settings import HubSettings
 
-from .text import ROOT
+from .text import ROOT, items
 
-ROWS = {
-    f"{title.strip()}: {cells[1].strip()}": row
+FAULTS = {
+    f"{title.strip()}: {fault.partition(' - ')[0]}": fault
     for section in (ROOT / "docs/failures.md").read_text("utf-8").split("\n## ")[1:]
     for title, _, body in [section.partition("\n")]
-    for row in body.splitlines()
-    if row.startswith("| ") and not row.startswith("| what fails")
-    for cells in [row.split("|")]
+    for fault in items(body.partition("In more detail:")[0])
 }
 ASK, ANSWER = grpc_keepalive.ASK_MS / 1000, grpc_keepalive.ANSWER_MS / 1000
 GONE, UNHEARD = membership.GONE_AFTER, ASK + ANSWER
@@ -49,7 +47,7 @@ def h(hours: float) -> str:
 
 
 def minutes(seconds: float) -> str:
-    """As one says it: whole ones."""
+    """Rounds to whole minutes."""
     return f"**{seconds / 60:.0f} min**"
 
 
@@ -77,7 +75,7 @@ RENEWED_LEFT = pki.CERTIFICATE_HOURS * (1 - pki.RENEW_AFTER)
 TOKEN = silo_access.TOKEN_SECONDS
 CHART_PROBE = 3 * 20  # failureThreshold and periodSeconds of both charts; a test below compares
 
-# Times of a row, in the order in which they stand there.
+# The times of each fault, in the order of the page.
 TIMES = {
     "A silo's client: The process ends or is killed.": [s(GONE)] * 2,
     "A silo's client: The machine or the network is lost, or the process is frozen.": [
@@ -171,14 +169,14 @@ TIMES = {
 }
 
 
-@pytest.mark.parametrize("row", ROWS)
-def test_times(row: str) -> None:
-    assert re.findall(r"\*\*[^*]+\*\*", ROWS[row]) == TIMES.get(row, [])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_times(fault: str) -> None:
+    assert re.findall(r"\*\*[^*]+\*\*", FAULTS[fault]) == TIMES.get(fault, [])
 
 
-@pytest.mark.parametrize("row", ROWS)
-def test_every_row_says_how_long(row: str) -> None:
-    assert ROWS[row].split("|")[3].strip()
+@pytest.mark.parametrize("fault", FAULTS)
+def test_every_fault_says_how_long(fault: str) -> None:
+    assert FAULTS[fault].partition(" - How long: ")[2]
 
 
 MEASURED = {
@@ -192,13 +190,15 @@ MEASURED = {
 
 def test_what_was_measured_is_what_the_page_of_performance_says() -> None:
     page = (ROOT / "docs/performance.md").read_text("utf-8")
-    said = {row: re.findall(r"([\d.]+) s measured", text) for row, text in ROWS.items()}
-    told = {row: re.findall(rf"^\| {killed} \| ([\d.]+) \|$", page, re.MULTILINE) for row, killed in MEASURED.items()}
-    assert {row: found for row, found in said.items() if found} == told
+    said = {fault: re.findall(r"([\d.]+) s measured", text) for fault, text in FAULTS.items()}
+    told = {
+        fault: re.findall(rf"^\| {killed} \| ([\d.]+) \|$", page, re.MULTILINE) for fault, killed in MEASURED.items()
+    }
+    assert {fault: found for fault, found in said.items() if found} == told
 
 
-def test_no_time_is_of_a_row_that_is_gone() -> None:
-    assert TIMES.keys() <= ROWS.keys()
+def test_no_time_is_of_a_fault_that_is_gone() -> None:
+    assert TIMES.keys() <= FAULTS.keys()
 
 
 @pytest.mark.parametrize("chart", ["umbel-hub", "umbel-silo"])

@@ -1,4 +1,4 @@
-"""Links lead somewhere, code is code, tables say what the code says, and nothing tells of where it was written."""
+"""The pages fit their width and agree with the code, their links work, and no file names the machine it came from."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from umbel.rounds import reasons
 from umbel.server.metric_names import METRICS, DeclaredMetric
 from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES, SITE_OPTIONS
 
-from .text import ROOT, Block, anchors, blocks, links, pages, tracked
+from .text import ROOT, Block, anchors, blocks, items, links, pages, tracked
 
+WIDTH = 120
 RUNNING = (ROOT / "docs/running.md").read_text("utf-8")
 # In pieces, so that this file may be searched too.
 REGISTRIES = tuple(
@@ -49,6 +50,16 @@ def test_links_lead_somewhere(page: Path) -> None:
             assert anchor in anchors(target), link
 
 
+@pytest.mark.parametrize(
+    "page",
+    [*pages(), ROOT / "CONTRIBUTING.md", *sorted(ROOT.glob("helm/*/README.md"))],
+    ids=lambda page: str(page.relative_to(ROOT)),
+)
+def test_no_line_is_too_wide(page: Path) -> None:
+    """Table rows and code count too. Text that does not fit into a row belongs under the table, or in a list."""
+    assert [line for line in page.read_text("utf-8").splitlines() if len(line) > WIDTH] == []
+
+
 @pytest.mark.parametrize("block", blocks("python"), ids=str)
 def test_python_compiles(block: Block) -> None:
     compile(block.text, str(block.page), "exec")
@@ -73,23 +84,24 @@ def test_the_readme_names_every_example() -> None:
     assert sorted(told) == sorted(folder.name for folder in (ROOT / "examples").iterdir() if folder.is_dir())
 
 
-def row(name: str, declared: DeclaredMetric) -> str:
+def item(name: str, declared: DeclaredMetric) -> str:
     def values(label: str, allowed: tuple[str, ...]) -> str:
         own = label.endswith("version")
-        return f"`{label}`: {'one' if own else ', '.join(allowed) or 'any of the job'}"
+        return f"`{label}`: {'one value' if own else ', '.join(allowed) or 'any of the job'}"
 
-    labels = "; ".join(values(*item) for item in declared.labels.items())
-    mark = "●" if declared.buffered else ""
-    return f"| `{name}` | {declared.kind} | {mark} | {labels} | {declared.help.rstrip('.')} |"
+    mark = " ●" if declared.buffered else ""
+    meaning = declared.help.rstrip(".")
+    head = f"`{name}` ({declared.kind}){mark}: {'Always 1' if meaning == '1' else meaning}."
+    return " - ".join([head, *(values(*label) for label in declared.labels.items())])
 
 
 @pytest.mark.parametrize("name", METRICS)
 def test_every_metric_is_told(name: str) -> None:
-    assert row(name, METRICS[name]) in RUNNING
+    assert item(name, METRICS[name]) in items(RUNNING)
 
 
 def test_no_other_metric_is_told() -> None:
-    assert set(re.findall(r"^\| `(fl_\w+)`", RUNNING, re.MULTILINE)) == METRICS.keys()
+    assert set(re.findall(r"^- `(fl_\w+)`", RUNNING, re.MULTILINE)) == METRICS.keys()
 
 
 REASONS = [value for name, value in vars(reasons).items() if name.isupper() and isinstance(value, str)]
@@ -97,8 +109,8 @@ REASONS = [value for name, value in vars(reasons).items() if name.isupper() and 
 
 @pytest.mark.parametrize("reason", REASONS)
 def test_every_reason_is_told(reason: str) -> None:
-    table = RUNNING.partition("## What to do when")[2]
-    assert f"`{reason}`" in "\n".join(line.split("|")[1] for line in table.splitlines() if line.startswith("|"))
+    section = RUNNING.partition("## What to do when")[2]
+    assert f"`{reason}`" in "\n".join(entry.partition(": ")[0] for entry in items(section))
 
 
 def test_every_option_of_a_slurm_site_is_told() -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
+ITEM = re.compile(r"^- (.*(?:\n  .*)*)", re.MULTILINE)
 HEADING = re.compile(r"^#+ +(.*)$", re.MULTILINE)
 
 
@@ -48,15 +49,20 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title).replace(" ", "-") for title in plain}
 
 
+def items(text: str) -> list[str]:
+    """Returns each item of the text's lists as one line. Nested items follow in it, each after " - "."""
+    return [" ".join(item.split()) for item in ITEM.findall(text)]
+
+
 def commands(block: Block) -> list[str]:
-    """Logical lines of a shell block, without blank ones and comments."""
+    """Returns the logical lines of a shell block, without blank ones and comments."""
     joined = block.text.replace("\\\n", " ")
     lines = (re.sub(r"\s+#\s.*$", "", line).strip() for line in joined.splitlines())
     return [line for line in lines if line and not line.startswith("#")]
 
 
 def tracked() -> list[Path]:
-    """Files of the repository, those about to be added too."""
+    """Returns the files of the repository, including those that are not added yet."""
     listed = subprocess.run(
         ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"],
         cwd=ROOT,

@@ -114,16 +114,17 @@ TOLD = (ROOT / "docs/monitoring.md").read_text("utf-8")
 @pytest.mark.parametrize("name", OF_A_JOB)
 def test_every_figure_of_a_job_is_told(name: str) -> None:
     declared = OF_A_JOB[name]
-    labels = "; ".join(f"`{key}`: {', '.join(values) or 'any of the job'}" for key, values in declared.labels.items())
-    assert f"| `{name}` | {labels} | {declared.help.rstrip('.')} |" in TOLD
+    labels = [f"`{key}`: {', '.join(values) or 'any of the job'}" for key, values in declared.labels.items()]
+    unwrapped = re.sub(r"\n +", " ", TOLD).splitlines()
+    assert " - ".join([f"- `{name}`: {declared.help.rstrip('.')}.", *labels]) in unwrapped
 
 
 def test_every_metric_of_the_operator_and_no_other_is_told() -> None:
-    told = set(re.findall(r"^\| `(fl_\w+)`", TOLD, re.MULTILINE))
+    told = set(re.findall(r"^- `(fl_\w+)`", TOLD, re.MULTILINE))
     own = {f"{m.name}_total" if m.type == "counter" else m.name for m in HubMetrics("1").registry.collect()}
     assert told == own
 
 
 def test_every_alert_and_no_other_is_told() -> None:
-    told = re.findall(r"^\| `(\w+)` \| (\w+) \| .+ \| \[runbook\]\(runbooks/\1\.md\) \|$", TOLD, re.MULTILINE)
+    told = re.findall(r"^- \[`(\w+)`\]\(runbooks/\1\.md\) \((\w+)\): .+$", TOLD, re.MULTILINE)
     assert told == [(alert.name, alert.severity) for group in alerts.GROUPS for alert in group.alerts]
