@@ -24,7 +24,7 @@ _WHERE = {
     "Proximal": "umbel.client.proximal",
     "UmbelError": "umbel.errors",
 }
-# They import much that a client has no use for.
+# These modules import many packages that a client does not need.
 _COMMANDS = {"Job": "umbel.manifest.built", **dict.fromkeys(("run", "simulate"), "umbel.cli.notebook")}
 _ADAPTERS = ("jax", "keras", "sklearn", "torch")
 _MODULES = (*_ADAPTERS, "partition")

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Final
 
-DONE: Final = 0  # of a server: the job is Complete
+DONE: Final = 0  # for a server, this means that the job is Complete
 FAILED: Final = 1  # the job has Failed
 MISCONFIGURED: Final = 2  # another start would end the same way
-FAULT: Final = 70  # of the program; not Python's 1, after which a server would not be started again
-UNUSABLE_DISK: Final = 74  # it is full, away or in use; another try may succeed
-STOPPED: Final = 75  # by a signal, or to start anew; the next start continues the work
-INTERRUPTED: Final = 130  # a command at a terminal, by Ctrl-C
+FAULT: Final = 70  # a bug; not Python's 1, after which a server would not be started again
+UNUSABLE_DISK: Final = 74  # the disk is full, unavailable or in use; another try may succeed
+STOPPED: Final = 75  # stopped by a signal or for a restart; the next start continues the work
+INTERRUPTED: Final = 130  # the user pressed Ctrl-C

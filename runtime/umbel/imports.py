@@ -1,4 +1,4 @@
-"""Commands start sooner if their imports leave out what takes long and is not needed, or not yet."""
+"""Speeds up the start of commands by skipping or deferring slow parts of their imports."""
 
 from __future__ import annotations
 

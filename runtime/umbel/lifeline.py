@@ -1,4 +1,4 @@
-"""No process of a run outlives its supervisor, however that one ended.
+"""No process of a run outlives its supervisor, however the supervisor ends.
 
 The supervisor names itself in the environment of what it starts; the child asks the kernel to be killed with it. The
 child does so itself, since code between fork and exec is unsafe in a process with threads.

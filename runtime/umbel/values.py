@@ -10,6 +10,7 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def value(cls: type[T]) -> type[T]:
-    """Makes a dataclass that must not be changed. Only the type checker holds to that, because an instance of a frozen
-    dataclass takes six times as long to create."""
+    """Makes a dataclass that must not be changed. Only the type checker enforces that, because an instance of a frozen
+    dataclass takes six times as long to create.
+    """
     return dataclass(slots=True, unsafe_hash=True)(cls)

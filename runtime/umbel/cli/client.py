@@ -33,7 +33,7 @@ from umbel.wire.registry import transport_for
 from umbel.wire.transport import Connection
 
 Connect = Callable[[], Awaitable[Connection]]
-STOP_SECONDS = 10.0  # less than a pod, or `umbel run`, gives it
+STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` gives the client
 
 
 @click.command("client")

@@ -81,7 +81,7 @@ class _Comparison:
         self._target = target
         self._quiet = quiet
         self._machines = machines
-        self._told: set[str] = set()  # faults in the clients' code
+        self._told: set[str] = set()  # faults in the clients' code that were reported already
         self._variants = [Variant(name, list(released(it.job.spec))) for name, it in jobs.items()]
         self._wanted = sum(len(it.plans) for it in jobs.values())
 

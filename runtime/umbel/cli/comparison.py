@@ -1,4 +1,4 @@
-"""Compares variants of a job by their simulated runs: means over the seeds, and the way to a target."""
+"""Compares variants of a job by their simulated runs: means over the seeds, and the cost of reaching a target."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MISSING = "–"
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A value that a metric is to reach. ``lower``: from above."""
+    """A value that a metric is to reach. ``lower``: the metric has to fall to it."""
 
     metric: str
     value: float

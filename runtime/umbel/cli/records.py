@@ -86,7 +86,7 @@ def read(path: Path) -> list[Record]:
 
 
 def parse_all(text: str, name: str) -> list[Record]:
-    """Returns all rounds in the text of a ``history.jsonl``, in order. ``name``: of the file, for errors.
+    """Returns all rounds in the text of a ``history.jsonl``, in order. ``name``: the file's name, for errors.
 
     After a crash the last line may be incomplete, and is ignored. A round may also be there twice, and counts once.
     Raises CliError if another line is not a record.

@@ -17,7 +17,7 @@ from umbel.manifest.notation import scalar
 from umbel.simulation.settings import Plan, prepare
 from umbel.simulation.settings import read as read_settings
 
-DIGITS = 16  # of a digest that are shown
+DIGITS = 16  # how many digits of a digest are shown
 
 
 @click.command("report")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-TIMES = ((86400, "d"), (3600, "h"), (60, "min"))  # each is used from twice its seconds on
+TIMES = ((86400, "d"), (3600, "h"), (60, "min"))  # a unit is used once the value is at least 2
 
 
 def in_bytes(count: float) -> str:

@@ -10,7 +10,7 @@ from umbel.rounds.reasons import TOO_MANY_ABANDONED
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
 
-LATER = pb.ServerMessage.FromString(b"\x7a\x02\x08\x01")  # field 15: what a later version may say
+LATER = pb.ServerMessage.FromString(b"\x7a\x02\x08\x01")  # field 15: a message that a later version may send
 
 
 async def joins(stage: Stage) -> None:

@@ -1,4 +1,6 @@
-"""The listeners of both transports, with what no service can do: break a download off, and see where one begins."""
+"""Listeners for both transports that can also interrupt a download and see where one begins. A service can do
+neither.
+"""
 
 from __future__ import annotations
 

@@ -70,10 +70,10 @@ class PlayedServer:
         self.updates: asyncio.Queue[ReceivedUpdate] = asyncio.Queue()
         self.evaluations: asyncio.Queue[pb.Evaluation] = asyncio.Queue()
         self.fetches: list[int] = []
-        self.asked = asyncio.Event()  # for a model
+        self.asked = asyncio.Event()  # set when the client asks for a model
         self.oldest_model = 0  # versions before this one are not found
-        self.damages_download = False  # the next one
-        self.cuts_download = False  # the next one, after its first frame
+        self.damages_download = False  # applies to the next download
+        self.cuts_download = False  # the next download breaks off after its first frame
         self.continued = False  # a download has begun after byte 0
         self.to_cut = 0
         self.held = b""  # what is left of an upload that broke off

@@ -7,7 +7,7 @@ import asyncio
 from umbel.conformance.stage import ClientFault, Stage
 
 REST_SECONDS = 3.0
-# With the protocol's pauses, a client comes back so often in this time in one of 100 million runs.
+# A client that keeps the protocol's pauses reconnects this often within this time in only one of 100 million runs.
 TOO_OFTEN, COUNTED_SECONDS = 9, 3.0
 
 

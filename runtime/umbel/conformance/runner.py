@@ -39,8 +39,10 @@ class Result:
 
 @dataclass(frozen=True)
 class Candidate:
-    """``command``: of the client, with `PLACEHOLDERS`. ``scheme``: of the transport. ``patience``: seconds for a
-    training. ``silo``: the name that its certificate proves. ``at_once``: how many checks run at the same time."""
+    """``command``: starts the client, and contains `PLACEHOLDERS`. ``scheme``: selects the transport. ``patience``:
+    seconds for a training. ``silo``: the name that its certificate proves. ``at_once``: how many checks run at the same
+    time.
+    """
 
     command: Sequence[str]
     scheme: str
@@ -134,7 +136,7 @@ def _server_credentials(
     if wrong == "authority":
         stranger = pki.Authority.create(folder / "stranger")
         issued = stranger.issue(folder / "server", uri, [name])
-        (folder / "server/ca.crt").write_bytes(authority.bundle)  # it does know the client
+        (folder / "server/ca.crt").write_bytes(authority.bundle)  # the server still trusts the client
         return issued
     return authority.issue(folder / "server", uri, ["other.umbel.internal" if wrong == "name" else name])
 

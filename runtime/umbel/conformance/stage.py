@@ -26,7 +26,7 @@ from umbel.wire.layout import FLOATS, Layout
 UID = "conformance"
 GRACE_SECONDS = 5.0
 FAR = 10.0  # how many updates the model of `far_model` is away from the first one
-QUIET_SECONDS = 5.0  # in which a client that has to stay away is not heard of
+QUIET_SECONDS = 5.0  # a client that has to stay away must not connect for this long
 ACCEPTED, AGAIN, CLOSED = (pb.Ack(code=code) for code in (pb.ACCEPTED, pb.TRY_AGAIN, pb.ROUND_CLOSED))
 
 Value = TypeVar("Value")

@@ -8,8 +8,8 @@ from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, ClientFault, Stage
 from umbel.wire import umbel_pb2 as pb
 
 RETRY_SECONDS = 1.5  # longer than the pause before a first retry
-TASK_SECONDS = 1.0  # of a task that is to expire
-WATCHED_SECONDS = 3.0  # in which a client that goes on trying does so several times
+TASK_SECONDS = 1.0  # the time limit of a task that is meant to expire
+WATCHED_SECONDS = 3.0  # long enough for a client that keeps retrying to do so several times
 TOO_OFTEN = 3  # tries after Cancel; fewer may have begun before the client heard it
 
 

@@ -22,7 +22,7 @@ from umbel.manifest.scalars import (
     Uri,
 )
 
-MAX_NAME = 40  # for a job, because the names of other objects contain it
+MAX_NAME = 40  # limits a job's name, because the names of other objects contain it
 
 
 class App(Part):

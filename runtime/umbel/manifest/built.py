@@ -63,7 +63,7 @@ class Job:
         )
         self.manifest = parse(self._written)
         if self.manifest.spec.strategy.name not in {**rules.SIMULATED, **rules.SINGLE_UPDATES}:
-            resolve(self.manifest)  # for its checks; simulations have others for these strategies
+            resolve(self.manifest)  # only to validate; simulations check the excluded strategies themselves
 
     def yaml(self) -> str:
         """Returns the manifest, which `umbel run` and `kubectl apply` take."""

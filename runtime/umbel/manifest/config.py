@@ -16,8 +16,8 @@ from umbel.manifest.scalars import ShortKey
 
 MAX_ENTRIES = 64
 MAX_TEXT = 4096
-MAX_BYTES = 16 * 1024  # of a job, as JSON
-LOWEST, HIGHEST = -(2**63), 2**63 - 1024  # both are floats too, so that a CustomResourceDefinition can say them
+MAX_BYTES = 16 * 1024  # all settings of a job together, as JSON
+LOWEST, HIGHEST = -(2**63), 2**63 - 1024  # both are exact as floats, so a CustomResourceDefinition can express them
 SCALARS = bool | int | float | str
 
 

@@ -31,7 +31,7 @@ def read(path: Path, advice: str, loader: type[yaml.SafeLoader] = Loader) -> Any
 
 
 def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
-    """Returns what the text holds. ``name``: of the text, for errors. Raises JobError."""
+    """Returns what the text holds. ``name``: what errors call the text. Raises JobError."""
     try:
         return yaml.load(text, loader)  # noqa: S506 - a SafeLoader
     except yaml.MarkedYAMLError as error:

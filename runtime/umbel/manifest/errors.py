@@ -47,8 +47,9 @@ def path_of(location: Iterable[str | int]) -> str:
 
 
 def shown(value: object) -> str:
-    """Returns a value as error messages quote it: short and on one line. Of a list or mapping only the kind is
-    named."""
+    """Returns a value as error messages quote it: short and on one line. For a list or mapping, only its kind is
+    named.
+    """
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int) and value.bit_length() > 128:

@@ -24,7 +24,7 @@ from umbel.manifest.scalars import (
     Whole,
 )
 
-SCHEMES = {"grpc": "grpcs", "http": "https"}  # of the URLs that clients dial, by transport
+SCHEMES = {"grpc": "grpcs", "http": "https"}  # the URL scheme that clients dial, by transport
 FIRST_PORT = 8443
 
 ResourceList = Annotated[Mapping[LabelKey, Quantity], Field(max_length=16)]

@@ -14,7 +14,7 @@ from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.translate import faults_of
 from umbel.manifest.whole import FederatedJob
 
-MAX_DEPTH = 32  # only settings of the user's own are a third as deep
+MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
 
 
 def load(path: Path) -> FederatedJob:

@@ -29,7 +29,7 @@ def faults_of(error: ValidationError, model: type[BaseModel]) -> Iterator[Fault]
             fault, remedy = _words(details, location, model)
             yield Fault(path_of(location[:-2]), f"the key {shown(details['input'])}: {fault}", remedy)
         else:
-            inside = details.get("ctx", {}).get("inside", ())  # of a value that pydantic takes as a whole
+            inside = details.get("ctx", {}).get("inside", ())  # the path within a value that pydantic checks as a whole
             yield Fault(path_of((*location, *inside)), *_words(details, location, model))
 
 

@@ -15,7 +15,7 @@ from numpy.typing import ArrayLike, NDArray
 from umbel.partition.inputs import PartitionError, Whole, concentration, enough, length, numbered, whole
 from umbel.partition.parts import Partition
 
-DRAWS = 100  # of proportions, until each part has its minimum
+DRAWS = 100  # how often proportions are drawn at most to give each part its minimum
 
 
 def iid(data: Sized, parts: int, *, seed: int = 0) -> Partition:

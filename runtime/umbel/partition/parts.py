@@ -13,7 +13,7 @@ from numpy.typing import ArrayLike
 from umbel.partition import picture
 from umbel.partition.inputs import PartitionError, Whole, numbered
 
-recent_digests: deque[str] = deque(maxlen=8)  # of the partitions that this process made last, for a report
+recent_digests: deque[str] = deque(maxlen=8)  # this process's latest partitions, for a report
 
 
 class Partition:
@@ -58,7 +58,8 @@ class Partition:
     def svg(self, labels: ArrayLike) -> str:
         """Draw a bar for each part, which shows how many rows of each label it has. Returns the text of an SVG file.
 
-        ``labels``: the label of each row, or another column with few values. Of many parts, the first ones are shown.
+        ``labels``: the label of each row, or another column with few values. If there are many parts, only the first
+        ones are shown.
         """
         numbers, names = numbered("labels", labels)
         if len(numbers) != len(self._rows):

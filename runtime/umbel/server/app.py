@@ -40,7 +40,7 @@ USER_ERRORS = (
     OSError,  # such as a port in use, or a folder that cannot be written
 )
 
-# What may pass by itself: a volume that is full, away or slow, for example on NFS.
+# These errors may be temporary: the volume is full, unavailable or slow, for example on NFS.
 PASSING = (*FULL, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.ENOTCONN, errno.ENODEV)
 
 

@@ -47,7 +47,7 @@ class CheckpointError(UmbelError):
 @dataclass(frozen=True, slots=True)
 class CheckpointInfo:
     round: int
-    path: Path  # of the model file
+    path: Path  # the model file
     digest: str  # hexadecimal SHA-256 of the model file
     written: float  # Unix time
 
@@ -65,8 +65,9 @@ class Loaded:
 
 
 class CheckpointStore:
-    """``uid``: of the job. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
-    later epoch has written here, this one cannot write any more."""
+    """``uid``: the job's UID. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
+    later epoch has written here, this one cannot write any more.
+    """
 
     def __init__(self, directory: Path, uid: str, epoch: int = 0) -> None:
         self._directory = directory

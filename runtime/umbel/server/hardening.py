@@ -8,7 +8,7 @@ import resource
 
 from umbel.server import logs
 
-PR_SET_DUMPABLE = 4  # of prctl(2)
+PR_SET_DUMPABLE = 4  # see prctl(2)
 OPEN_FILES = 65_536
 DUMPABLE = "UMBEL_TEST_DUMPABLE"  # "1" lets a test read the memory of the process
 

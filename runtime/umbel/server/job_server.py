@@ -55,10 +55,10 @@ from umbel.server.worker import WorkerThread
 from umbel.wire import codecs, pki, registry
 from umbel.wire.transport import Limits, Listener
 
-LINGER_SECONDS = 60.0  # for silos to store the final model, and for the outcome to be read from /status
+LINGER_SECONDS = 60.0  # time for silos to store the final model, and for the outcome to be read from /status
 FLUSH_SECONDS = 60.0
 STOP_GRACE_SECONDS = 1.0
-CLOSING_SECONDS = 8.0  # for closed rounds to be released after a signal; `umbel run` waits 15 s, a pod 30 s
+CLOSING_SECONDS = 8.0  # time to release closed rounds after a signal; `umbel run` waits 15 s, a pod 30 s
 
 
 class JobServer:

@@ -1,7 +1,7 @@
 """Writes the server's log as JSON lines to standard error.
 
 Only the events and fields in `EVENTS` can be logged, so that no name of a silo and nothing that it sent gets into the
-log by accident. Of a library's message only the place in the code is logged, since the text may contain addresses or
+log by accident. For a library's message, only the place in the code is logged, since the text may contain addresses or
 data.
 """
 
@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Mapping
 from typing import Any, TextIO
 
-MAX_CHARACTERS = 500  # of one value
+MAX_CHARACTERS = 500  # per value
 
 EVENTS: dict[str, Mapping[str, type]] = {
     "starting": {"job": str, "namespace": str, "epoch": int, "version": str},

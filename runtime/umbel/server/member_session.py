@@ -28,7 +28,7 @@ DECLARE_SECONDS = 600.0  # to count its examples, a client may have to open a la
 
 
 class MemberSession:
-    """``layouts``: of the model and of an update. Reasons are names of the protocol's RefusalReason."""
+    """``layouts``: the model's layout and an update's. Reasons are names of the protocol's RefusalReason."""
 
     __slots__ = (
         "_decodes",

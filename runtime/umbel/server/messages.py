@@ -60,8 +60,9 @@ def welcome(
     layouts: tuple[Layout, Layout],
     scalars: Iterable[str],
 ) -> pb.ServerMessage:
-    """``config``: the settings for this silo. ``layouts``: of the model and of an update. ``scalars``: names of values
-    that the strategy needs besides the metrics."""
+    """``config``: the settings for this silo. ``layouts``: the model's layout and an update's. ``scalars``: names of
+    values that the strategy needs besides the metrics.
+    """
     down, up = layouts
     metrics = [pb.Metric(name=m.name, min=m.min, max=m.max) for m in job.spec.metrics]
     return pb.ServerMessage(

@@ -38,7 +38,9 @@ class ModelCommitter:
         self._worker = worker
 
     async def commit(self, action: do.Commit, record: RoundRecord, metrics: Reducer, engine: Snapshot) -> ev.Event:
-        """Returns Committed or CommitFailed. ``metrics``: of the training. ``engine``: its state after the commit."""
+        """Returns Committed or CommitFailed. ``metrics``: the training metrics. ``engine``: its state after the
+        commit.
+        """
         result = await self._worker.run(self._aggregation.finish, self._model.buffer, self._model.buffer)
         record.lap("close")
         if result.members != action.outcomes.full + action.outcomes.partial:

@@ -52,9 +52,9 @@ class Publication:
         traces: Traces | None = None,
     ) -> None:
         self.ended_was_read = asyncio.Event()
-        self._timeouts = (job.spec.rounds.timeout_seconds, _evaluation_seconds(job))  # of training and evaluation
+        self._timeouts = (job.spec.rounds.timeout_seconds, _evaluation_seconds(job))  # (training, evaluation)
         self._floors = floors_of(job)
-        self._deadline = 0.0  # of the last training or evaluation that began, in Unix time
+        self._deadline = 0.0  # when the latest training or evaluation has to end, in Unix time
         self._identity = {"job": job.metadata.name, "namespace": job.metadata.namespace, "uid": uid, "epoch": epoch}
         self._history = history
         self._metrics = metrics

@@ -49,7 +49,7 @@ class RoundCollector:
         self._before_sum = before_sum
         self._idle_since = time.monotonic()
         self._cohort: Mapping[str, int] = {}
-        self._open: RoundRecord | None = None  # of the attempt that was opened last
+        self._open: RoundRecord | None = None  # the record of the latest attempt
         self._sending_tasks = False
         self._prepared: Future[None] | None = None  # is done once the strategy is prepared for the open round
 

@@ -42,7 +42,7 @@ class ServedModel:
         return self._broadcasts[""].digest.hex() if self._broadcasts else ""
 
     def digest_of(self, version: int, codec: str = "") -> str:
-        """Returns the digest of a version that is published or still in use. ``codec``: of its encoded form."""
+        """Returns the digest of a version that is published or still in use. ``codec``: selects an encoded form."""
         found = self._earlier.get(version, self._broadcasts)
         return found[codec].digest.hex() if found else ""
 

@@ -50,7 +50,7 @@ class Sessions:
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
         self._open: dict[int, Channel] = {}
-        self._expiries: dict[str, float] = {}  # of the certificate that a silo or a pool used last, in Unix time
+        self._expiries: dict[str, float] = {}  # Unix time at which the last certificate of each silo or pool expires
         self._served: set[str] = set()  # silos that have stored the final model, or left after the end
         self.changed = asyncio.Event()
 

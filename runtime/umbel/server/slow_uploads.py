@@ -20,7 +20,7 @@ from statistics import median_low
 from umbel.wire.frames import FRAME_BYTES
 
 TRUST_SECONDS = 5.0  # a speed measured over less time may be far too low, since connections start slowly
-TRUST_SHARE = 1 / 6  # of the time until the deadline; short rounds cannot wait for 5 s
+TRUST_SHARE = 1 / 6  # share of the time until the deadline; short rounds cannot wait for 5 s
 SILENT_SECONDS = 10.0  # enough for a client whose connection broke to connect again
 MARGIN = 1.25  # a waiting upload may take this much longer than expected
 

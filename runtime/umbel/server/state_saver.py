@@ -15,7 +15,7 @@ from umbel.server.worker import WorkerThread
 
 SAVE_PAUSES = (0.0, 0.5, 2.0)  # seconds before each try to write the state file
 
-Snapshot = dict[str, Any]  # of the round engine
+Snapshot = dict[str, Any]  # the round engine's state
 
 
 class StateSaver:
@@ -42,8 +42,8 @@ class StateSaver:
         self._worker = worker
 
     async def save_checkpoint(self, round: int, engine: Snapshot, record: RoundRecord | None) -> None:
-        """Write a checkpoint of the model that ``round`` has made. ``record``: of this round; None for the initial
-        model.
+        """Write a checkpoint of the model that ``round`` has made. ``record``: this round's record; None for the
+        initial model.
 
         Raises CheckpointError. Then the earlier checkpoints are as they were.
         """

@@ -34,7 +34,7 @@ FIRST_FRAME_SECONDS = 40.0  # for older clients, whose first frame has 2 MiB; at
 
 
 class UpdateReceiver:
-    """``layout``: of an update. Faults are names of the protocol's RejectReason."""
+    """``layout``: the layout of an update. Faults are names of the protocol's RejectReason."""
 
     def __init__(
         self,

@@ -44,8 +44,8 @@ def buffers_for(nbytes: int, members: int) -> int:
 class Upload:
     """One call that sends an update, or the rest of one.
 
-    ``length``: of the whole update, as it is sent. ``offset``: where this call's bytes begin in it. ``decided``: the
-    engine has got the update, so that the upload cannot be ended any more.
+    ``length``: the size of the whole update, as it is sent. ``offset``: where this call's bytes begin in it.
+    ``decided``: the engine has got the update, so that the upload cannot be ended any more.
     """
 
     def __init__(self, silo: str, token: Token, length: int, offset: int = 0) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-SMALL_BYTES = 256 * 1024  # an update of this size is checked or added faster than another thread gets to it
+SMALL_BYTES = 256 * 1024  # checking or adding this much is faster than handing it to another thread
 
 T = TypeVar("T")
 

@@ -120,7 +120,7 @@ class _Encoder:
         self._codec = codec
         self._regions = iter(regions)
         self._random = np.random.default_rng(seed)
-        self._rest = b""  # of a block that is not complete
+        self._rest = b""  # the beginning of an incomplete block
         self._next_region()
 
     def _next_region(self) -> None:

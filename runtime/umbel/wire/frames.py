@@ -16,7 +16,7 @@ from umbel.errors import UmbelError
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast, Bytes
 
-FRAME_BYTES = 2 * 1024 * 1024  # of data; larger frames are no faster and occupy memory longer
+FRAME_BYTES = 2 * 1024 * 1024  # data per frame; larger frames are no faster and occupy memory longer
 FIRST_FRAME_BYTES = 64 * 1024  # takes a second on a line of 0.5 Mbit/s
 FRAME_SECONDS = 2.0  # longest time for one frame of an upload, estimated from its speed so far
 MAX_FRAME_BYTES = 4 * 1024 * 1024  # longest frame that is accepted

@@ -10,8 +10,8 @@ ASK_MS = 20_000
 ANSWER_MS = 10_000
 OPTIONS: list[tuple[str, int]] = [
     ("grpc.keepalive_time_ms", ASK_MS),
-    ("grpc.keepalive_timeout_ms", ANSWER_MS),  # for an answer of the kernel; finds a machine that is gone
-    ("grpc.http2.ping_timeout_ms", ANSWER_MS),  # for one of the process; finds a frozen one. Default: 60 s
+    ("grpc.keepalive_timeout_ms", ANSWER_MS),  # waits for the peer's kernel; detects a lost machine
+    ("grpc.http2.ping_timeout_ms", ANSWER_MS),  # waits for the process; detects a frozen one. Default: 60 s
 ]
 TRANSFER_ANSWER_MS = 120_000
 TRANSFER_OPTIONS: list[tuple[str, int]] = [

@@ -17,7 +17,7 @@ from umbel.wire.transport import Bytes, Limits, Refusal, Service
 
 import grpc  # isort: skip  (after grpc_credentials, which sets a variable for it)
 
-HEADER_SECONDS = 5.0  # until the header of an upload has to be there
+HEADER_SECONDS = 5.0  # time limit for the header of an upload
 Context = Any  # grpc.aio.ServicerContext: grpcio ships no types
 
 

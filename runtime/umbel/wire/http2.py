@@ -26,9 +26,9 @@ from h2.events import (
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 
-MAX_STREAMS = 16  # at a time on one connection
-WINDOW_BYTES = 1024 * 1024  # that a client may send ahead, on each stream
-HIGH_BYTES, LOW_BYTES = 256 * 1024, 64 * 1024  # of an answer that waits for the client
+MAX_STREAMS = 16  # concurrent streams per connection
+WINDOW_BYTES = 1024 * 1024  # how much a client may send ahead on each stream
+HIGH_BYTES, LOW_BYTES = 256 * 1024, 64 * 1024  # watermarks for an answer that waits for the client
 BEGINS = b"PRI"  # the first bytes of every connection over HTTP/2, and of no request of HTTP/1.1
 ILLEGAL = frozenset("\r\n\0")
 OF_THE_CONNECTION = frozenset({"connection", "keep-alive", "transfer-encoding"})  # headers that HTTP/2 does not have
@@ -189,8 +189,8 @@ class Http2(asyncio.Protocol):
 class Stream(asyncio.Transport):
     """One request. Its handler takes this for a connection of HTTP/1.1 that ends with the answer.
 
-    ``waiting``: the part of the answer that is not sent yet. ``received``: the request is. ``complete``: the answer is
-    sent.
+    ``waiting``: the part of the answer that is not sent yet. ``received``: the whole request has arrived. ``complete``:
+    the answer is sent.
     """
 
     def __init__(self, connection: Http2, number: int, handler: web.RequestHandler) -> None:
@@ -201,8 +201,8 @@ class Stream(asyncio.Transport):
         self._connection = connection
         self._handler = handler
         self._chunked = self._closing = self._stopped = self._full = False
-        self._unread = 0  # bytes that the handler has not room for
-        self._head = b""  # of the answer, as far as it has come
+        self._unread = 0  # bytes for which the handler has no room yet
+        self._head = b""  # the head of the answer, as far as it has arrived
         self._left: int | None = None  # bytes of the answer's body that have not come; None: its head has not come
 
     # ---- the request

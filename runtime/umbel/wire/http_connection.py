@@ -22,8 +22,8 @@ from umbel.wire.http_codes import ENDED, RETRY, WAIT
 from umbel.wire.identity import DEVICE
 from umbel.wire.transport import Bytes, TransportError
 
-WAIT_SECONDS = 20  # for the server's next message, until the server says another time
-ANSWER_SECONDS = 10.0  # in addition to these, until the server counts as gone
+WAIT_SECONDS = 20  # how long to wait for the next message, unless the server names another time
+ANSWER_SECONDS = 10.0  # extra time after which the server counts as gone
 SHORT = aiohttp.ClientTimeout(total=30.0)
 DOWNLOAD = aiohttp.ClientTimeout(total=None, sock_connect=30.0, sock_read=60.0)
 UPLOAD = aiohttp.ClientTimeout(total=None, sock_connect=30.0)  # an upload may have to wait for its turn

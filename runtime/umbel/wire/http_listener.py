@@ -20,11 +20,11 @@ from umbel.wire.http_upload import Incoming
 from umbel.wire.reading import read
 from umbel.wire.transport import Limits, Refusal, Service
 
-BODY_SECONDS = 10.0  # until a message, or the header of an upload, has to be there
-IDLE_SECONDS = 60.0  # without a request, until a connection is closed
-AGE_SECONDS = 600.0  # until a connection is closed, so that the client shows its certificate again
-WAIT_SECONDS, LONGEST_WAIT_SECONDS = 20, 600  # for a message, until the client has to ask again
-QUESTIONS = 20  # a second, that idle clients may ask all together
+BODY_SECONDS = 10.0  # time limit for a message, or for the header of an upload
+IDLE_SECONDS = 60.0  # a connection is closed after this long without a request
+AGE_SECONDS = 600.0  # a connection is closed at this age, so that the client shows its certificate again
+WAIT_SECONDS, LONGEST_WAIT_SECONDS = 20, 600  # how long a request waits for a message before the client asks again
+QUESTIONS = 20  # requests per second from all idle clients together
 KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}  # seconds, and lost answers
 
 Handler = Callable[[str, web.BaseRequest, list[str]], Awaitable[web.StreamResponse]]
@@ -99,8 +99,9 @@ class HttpListener:
         return response
 
     def _route(self, request: web.BaseRequest) -> tuple[Handler, str, list[str]]:
-        """Returns who answers this request, and two arguments for it: the silo, and the names in the path. Raises
-        Refusal."""
+        """Returns the handler of this request, and two arguments for it: the silo, and the names in the path. Raises
+        Refusal.
+        """
         silo = self._member(request)
         if request.headers.get("Content-Encoding", "identity") != "identity":
             raise Refusal("COMPRESSED", "bodies must not be compressed")
@@ -182,7 +183,7 @@ class HttpListener:
         except (EOFError, frames.FrameError) as error:
             self._service.unreadable(silo, cut_off=isinstance(error, EOFError))
             return pb.Ack(code=pb.REJECTED, reason=pb.MALFORMED)
-        header.offset = header.offset  # present: here a slow line is never taken for a dead one
+        header.offset = header.offset  # marks the field as set, so that a slow line is never taken for a dead one
         return await self._service.put_update(silo, header, incoming.contents())
 
     async def _get_held(self, silo: str, request: web.BaseRequest, names: list[str]) -> web.StreamResponse:
@@ -199,7 +200,7 @@ def _protobuf(message: bytes) -> web.Response:
 
 
 async def _pieces(request: web.BaseRequest) -> AsyncIterator[bytes]:
-    """The body as it comes; ends early when the connection does."""
+    """Yields the body as it arrives, and stops early if the connection ends."""
     try:
         async for piece in request.content.iter_any():
             yield piece
@@ -208,14 +209,14 @@ async def _pieces(request: web.BaseRequest) -> AsyncIterator[bytes]:
 
 
 async def _invite(request: web.BaseRequest) -> None:
-    """Tells a client that waits for it to send the body."""
+    """Tells the client to send the body, if it is waiting for permission."""
     if request.headers.get("Expect", "").lower() == "100-continue":
         await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         request.writer.output_size = 0
 
 
 async def _body(request: web.BaseRequest) -> bytes:
-    """A whole message. Raises Refusal, and TimeoutError."""
+    """Reads a whole message. Raises Refusal or TimeoutError."""
     await _invite(request)
     if request.content.is_eof():  # a short one comes together with its header
         body = request.content.read_nowait()

@@ -11,7 +11,7 @@ from umbel.wire import frames
 from umbel.wire.http_upload import PIECE_BYTES
 from umbel.wire.transport import Broadcast, Refusal
 
-STALL_SECONDS = 60.0  # within which the client has to take each piece
+STALL_SECONDS = 60.0  # the client has to read each piece within this time
 
 
 def pieces(model: Broadcast, start: int, stop: int) -> Iterator[memoryview]:

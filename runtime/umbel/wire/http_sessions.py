@@ -14,7 +14,7 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.mailbox import Mailbox
 from umbel.wire.transport import Refusal
 
-GONE_SECONDS = 30.0  # without a waiting request, until the client counts as gone
+GONE_SECONDS = 30.0  # a client counts as gone after this long without a waiting request
 BROKEN_SECONDS = 10.0  # the same if the connection of its last request broke
 MAX_UNREAD = 64  # messages from the client
 MAX_EACH = 128  # sessions of one silo; those of lost clients stay open for a while
@@ -53,7 +53,7 @@ class ServerSession:
         self._next: list[bytes] = []
         self._ended = False
         self._collecting = asyncio.create_task(self._collect(), name="session")
-        self._requests: list[asyncio.Future[None]] = []  # that wait for the next message or the end of the session
+        self._requests: list[asyncio.Future[None]] = []  # they wait for the next message or the end of the session
         self._gone_timer = self._start_timer(GONE_SECONDS)
         self._end_reported: asyncio.Future[None] | None = None
 
@@ -102,7 +102,7 @@ class ServerSession:
         return self._message
 
     def _begin_waiting(self) -> asyncio.Future[None]:
-        """Returns what is done when there is a next message or the session has ended."""
+        """Returns a future that completes when there is a next message or the session has ended."""
         self._gone_timer.cancel()
         request = asyncio.get_running_loop().create_future()
         self._requests.append(request)
@@ -123,7 +123,7 @@ class ServerSession:
         self._number, self._message = self._number + 1, self._next.pop(0)
 
     def end_reported(self) -> asyncio.Future[None]:
-        """Returns what is done when the client was told that the session has ended."""
+        """Returns a future that completes once the client was told that the session has ended."""
         if self._end_reported is None:
             self._end_reported = asyncio.get_running_loop().create_future()
         return self._end_reported

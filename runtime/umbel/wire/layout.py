@@ -29,7 +29,7 @@ DTYPES = FLOATS + INTEGERS
 FILE_METADATA = {"format": "pt"}  # in every model file: transformers needs it, others ignore it
 WRAPPERS = re.compile(r"(?<![^.])(_orig_mod|module)\.")  # parts that torch's wrappers add to names
 
-SMALL = 16 * 1024  # bytes that are copied faster than it is found out that they need not be
+SMALL = 16 * 1024  # up to this many bytes, copying is faster than checking whether a copy is needed
 
 Array = NDArray[np.generic]
 

@@ -14,7 +14,7 @@ class Mailbox(Generic[T]):
 
     def __init__(self) -> None:
         self._messages: list[T] = []
-        self._arrival: asyncio.Future[None] | None = None  # while the reader waits
+        self._arrival: asyncio.Future[None] | None = None  # set while the reader waits
 
     def __len__(self) -> int:
         return len(self._messages)

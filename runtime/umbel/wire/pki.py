@@ -24,7 +24,7 @@ from umbel.wire.credentials import Credentials
 TRUST_DOMAIN = "umbel.local"
 CERTIFICATE_HOURS = 24.0
 AUTHORITY_DAYS = 3650
-RENEW_AFTER = 2 / 3  # of a certificate's life; the last third is left for further tries
+RENEW_AFTER = 2 / 3  # share of a certificate's lifetime; the last third is left for retries
 CLOCK_SKEW = datetime.timedelta(minutes=5)
 
 

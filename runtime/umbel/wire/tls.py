@@ -48,8 +48,8 @@ for _name in ("_ssl_buffer", "_ssl_buffer_view"):
 
 
 class ServerConnection(ssl.SSLObject):
-    """The TLS of one connection, at the server. ``since``: the end of the handshake, of `time.monotonic`. ``identity``:
-    the URI in the caller's certificate, or None unless that is its only name.
+    """The TLS of one connection, at the server. ``since``: the end of the handshake, in `time.monotonic` seconds.
+    ``identity``: the URI in the caller's certificate, or None unless that is its only name.
 
     All devices of a pool show the same certificate, so its content is kept once and not for each connection.
     """

@@ -22,7 +22,7 @@ MAX_WINDOW_BYTES = 8 * 1024 * 1024  # what RFC 8878 asks every decoder to suppor
 
 
 def compress(pieces: Iterable[memoryview], length: int) -> Iterator[bytes]:
-    """Yields the frame in parts, which may be empty. ``pieces``: of an int8 update with ``length`` bytes."""
+    """Yields the frame in parts, which may be empty. ``pieces``: the pieces of an int8 update with ``length`` bytes."""
     compressor = zstandard.ZstdCompressor(level=LEVEL).compressobj(size=length)
     for piece in pieces:
         yield compressor.compress(piece)
