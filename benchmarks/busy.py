@@ -1,4 +1,4 @@
-"""The client of `overheads.py`: a training of NumPy that takes as long as ``config`` says."""
+"""The client of `overheads.py`: a NumPy workload that takes as long as ``config`` says."""
 
 from __future__ import annotations
 

@@ -113,7 +113,7 @@ def look_at_rest(
 
 
 def split(calls: Counter[str], jobs: int) -> str:
-    """Reads, writes; each a job."""
+    """Formats the reads and writes per job."""
     return f"{(calls.total() - writes(calls)) / jobs:.1f}, {writes(calls) / jobs:.1f}"
 
 
@@ -127,14 +127,16 @@ def seconds(process: psutil.Process) -> float:
 
 
 class Calls:
-    """The operator's, by verb and resource; not its heartbeat nor the Silos', which it has without jobs too."""
+    """Counts the operator's API calls by verb and resource. Calls for its own heartbeat and the Silos' are left out,
+    because it makes them without jobs too.
+    """
 
     def __init__(self, audit: IO[str]) -> None:
         self._audit = audit
         self._rest = ""
 
     def take(self) -> Counter[str]:
-        """Since the last time."""
+        """Returns the calls since the last `take`."""
         found = Counter[str]()
         while text := self._audit.read(MIB):
             *lines, self._rest = (self._rest + text).split("\n")
@@ -190,7 +192,7 @@ def apply(api: Any, items: list[dict[str, Any]]) -> None:
 
 
 async def certify(api: Any, total: int) -> None:
-    """As the silos' agents would, all of them: one key for all, which is nobody's."""
+    """Requests certificates as the silos' agents would. All requests use the same throwaway key."""
     request = new_request()[0].decode()
     conditions = [
         {

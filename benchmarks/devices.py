@@ -45,9 +45,9 @@ spec:
   server: {{transports: [http]}}
   suspend: true
 """
-ROUNDS = 5  # that are measured; the job has more, so that it does not end
+ROUNDS = 5  # measured rounds; the job has more, so that it does not end
 IDLE_SECONDS = 30
-DIAL_SECONDS = 20  # in which the devices dial for the first time
+DIAL_SECONDS = 20  # the devices' first connections are spread over this time
 PATIENCE = 300
 
 
@@ -90,7 +90,7 @@ class Pool:
         return int(status.partition("VmRSS:")[2].split()[0]) / 1024
 
     async def ask(self, method: str, path: str) -> str:
-        """Makes a request of the operator."""
+        """Sends a request with the operator's identity."""
         context = tls.client_context(self._operator)
         async with aiohttp.ClientSession() as http:
             url = f"{self._endpoints['admin']}/{path}"
@@ -119,7 +119,7 @@ class Pool:
 
 
 async def start_devices(pool: Pool, home: Path, options: argparse.Namespace) -> asyncio.subprocess.Process:
-    """They print a line whenever all of them have joined."""
+    """Starts the devices, which print a line whenever all of them have joined."""
     update = np.random.default_rng(0).standard_normal(options.kilobytes * 250, np.float32).tobytes()
     (home / "update").write_bytes(update + xxhash.xxh3_128(update).digest() + frames.PADDING)
     return await asyncio.create_subprocess_exec(

@@ -1,6 +1,6 @@
 """The workload of `rounds.py`: every silo adds 1 to every value and returns it.
 
-With ``noise`` it adds normally distributed values instead, since zstd would make nearly nothing of equal ones.
+With ``noise`` it adds normally distributed values instead, since zstd would compress equal values to almost nothing.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Echo(umbel.Client):
 
 @cache
 def _noise(count: int) -> NDArray[np.float32]:
-    """Drawn once, so that later rounds do not measure it."""
+    """Draws the noise only once, so that drawing it does not slow down later rounds."""
     return np.random.default_rng(0).standard_normal(count, np.float32)
 
 

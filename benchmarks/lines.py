@@ -27,8 +27,8 @@ from processes import HERE, Server, Work
 
 sys.path.append(str(HERE.parent / "tests"))
 SIZES = (1, 10, 100)
-LONGEST = 100.0  # seconds that a round may take on its line; what would take longer is left out
-FAST = 20.0  # Mbit/s; lines from here on need the machine for themselves
+LONGEST = 100.0  # cases whose round would take more seconds than this are skipped
+FAST = 20.0  # Mbit/s; a line at least this fast needs the whole machine
 ROUNDS = 2
 
 
@@ -45,13 +45,13 @@ class Line:
         return f"{self.mbit:g} Mbit/s, {self.trip} ms{drops}"
 
     def seconds(self, megabytes: int) -> float:
-        """What the line takes for a model of that size, down and up."""
+        """Returns the time to download and upload a model of this size."""
         return 2 * megabytes * 8 / self.mbit
 
 
 @dataclass(frozen=True)
 class Crowd:
-    """Many silos and a deadline by which each of their updates can be there."""
+    """A case with many silos, and a deadline that each of their updates can meet."""
 
     lines: tuple[Line, ...]
     megabytes: int
@@ -78,8 +78,8 @@ CROWDS = (
 
 
 async def run(lines: Sequence[Line], work: Work) -> list[dict[str, Any]]:
-    """The records of a job whose silos have these lines."""
-    relay = import_module("wire.lines")  # of tests/, which are not checked with what is here
+    """Runs a job whose silos have these lines, and returns its round records."""
+    relay = import_module("wire.lines")  # from tests/, which is not type-checked with the benchmarks
     silos = [f"s{i}" for i in range(len(lines))]
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
         server = Server(Path(folder), silos, work)
@@ -95,7 +95,7 @@ async def run(lines: Sequence[Line], work: Work) -> list[dict[str, Any]]:
 
 
 def _ended(server: subprocess.Popen[bytes], clients: Sequence[subprocess.Popen[bytes]]) -> None:
-    """A client whose line was too slow for the final model would dial for ever."""
+    """Waits for the server, then stops the clients. One that was too slow for the final model would redial for ever."""
     server.wait()
     for client in clients:
         client.terminate()
@@ -103,7 +103,7 @@ def _ended(server: subprocess.Popen[bytes], clients: Sequence[subprocess.Popen[b
 
 
 async def alone(line: Line, megabytes: int, compression: str) -> str:
-    """A cell of the first table."""
+    """Measures one cell of the first table."""
     if line.seconds(megabytes) > LONGEST:
         return "–"
     records = await run([line], Work(megabytes, ROUNDS, compression=compression))

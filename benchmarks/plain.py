@@ -1,7 +1,7 @@
-"""One transport more, for the benchmark only: ``grpc://``, plain text and no identities.
+"""An extra transport, for the benchmark only: ``grpc://``, plain text and no identities.
 
-For comparison with systems that were measured without TLS. A caller is who its user agent says. Nothing of this is in
-the package: it is found by the entry point beside this file, when this folder is on the import path.
+For comparison with systems that were measured without TLS. A caller is identified by its user agent. The transport is
+not part of the package: it is found by the entry point beside this file, when this folder is on the import path.
 """
 
 from __future__ import annotations

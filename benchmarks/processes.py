@@ -1,4 +1,4 @@
-"""A server and its clients as processes, with the echo workload: what the benchmarks of rounds start."""
+"""Starts a server and its clients as processes with the echo workload, for the benchmarks that measure rounds."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Work:
 
 
 class Server:
-    """One job's server, which keeps everything below ``home``. ``scheme``: of the transport."""
+    """One job's server, which keeps everything below ``home``. ``scheme``: selects the transport."""
 
     def __init__(self, home: Path, silos: Sequence[str], work: Work, scheme: str = "grpcs") -> None:
         self._home = home
@@ -59,7 +59,7 @@ class Server:
         self.process = start(arguments, home / "server.log")
 
     def url(self) -> str:
-        """Where it listens, once it does."""
+        """Waits until the server listens, and returns its URL."""
         while not (self._home / "endpoints").exists():
             if self.process.poll() is not None:
                 raise SystemExit((self._home / "server.log").read_text())
@@ -67,7 +67,7 @@ class Server:
         return str(json.loads((self._home / "endpoints").read_text())["federation"])
 
     def client(self, silo: str, url: str) -> subprocess.Popen[bytes]:
-        """A silo's client that dials ``url``."""
+        """Starts a silo's client that dials ``url``."""
         home = self._home / silo
         self._authority.issue(home / "tls", pki.silo_id("umbel.local", silo), [], 24)
         arguments = [

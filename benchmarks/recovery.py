@@ -31,11 +31,11 @@ from prometheus_client.parser import text_string_to_metric_families
 
 ROOT = Path(__file__).parents[1]
 sys.path += [str(ROOT / "hack/cluster"), str(ROOT / "tests")]
-# Rounds of about a second, and more of them than any kill lasts.
+# Rounds take about a second, and there are enough of them to outlast any kill.
 LONG = {"app__config": {"epochs": 60, "batchSize": 16, "learningRate": 0.1, "hidden": 32}, "rounds__total": 400}
 SILO = "silo-3"
 WARM_ROUNDS = 6
-# Rounds of some seconds.
+# Rounds take several seconds.
 SLOW = {"app__config": {"epochs": 2500, "batchSize": 16, "learningRate": 0.01, "hidden": 32}, "rounds__total": 400}
 COUNTED_ROUNDS = 20
 WRITES = {"POST", "PUT", "PATCH", "APPLY", "DELETE", "DELETECOLLECTION"}
@@ -137,7 +137,7 @@ def count_writes(federation: Any) -> None:
 
 
 def writes(federation: Any) -> Counter[str]:
-    """What the hub's API server has answered so far, by verb and resource."""
+    """Counts the writes that the hub's API server has answered so far, by verb and resource."""
     found = Counter[str]()
     text = federation.hub.kubectl("get", "--raw", "/metrics")
     for family in text_string_to_metric_families(text):
@@ -170,7 +170,7 @@ def opened(job: Any, number: int) -> float:
 
 
 def committed(job: Any) -> list[dict[str, Any]]:
-    """Nothing while the API server is away."""
+    """Returns the committed rounds; [] while the API server is down."""
     try:
         history = job.status.get("history") or []
     except Exception:

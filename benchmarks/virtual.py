@@ -30,7 +30,7 @@ from umbel.simulation.work import Work
 
 EXAMPLE = Path(__file__).parents[1] / "examples" / "synthetic"
 COHORT = 1000
-DEVICE = {"seconds": 30, "eligible": [0.5] * 6 + [0.3] * 18, "restHours": 0.01}  # 15,000 clients are enough for it
+DEVICE = {"seconds": 30, "eligible": [0.5] * 6 + [0.3] * 18, "restHours": 0.01}  # 15,000 such clients fill a cohort
 MOST = 500  # rounds
 
 

@@ -47,12 +47,12 @@ def names() -> Iterator[str]:
 
     for name in dir(umbel):
         yield f"umbel.{name}"
-        if importlib.util.find_spec(f"umbel.{name}") is None:  # a module imports its framework
+        if importlib.util.find_spec(f"umbel.{name}") is None:  # skips submodules, which would import their framework
             yield from members(f"umbel.{name}", getattr(umbel, name))
 
 
 def members(path: str, value: Any) -> Iterator[str]:
-    """Parameters of what can be called, and the public attributes of a class."""
+    """Yields the parameters of a callable, and the public attributes of a class."""
     if inspect.isclass(value) and issubclass(value, Exception):
         return
     if callable(value):

@@ -55,7 +55,7 @@ def umbels(name: str) -> Iterator[object]:
 
 
 class Network(torch.nn.Module):  # type: ignore[misc]
-    """The network, as pfl wants it."""
+    """The network with the interface that pfl expects."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -110,7 +110,7 @@ def main() -> None:
         for name, way in ways.items():
             began = time.perf_counter()
             way()
-            if turn:  # the first one is to warm up
+            if turn:  # the first turn is a warm-up
                 seconds[name].append((time.perf_counter() - began) / given.rounds)
     first = statistics.median(seconds["pfl 0.6"])
     for name, values in seconds.items():

@@ -21,7 +21,7 @@ from umbel.client.loader import imports_from
 
 HERE = Path(__file__).parent
 SYNTHETIC = HERE.parents[1] / "examples" / "synthetic"
-SECONDS = 60.0  # what a training takes on the median device
+SECONDS = 60.0  # training time on the median device
 Results = dict[str, float]
 
 

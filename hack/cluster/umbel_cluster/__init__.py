@@ -5,9 +5,9 @@ processes           components with a log, which die with the process that start
 plane, rest         etcd, API server, controller manager, scheduler; requests to them
 api                 a control plane without a node, on loopback
 node                containerd, kubelet, kube-proxy
-addons, volumes     DNS, the StorageClass and what is behind it
-network, mounts, cgroups, linux   what a cluster has of the kernel
+addons, volumes     DNS, the StorageClass and its provisioner
+network, mounts, cgroups, linux   the kernel resources of a cluster
 inside, supervisor  the first process of a cluster's namespaces, and the one outside them
-cluster, layout, removal     what its users hold, its names and addresses, and its end
+cluster, layout, removal     its public interface, its names and addresses, and its removal
 archives, base, images, pip       container images without a registry
 """

@@ -1,4 +1,4 @@
-"""What a cluster has beside Kubernetes itself: DNS, the default StorageClass, the node's right to be proxied for."""
+"""Installs a cluster's add-ons: DNS and the default StorageClass."""
 
 from __future__ import annotations
 

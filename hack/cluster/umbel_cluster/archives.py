@@ -57,7 +57,7 @@ def pack(path: Path, reference: str, folder: Path) -> Path:
 
 
 def named(path: Path) -> tuple[str, str]:
-    """The reference of an archive's image, and the same by digest."""
+    """Returns two references to the archive's image: by tag and by digest."""
     with tarfile.open(path) as archive:
         index = archive.extractfile("index.json")
         assert index is not None
@@ -67,7 +67,7 @@ def named(path: Path) -> tuple[str, str]:
 
 
 def of_program(path: Path, reference: str, program: Path) -> Path:
-    """An image of one static program."""
+    """Writes an image that contains one static program."""
     layer = path.with_suffix(".layer")
     with tarfile.open(layer, "w") as tar:
         info = tar.gettarinfo(program, program.name)

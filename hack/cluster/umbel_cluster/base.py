@@ -1,4 +1,4 @@
-"""The image that ours are built from where no registry can be reached: a minimal Debian with Python."""
+"""Builds the base image for machines that cannot reach a registry: a minimal Debian with Python."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from pathlib import Path
 from . import archives
 from .tools import ClusterError, cache, installed
 
-RECIPE = 2  # one more whenever `_make` makes it otherwise
+RECIPE = 2  # increment this whenever `_make` changes the image
 REFERENCE = "registry.local/umbel-base:trixie"
-SUITE = "trixie"  # its Python is that of the images people build, 3.13
+SUITE = "trixie"  # has Python 3.13, like the images that users build
 PACKAGES = "ca-certificates,python3,python3-venv"
-# Nothing of it is needed to run Python, and it is half of the image.
+# Python runs without these files, which make up half of the image.
 LEFT_OUT = [
     "usr/share/doc",
     "usr/share/man",
@@ -30,7 +30,7 @@ PIP = "etc/xdg/pip"
 
 
 def archive() -> Path:
-    """Made once per machine and recipe."""
+    """Returns the base image's archive, which is built once per machine and recipe."""
     recipe = hashlib.sha256(repr((RECIPE, SUITE, PACKAGES, LEFT_OUT)).encode()).hexdigest()[:16]
     path = cache() / f"images/base-{recipe}.tar"
     if not path.exists():
@@ -44,7 +44,7 @@ def _make(folder: Path, path: Path) -> None:
     root, layer = folder / "root", folder / "layer.tar"
     mirror = os.environ.get("UMBEL_DEBIAN_MIRROR", "")
     debootstrap = [installed("debootstrap"), "--variant=minbase", f"--include={PACKAGES}", SUITE, str(root)]
-    # Its mounts stay in a namespace, and so go in any case.
+    # The build runs in its own mount namespace, so that its mounts disappear however it ends.
     unshare = [installed("unshare"), "--mount", "--propagation", "private", "--"]
     log = folder / "log"
     with log.open("w") as output:

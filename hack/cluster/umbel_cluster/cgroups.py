@@ -24,7 +24,7 @@ def hierarchies() -> list[Path]:
 
 
 def traces(name: str) -> list[Path]:
-    """Also in a second version's hierarchy beside the first's: runc makes them there."""
+    """Returns the cluster's existing cgroups, including those that runc makes in a v2 hierarchy beside v1."""
     return [path / name for path in _mounted("cgroup", "cgroup2") if (path / name).exists()]
 
 
@@ -48,13 +48,13 @@ def create(name: str) -> None:
 
 
 def join(name: str) -> None:
-    """From here on this process and what it starts is in the cluster's `system`."""
+    """Moves this process, and so its future children, into the cluster's `system` cgroup."""
     for hierarchy in hierarchies():
         (hierarchy / name / "system/cgroup.procs").write_text("0")
 
 
 def remove(name: str, seconds: float = 20) -> None:
-    """Kill whatever is still in them, and remove them."""
+    """Kills the remaining processes in the cluster's cgroups, and removes the cgroups."""
     deadline = time.monotonic() + seconds
     for root in traces(name):
         while root.exists():
@@ -100,7 +100,7 @@ def _processes(root: Path) -> set[int]:
 
 
 def of_container(name: str, container: str) -> list[int]:
-    """The processes of one container, by the numbers the host knows them by."""
+    """Returns the host PIDs of a container's processes."""
     for hierarchy in hierarchies():
         root = hierarchy / name / "kubepods"
         if V2.exists() or hierarchy.name == "pids":

@@ -17,7 +17,7 @@ Object = dict[str, Any]
 
 
 class Strict(yaml.CSafeLoader):
-    """Refuses a mapping with a key that stands twice, as kustomize does, and with it Flux."""
+    """Refuses a mapping with a duplicate key, as kustomize and therefore Flux do."""
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         keys = [self.construct_object(key) for key, _ in node.value]
@@ -27,7 +27,7 @@ class Strict(yaml.CSafeLoader):
 
 
 def helm(*args: str | Path, kubeconfig: Path | None = None, seconds: float = 900) -> str:
-    """What Helm prints; raises what it complains about."""
+    """Runs Helm and returns its output. Raises an error with Helm's message if it fails."""
     reach = [f"--kubeconfig={kubeconfig}"] if kubeconfig else []
     command = [str(built("helm") / "helm"), *map(str, args), *reach]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds)
@@ -43,7 +43,9 @@ def rendered(chart: Path, *args: str | Path, release: str = "umbel", namespace: 
 
 
 def account(chart: Path, namespace: str, *args: str, release: str = "umbel") -> str:
-    """The chart's account and its rights alone, for a program that runs outside a pod; for kubectl apply."""
+    """Returns only the chart's service account and permissions, as input for `kubectl apply`. They are for a program
+    that runs outside a pod.
+    """
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     own: Object = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}}
     shown = [f"--show-only=templates/{name}" for name in ACCOUNT]

@@ -1,4 +1,4 @@
-"""A cluster as its users hold it: `up`, `down`, and what can be done with one in between."""
+"""The public interface of a cluster: `up`, `down`, and the operations on a running one."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class Cluster:
         self.folder = of.folder
         self.node = of.node
         self.node_ip = of.node_ip
-        self.kubeconfig = of.kubeconfig  # from the host
-        self.kubeconfig_inside = of.kubeconfig_inside  # from the cluster's network, and that of every other cluster
+        self.kubeconfig = of.kubeconfig  # for use on the host
+        self.kubeconfig_inside = of.kubeconfig_inside  # for use in the network of this or any other cluster
         self.client = plane.administrator(Authority(of.folder / "plane/pki"), "127.0.0.1", of.port)
         self._first = int((of.folder / "first.pid").read_text())
 
@@ -37,19 +37,19 @@ class Cluster:
         return plane.kubectl(self.kubeconfig, *args, input=input, seconds=seconds)
 
     def inside(self, argv: list[str]) -> list[str]:
-        """The command, run in the cluster's network: it reaches pods, Services and NodePorts."""
+        """Wraps a command to run in the cluster's network, where it reaches pods, Services and NodePorts."""
         return network.enter(self._first, argv)
 
     def popen(self, argv: list[str], **options: Any) -> subprocess.Popen[Any]:
-        """A process in the cluster's network, which dies with the thread that calls this."""
+        """Starts a process in the cluster's network. It dies with the calling thread."""
         return subprocess.Popen(self.inside(mortal([str(arg) for arg in argv])), **options)
 
     def kill(self, component: str, signum: int = signal.SIGKILL) -> None:
-        """One of the names in the folder `logs`; returns when it is gone."""
+        """Kills a component and waits until it is gone. The folder `logs` shows the names of the components."""
         self._ask("kill", component, signum)
 
     def start(self, component: str) -> None:
-        """Returns when the API server is ready, if it is that; else at once."""
+        """Starts a component. Only the API server is awaited until it is ready."""
         self._ask("start", component)
 
     def ctr(self, *args: str) -> str:
@@ -62,7 +62,7 @@ class Cluster:
         import_image(self._layout, archive)
 
     def processes(self, namespace: str, pod: str, container: str | None = None) -> list[int]:
-        """The processes of a pod's container (its first, if not named), as the host numbers them."""
+        """Returns the host PIDs of a pod's container, by default of the first one."""
         found = json.loads(self.kubectl("get", "pod", pod, "-n", namespace, "-o", "json"))
         for status in found["status"].get("containerStatuses", []):
             if container in (None, status["name"]) and status.get("containerID"):
@@ -82,7 +82,7 @@ class Cluster:
 
 
 def up(name: str, *, mortal: bool = False) -> Cluster:
-    """A cluster, ready; the one that runs already, if it does. A mortal one ends with the thread that calls this."""
+    """Returns a ready cluster, and starts it unless it is running. A mortal one ends with the calling thread."""
     if os.geteuid() != 0:
         raise ClusterError("a Kubernetes node needs root: sudo make cluster")
     for needed in ("kubernetes", "coredns", "pause"):
@@ -99,12 +99,12 @@ def up(name: str, *, mortal: bool = False) -> Cluster:
     if "error" in said:
         down(name)
         raise ClusterError(f"{name} cannot be started: {said['error']}\nlogs: {layout.failed(name)}")
-    process.returncode = 0  # it outlives this process; Python need not mourn
+    process.returncode = 0  # the supervisor outlives this process; this avoids Python's ResourceWarning
     return Cluster(own)
 
 
 def _new(name: str) -> Layout:
-    """In the place of every cluster whose supervisor was killed."""
+    """Removes every cluster whose supervisor was killed, then saves and returns a new layout."""
     for dead in layout.every():
         if not supervisor.alive(dead):
             _remove(dead.name)
@@ -115,7 +115,7 @@ def _new(name: str) -> Layout:
 
 
 def _supervised(own: Layout, mortal: bool) -> tuple[int, subprocess.Popen[bytes]]:
-    """Its supervisor, started, and where it will answer."""
+    """Starts the cluster's supervisor. Returns the descriptor on which it answers, and its process."""
     reading, writing = os.pipe()
     process = subprocess.Popen(
         [sys.executable, "-m", "umbel_cluster", "serve", own.name, str(writing), *(["--mortal"] if mortal else [])],
@@ -132,7 +132,7 @@ def _supervised(own: Layout, mortal: bool) -> tuple[int, subprocess.Popen[bytes]
 
 
 def down(name: str) -> bool:
-    """Remove every trace; whether there was any."""
+    """Stops the cluster and removes every trace of it. Returns whether it existed."""
     found, there = layout.load(name), layout.folder(name).exists()
     with contextlib.suppress(ProcessLookupError, FileNotFoundError):
         if found and supervisor.alive(found):
@@ -143,6 +143,6 @@ def down(name: str) -> bool:
 
 
 def _remove(name: str) -> None:
-    """What a supervisor leaves that was killed before it could clean up. The kernel has ended what ran."""
+    """Cleans up after a supervisor that was killed. The kernel has already ended the cluster's processes."""
     cgroups.remove(f"umbel-{name}")
     removal.remove(layout.folder(name))

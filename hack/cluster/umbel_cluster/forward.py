@@ -1,4 +1,4 @@
-"""A port of the host's loopback, whose other end is inside a cluster's namespace.
+"""Forwards a port of the host's loopback into a cluster's namespace.
 
 python -m umbel_cluster.forward DESCRIPTOR ADDRESS PORT      inside; the socket was bound and listens outside
 """
@@ -18,7 +18,7 @@ def start(listener: socket.socket, address: str, port: int) -> None:
 
 
 async def serve(listener: socket.socket, address: str, port: int) -> None:
-    """For ever."""
+    """Forwards connections for ever."""
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):

@@ -1,7 +1,7 @@
 """The first process of a cluster's namespaces: it starts the components, obeys `kill` and `start`, and reaps.
 
-Its own end is the end of everything in the cluster: the kernel kills what is in its process namespace, and the mounts
-and interfaces go with theirs.
+When it exits, the whole cluster ends: the kernel kills what is in its process namespace, and the mounts and interfaces
+disappear with their namespaces.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ API_PORT = 6443
 
 
 def run(layout: Layout, listener: socket.socket, ready: Callable[[], None]) -> None:
-    """`listener` is the host's. Never returns."""
+    """Runs the cluster and never returns. `listener` is a socket that was bound on the host."""
     mounts.prepare(layout)
     network.prepare(layout)
     cluster = Inside(layout)
@@ -44,7 +44,7 @@ def run(layout: Layout, listener: socket.socket, ready: Callable[[], None]) -> N
 class Inside:
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
-        # Containers are found with a clean PATH too.
+        # The components need programs in sbin, which the caller's PATH may lack.
         path = os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin"
         self.components = Components(layout.folder / "logs", {"PATH": path, "TMPDIR": "/tmp"}, mortal=False)
         first_service = layout.services.replace(".0.0/16", ".0.1")
@@ -88,7 +88,7 @@ class Inside:
 
 
 def obey(control: socket.socket, commands: dict[str, Callable[..., Any]]) -> None:
-    """One JSON array a line, `["kill", "apiserver", 9]`, is answered when it is done."""
+    """Reads one command per line, like `["kill", "apiserver", 9]`, and answers when it is done."""
     while True:
         connection, _ = control.accept()
         with connection, connection.makefile("rw") as stream:

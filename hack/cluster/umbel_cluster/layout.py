@@ -1,4 +1,4 @@
-"""What one cluster is called and which addresses it has: two clusters of a machine share none."""
+"""The names and addresses of one cluster. Two clusters on a machine share none of them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MOST = 50
 class Layout:
     name: str
     number: int
-    port: int  # its API server listens there, on the host's loopback
+    port: int  # the API server's port on the host's loopback
 
     @property
     def folder(self) -> Path:
@@ -72,7 +72,7 @@ def clusters() -> Path:
 
 
 def failed(name: str) -> Path:
-    """Where the logs of one that could not be started are kept, until the next such."""
+    """Returns the folder that keeps the logs of a cluster that failed to start, until the next failure."""
     return cache() / "failed" / name
 
 

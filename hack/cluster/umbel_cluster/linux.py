@@ -1,4 +1,4 @@
-"""The system calls that Python 3.11 has no name for."""
+"""Wrappers for system calls that Python 3.11 lacks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def unshare(flags: int) -> None:
 
 
 def forget_process_namespace() -> None:
-    """What this process starts from now on is in its own namespace again."""
+    """Makes future children start in this process's own PID namespace again."""
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     _check(_libc.setns(own, CLONE_NEWPID), "setns")
     os.close(own)

@@ -1,4 +1,4 @@
-"""A cluster's network namespace: a node address, a bridge for pods, a cable to every other cluster."""
+"""A cluster's network namespace: a node address, a bridge for pods, a veth link to every other cluster."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ BRIDGED = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
 
 
 def load_modules() -> None:
-    """Outside: pods on one bridge reach Services only through it."""
+    """Runs on the host. Loads br_netfilter, which pods on one bridge need to reach Services."""
     if not BRIDGED.exists():
         _run("modprobe", "br_netfilter")
 
 
 def prepare(own: Layout) -> None:
-    """Inside the namespace: the node's address, a way for everything else, and pods that speak to other nodes by it."""
+    """Runs in the namespace. Sets up the node's address, a default route, and NAT from pods to other nodes."""
     _run("ip", "link", "set", "lo", "up")
     _run("ip", "link", "add", "node0", "type", "bridge")
     _run("ip", "address", "add", f"{own.node_ip}/32", "dev", "node0")
@@ -33,9 +33,9 @@ def prepare(own: Layout) -> None:
 
 
 def connect(own: Layout, own_pid: int, other: Layout, other_pid: int) -> None:
-    """Outside: a pair of interfaces between the namespaces of two clusters. It goes when either of them does."""
+    """Runs on the host. Links two clusters' namespaces with a veth pair, which disappears with either of them."""
     mine, theirs = f"peer{other.number}", f"peer{own.number}"
-    with contextlib.suppress(ClusterError):  # that of a cluster before, which the kernel has not removed yet
+    with contextlib.suppress(ClusterError):  # the kernel may not have removed an earlier cluster's link yet
         _run("ip", "link", "delete", theirs, inside=other_pid)
     _run(
         *("ip", "link", "add", mine, "netns", str(own_pid), "type", "veth"),
@@ -55,7 +55,7 @@ def has(pid: int) -> bool:
 
 
 def enter(pid: int, argv: list[str]) -> list[str]:
-    """The command, run inside the network namespace of `pid`."""
+    """Wraps a command to run in the network namespace of `pid`."""
     return [installed("nsenter"), f"--net=/proc/{pid}/ns/net", "--", *argv]
 
 

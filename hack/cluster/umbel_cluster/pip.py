@@ -32,7 +32,7 @@ def volumes(folder: Path) -> list[str]:
 
 
 def configured() -> dict[str, str]:
-    """Files first, then the environment, as pip itself reads them."""
+    """Reads pip's settings in pip's own order: files first, then the environment."""
     found: dict[str, str] = {}
     listed = subprocess.run([sys.executable, "-m", "pip", "config", "list"], capture_output=True, text=True)
     for line in listed.stdout.splitlines():

@@ -41,7 +41,7 @@ class Authority:
         self.certificate.write_bytes(signed.public_bytes(PEM))
 
     def issue(self, name: str, *, group: str | None = None, hosts: list[str] | None = None) -> tuple[Path, Path]:
-        """Certificate and key of `name`: a client's in `group`, or a server's for `hosts`."""
+        """Returns the certificate and key of `name`: for a client in `group`, or for a server at `hosts`."""
         file = name.replace(":", "-")
         certificate, keyfile = self.folder / f"{file}.crt", self.folder / f"{file}.key"
         if certificate.exists():
@@ -79,7 +79,7 @@ class Authority:
 def write_kubeconfig(
     path: Path, url: str, authority: Path, credentials: dict[str, str], namespace: str = "default"
 ) -> Path:
-    """JSON, which every reader of YAML reads."""
+    """Writes the kubeconfig as JSON, which is valid YAML too."""
     content: dict[str, Any] = {
         "apiVersion": "v1",
         "kind": "Config",
@@ -134,7 +134,7 @@ def _usage(*, sign: bool) -> x509.KeyUsage:
 
 def _write_key(path: Path, key: ec.EllipticCurvePrivateKey) -> None:
     path.touch(mode=0o600)
-    # Kubernetes reads the public half only out of this form.
+    # Kubernetes can extract the public key only from this format.
     form, plain = serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
     path.write_bytes(key.private_bytes(PEM, form, plain))
 

@@ -11,7 +11,7 @@ from .tools import cache
 
 
 def remove(folder: Path) -> None:
-    """The folder is out of the way at once: another process that waits for its end need not wait for the files."""
+    """Moves the folder away before deleting it, so that a process that waits for it to vanish can go on at once."""
     removed = cache() / "removed"
     removed.mkdir(parents=True, exist_ok=True)
     with contextlib.suppress(FileNotFoundError):

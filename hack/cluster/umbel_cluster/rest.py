@@ -1,6 +1,6 @@
-"""The administrator's plain HTTP requests to an API server: enough to wait for it, to add to it and to look at it.
+"""Plain HTTP requests to an API server as its administrator: enough to wait for it, and to create and read objects.
 
-A look by kubectl is a process that uses a tenth of a second of a core; a test that waits looks several times a second.
+Each call of kubectl costs a tenth of a second of CPU, and a waiting test polls several times a second.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ class Client:
                 self._kept.pop().close()
 
     def request(self, method: str, path: str, body: Any = None, seconds: float = 10) -> tuple[int, Any]:
-        """Status and content; status 0: no answer."""
+        """Returns status and body. Status 0 means that no answer came."""
         if method == "GET":
-            # The server may have closed the connection, or be another by now. Then a read can be asked again.
+            # The server may have closed the connection or restarted. A read is safe to repeat then.
             with contextlib.suppress(IndexError, OSError, http.client.HTTPException):
                 return self._ask(self._kept.pop(), method, path, body, seconds)
         with contextlib.suppress(OSError, http.client.HTTPException):
@@ -82,14 +82,14 @@ class Client:
         return content.decode() if isinstance(content, bytes) else json.dumps(content)
 
     def find(self, path: str) -> dict[str, Any] | None:
-        """An object; None: there is none. Raises ClusterError for any other answer."""
+        """Returns an object, or None if it does not exist. Raises ClusterError for any other answer."""
         status, content = self.request("GET", path, seconds=60)
         if status not in (200, 404):
             raise ClusterError(f"GET {path}: {status or 'no answer'} {content}")
         return dict(content) if status == 200 else None
 
     def listed(self, path: str, selector: str = "") -> list[dict[str, Any]]:
-        """With their kind, as kubectl shows them. Raises ClusterError as `find` does."""
+        """Returns the objects with their kind filled in, as kubectl does. Raises ClusterError like `find`."""
         asked = f"{path}?{urlencode({'labelSelector': selector})}"
         found = self.find(asked)
         if found is None:
@@ -98,7 +98,7 @@ class Client:
         return [{"kind": kind, **item} for item in found["items"]]
 
     def follow(self, path: str) -> Iterator[dict[str, Any]]:
-        """The objects at `path`, then every object that changes, until the server ends it."""
+        """Yields the objects at `path`, then every object that changes, until the server ends the watch."""
         status, content = self.request("GET", path)
         if status != 200:
             return

@@ -1,6 +1,6 @@
-"""The process that a cluster lives and dies with, outside its namespaces.
+"""The process that supervises a cluster from outside its namespaces.
 
-However it is asked to end, or if the process it serves dies, it takes the cluster with it and removes what is left.
+When it is asked to end, or the process that it serves dies, it stops the cluster and removes what is left.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .tools import ClusterError
 
 
 def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
-    """Start the cluster; one JSON line to the descriptor `answer` when it is ready or cannot be."""
+    """Starts the cluster. Writes one JSON line to the descriptor `answer` when it is ready or has failed."""
     if mortal:
         linux.die_with_parent(signal.SIGTERM)
     lock = os.open(own.folder / "lock", os.O_RDWR | os.O_CREAT)
@@ -72,7 +72,7 @@ def _inside(own: Layout, listener: socket.socket, tell: int) -> NoReturn:
 
 
 def _report(own: Layout, first: int, told: int, answer: int) -> bool:
-    """Pass on what the inside says, with the cables to the other clusters laid."""
+    """Passes on the first process's report. A ready cluster is first linked to the other clusters."""
     with os.fdopen(told) as stream:
         line = stream.readline() or '{"error": "the first process ended"}'
     ready = "ready" in json.loads(line)
@@ -91,7 +91,7 @@ def _connect(own: Layout, first: int, other: Layout, pid: int) -> None:
     try:
         network.connect(own, first, other, pid)
     except ClusterError:
-        if network.has(pid):  # or it ended meanwhile
+        if network.has(pid):  # otherwise the other cluster has ended meanwhile
             raise
 
 
@@ -122,7 +122,7 @@ def _tell(descriptor: int, what: dict[str, object]) -> None:
 
 
 def alive(of: Layout) -> bool:
-    """Whether a supervisor holds the cluster, be it ready or not."""
+    """Whether the cluster's supervisor is running. The cluster need not be ready."""
     try:
         descriptor = os.open(of.folder / "lock", os.O_RDWR)
     except FileNotFoundError:
@@ -144,7 +144,7 @@ def running() -> list[tuple[Layout, int]]:
 
 @contextlib.contextmanager
 def locked() -> Iterator[None]:
-    """Clusters are named, numbered and connected one after another."""
+    """Holds the lock under which clusters are named, numbered and connected."""
     layout.clusters().mkdir(parents=True, exist_ok=True)
     with Path(layout.clusters() / ".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

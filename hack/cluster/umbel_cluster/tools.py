@@ -12,11 +12,11 @@ CHECKOUT = Path(__file__).resolve().parents[3]
 
 
 class ClusterError(Exception):
-    """What is wrong, and what to do about it."""
+    """An error whose text says what is wrong and what to do about it."""
 
 
 def cache() -> Path:
-    """What is kept between clusters and between checkouts."""
+    """Returns the cache folder that all clusters and checkouts share."""
     home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
     return Path(os.environ.get("UMBEL_CACHE") or Path(home) / "umbel")
 
@@ -41,7 +41,7 @@ def kubernetes(program: str) -> str:
 
 
 def installed(program: str) -> str:
-    """A program of the distribution; those of root are found by everybody."""
+    """Finds an installed program. It also looks in sbin, which an ordinary user's PATH may lack."""
     found = shutil.which(program, path=os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin")
     if found is None:
         raise ClusterError(f"{program} is not installed: run hack/setup cluster")

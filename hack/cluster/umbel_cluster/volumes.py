@@ -87,4 +87,4 @@ def _for_ever(client: Client, path: str, act: Callable[[dict[str, Any]], None]) 
     while True:
         for found in client.follow(path):
             act(found)
-        time.sleep(0.5)  # the API server is away
+        time.sleep(0.5)  # the API server is down

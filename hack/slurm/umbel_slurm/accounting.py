@@ -1,4 +1,4 @@
-"""What a site remembers of its jobs: slurmdbd, and the database that it writes to, of this site alone."""
+"""A site's job accounting: its own slurmdbd and database."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _data(of: Layout) -> Path:
 
 
 def _database(of: Layout) -> list[str]:
-    """Small, and quick rather than safe."""
+    """Returns the database's command, with options for small size and speed rather than durability."""
     innodb = {"log-file-size": "4M", "buffer-pool-size": "16M", "flush-log-at-trx-commit": "0"}
     words = [f"--innodb-{name}={value}" for name, value in innodb.items()]
     return [program(DATABASE), "--no-defaults", f"--user={of.user}", f"--datadir={_data(of)}", *words]

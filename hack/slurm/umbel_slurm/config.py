@@ -1,4 +1,4 @@
-"""The configuration of one site. Pure."""
+"""Pure functions that make the configuration of one site."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from pathlib import Path
 
 GRACE_SECONDS = 10  # the time that a preempted job has to end
 KILL_SECONDS = 5  # between TERM and KILL otherwise
-SILENCE_SECONDS = 10  # until a node that does not answer is down
+SILENCE_SECONDS = 10  # a node counts as down after this long without an answer
 DEVICES = ("/dev/null", "/dev/zero")  # stand for a node's GPUs: every machine has them, and nobody can break them
 
 
 @dataclass(frozen=True)
 class Layout:
-    """``cluster``: unlike that of every other site of the machine, as it marks what runs there. ``accounting``: the
-    ports of slurmdbd and of its database; none: nothing is remembered. ``gpus``: GPUs per node, two at most.
-    ``forget_seconds``: how long the controller knows of a job that has ended."""
+    """``cluster``: a name that is unique on this machine, because it marks the site's processes. ``accounting``: the
+    ports of slurmdbd and of its database; None turns accounting off. ``gpus``: GPUs per node, two at most.
+    ``forget_seconds``: how long the controller knows of a job that has ended.
+    """
 
     cluster: str
     folder: Path
@@ -43,7 +44,9 @@ class Layout:
 
 
 def slurm_conf(of: Layout) -> str:
-    """Jobs of the partitions ``fl`` and ``spare`` give way to those of ``hi``: are requeued, or end."""
+    """Returns slurm.conf. Jobs in partition ``hi`` preempt those in ``fl`` and ``spare``, which are requeued or
+    ended.
+    """
     d = of.folder
     gpus = f" Gres=gpu:{of.gpus}" if of.gpus else ""
     nodes = "".join(

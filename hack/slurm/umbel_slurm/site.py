@@ -1,4 +1,4 @@
-"""A site as its users hold it: `running`, and what can be done with one in between."""
+"""The public interface of a site: `running`, and the operations on a running site."""
 
 from __future__ import annotations
 
@@ -26,9 +26,12 @@ MUNGE = "munged"
 
 
 class Site:
-    """``name``: short; ``nodes``: how many slurmd; ``within``: words before every command, for a site in a network
-    namespace of its own. They have to become the command itself, as `nsenter` does. ``accounting``: it has some.
-    ``more``: other fields of the layout."""
+    """One Slurm site.
+
+    ``name``: has to be short. ``nodes``: the number of slurmd daemons. ``within``: a prefix for every command, if the
+    site has its own network namespace; it has to exec the command, as `nsenter` does. ``accounting``: whether the site
+    keeps job accounting. ``more``: other fields of the layout.
+    """
 
     def __init__(
         self, name: str, nodes: int = 1, *, within: Sequence[str] = (), accounting: bool = False, **more: Any
@@ -55,7 +58,7 @@ class Site:
         self.await_nodes(*self.nodes)
 
     def stop(self) -> None:
-        """Ends everything that runs there, by id, and removes the folder."""
+        """Ends all of the site's processes by PID, and removes its folder."""
         try:
             for name in (*self.nodes, CONTROLLER):
                 self._daemons.stop(name, signal.SIGKILL)
@@ -68,7 +71,7 @@ class Site:
     # ---- faults
 
     def start_daemon(self, name: str) -> None:
-        """One of the services, or a node. Returns when it answers; a node, when it is started."""
+        """Starts a service and waits until it answers, or starts a node without waiting."""
         self._daemons.start(name)
         if name == MUNGE:
             self._settle(name, self.layout.munge_socket.exists)
@@ -80,11 +83,11 @@ class Site:
             self._settle(name, self.answers)
 
     def stop_daemon(self, name: str, signum: int = signal.SIGTERM) -> None:
-        """The daemon alone; the jobs' processes go on."""
+        """Stops only the daemon. The jobs' processes keep running."""
         self._daemons.stop(name, signum)
 
     def lose_node(self, node: str) -> None:
-        """As a power cut does it: the daemon and all that it runs, at once."""
+        """Kills a node's daemon and all its processes at once, like a power cut."""
         process = self._daemons.running[node]
         steps = marked(f"{self._mark}={node}") - {process.pid}
         kill(descendants({process.pid, *steps}))
@@ -94,7 +97,7 @@ class Site:
     # ---- commands
 
     def run(self, command: str, *arguments: str, input: str | None = None) -> str:
-        """What it prints. Raises SlurmError."""
+        """Runs a command and returns its output. Raises SlurmError."""
         done = subprocess.run(
             [*self._within, program(command), *arguments],
             input=input,
@@ -113,7 +116,7 @@ class Site:
         return False
 
     def remembers(self) -> bool:
-        """Whether the accounting answers, which knows this cluster then."""
+        """Tries to register this cluster with the accounting. Returns whether it is registered."""
         with contextlib.suppress(SlurmError):
             self.run("sacctmgr", "--immediate", "--quiet", "add", "cluster", self.layout.cluster)
         with contextlib.suppress(SlurmError):
@@ -180,7 +183,7 @@ class Site:
         until(settled, f"{name} ready")
 
     def _nothing_left(self) -> bool:
-        """Kills what is there; whether it was nothing. A slurmstepd has the environment of its slurmd."""
+        """Kills leftover processes, and returns True if there were none. A slurmstepd has its slurmd's environment."""
         daemons = {process.pid for process in self._daemons.running.values()}
         started = {pid for name in (CONTROLLER, *self.nodes) for pid in marked(f"{self._mark}={name}")} - daemons
         left = descendants(started) | marked(f"SLURM_CLUSTER_NAME={self.layout.cluster}")
@@ -191,7 +194,7 @@ class Site:
 
 @contextlib.contextmanager
 def running(name: str, nodes: int = 1, **how: Any) -> Iterator[Site]:
-    """``how``: as `Site` takes it."""
+    """Yields a running site. ``how``: further arguments of `Site`."""
     site = Site(name, nodes, **how)
     try:
         site.start()
