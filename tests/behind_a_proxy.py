@@ -1,4 +1,4 @@
-"""A network namespace of the test's own, out of which a proxy is the only way. Needs root, on Linux."""
+"""A network namespace for a test, whose only way out is a proxy. Needs root and Linux."""
 
 from __future__ import annotations
 
@@ -18,14 +18,15 @@ URL = f"http://127.0.0.1:{PORT}"
 
 
 class Inside:
-    """``hosts``: names with ports, and the addresses of this machine where the proxy finds them: it is their name
-    service too. ``asked``: what the proxy was asked for."""
+    """``hosts``: maps ``name:port`` to the local address that the proxy connects to, in place of DNS. ``asked``: the
+    targets that callers have requested.
+    """
 
     def __init__(self, hosts: Mapping[str, tuple[str, int]]) -> None:
         self.hosts = dict(hosts)
         self.asked: list[str] = []
         self._made: list[Any] = []
-        thread = threading.Thread(target=self._make)  # its own namespace is the thread's alone
+        thread = threading.Thread(target=self._make)  # only this thread enters the new namespace
         thread.start()
         thread.join()
         self.namespace, self.listening = self._made
@@ -37,7 +38,7 @@ class Inside:
         self._made = [os.open("/proc/thread-self/ns/net", os.O_RDONLY), socket.create_server(("127.0.0.1", PORT))]
 
     def command(self, *words: Any) -> list[str]:
-        """The same, run in the namespace."""
+        """Wraps a command to run in the namespace."""
         return ["nsenter", f"--net=/proc/{os.getpid()}/fd/{self.namespace}", "--", *map(str, words)]
 
     def run(self, words: Sequence[Any], **environment: str) -> subprocess.CompletedProcess[str]:
@@ -45,7 +46,7 @@ class Inside:
         return subprocess.run(self.command(*words), env=whole, capture_output=True, text=True, timeout=60)
 
     async def serve(self, began: threading.Event) -> None:
-        """Until `stop`."""
+        """Serves until `stop` is called."""
         self._loop, self._stopped = asyncio.get_running_loop(), asyncio.Event()
         async with await asyncio.start_server(self._connect, sock=self.listening):
             began.set()
@@ -58,12 +59,12 @@ class Inside:
         made = [writer]
         try:
             await self._relay(reader, made)
-        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):  # the last one from `stop`
+        except (OSError, asyncio.IncompleteReadError, asyncio.CancelledError):  # `stop` cancels
             for each in made:
                 each.transport.abort()
 
     async def _relay(self, reader: asyncio.StreamReader, made: list[asyncio.StreamWriter]) -> None:
-        """``made``: the caller's connection, to which the one that leads on is added."""
+        """``made``: holds the caller's connection. The connection to the target is appended."""
         (writer,) = made
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
         verb, target, _ = head.split("\r\n")[0].split()

@@ -1,5 +1,6 @@
-"""The commands of `umbel` without a process for each: starting one takes more of the processors than most of them do.
-What is meant to be tried as a program, or to run beside the test, is started as one."""
+"""Runs `umbel` commands in the test's process, because starting a process costs more CPU than most commands do. A test
+starts a real process only to test the program itself, or to run a command in the background.
+"""
 
 from __future__ import annotations
 

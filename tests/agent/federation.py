@@ -32,7 +32,7 @@ DIGITS = ROOT / "examples/digits"
 APP_PATH = [str(DIGITS), str(TROUBLED)]
 IMAGE = "registry.example.org/acme/example@sha256:" + "0" * 64
 PATIENCE = 180.0
-# A job that goes on while something happens to its silos. It leaves the processors to that.
+# A job that keeps running while a test disturbs its silos. It uses little CPU.
 ENDLESS: dict[str, Any] = {
     "app": {"client": "troubled:app"},
     "rounds": {"total": 100_000, "timeoutSeconds": 300},
@@ -54,7 +54,7 @@ def until(true: Callable[[], T | None], what: str, told: Callable[[], str] = lam
 
 @dataclass
 class Agent:
-    """One silo's agent. ``options``: for `umbel agent run`. ``within``: a command that becomes the agent's command."""
+    """One silo's agent. ``options``: for `umbel agent run`. ``within``: a prefix that execs the agent's command."""
 
     silo: str
     folder: Path
@@ -77,7 +77,7 @@ class Agent:
             self.process = subprocess.Popen([*self.within, *map(str, command)], stderr=log, env=environment)
 
     def ask(self, *words: str) -> str:
-        """What another command of the silo's administrator prints."""
+        """Runs an `umbel agent` subcommand as the silo's administrator, and returns its output."""
         where = ["--site", self.folder / "site.yaml", "--state-dir", self.state_dir]
         backend = [option for option in self.options if option.startswith("--backend")]
         command = [*self.within, *map(str, (UMBEL, "agent", *words, *where, *backend))]
@@ -199,7 +199,7 @@ class Federation:
         return agent
 
     def ask(self, silo: str, **spec: Any) -> None:
-        """The FederatedClient; ``spec`` replaces whole fields."""
+        """Writes the silo's FederatedClient. ``spec`` replaces whole fields."""
         manifest = self.manifest()["spec"]
         entry = next(s for s in manifest["silos"] if s["name"] == silo)
         whole = {
@@ -313,7 +313,7 @@ def process_site() -> Object:
 def federation(
     api: Api, folder: Path, silos: list[str], *, example: Path = DIGITS, **spec: Any
 ) -> Iterator[Federation]:
-    """Ends everything of the job afterwards."""
+    """Yields a federation, and ends all parts of its job afterwards."""
     install(api, [])
     found = Federation(api, folder, silos, example=example, **spec)
     try:

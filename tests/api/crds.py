@@ -15,7 +15,7 @@ from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError
 
 CRDS = Path(__file__).parents[2] / "crds"
-# `--for=condition` fails on one that has no status yet.
+# `--for=condition` fails on a definition that has no status yet.
 ESTABLISHED = '--for=jsonpath={.status.conditions[?(@.type=="Established")].status}=True'
 SORTS = ("Invalid value", "Forbidden", "Required value", "Unsupported value")
 OLDER = r'(?<=: )"(object|array|string)": |map\[string\]interface {}'  # older versions insert the types of values too
@@ -23,7 +23,7 @@ OLDER = r'(?<=: )"(object|array|string)": |map\[string\]interface {}'  # older v
 
 @functools.cache
 def applied(api: Api) -> Api:
-    """Once for each API server: no test changes them."""
+    """Applies the definitions once per API server, since no test changes them."""
     api.kubectl("apply", "--server-side", "--force-conflicts", "-f", str(CRDS))
     api.kubectl("wait", ESTABLISHED, "--timeout=30s", "-f", str(CRDS))
     for seconds_left in range(30, -1, -1):  # names and documentation are there a little later

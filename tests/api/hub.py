@@ -70,7 +70,7 @@ def manifest(name: str, silos: list[str], namespace: str = "default", **spec: An
 
 
 def install(api: Api, silos: list[str]) -> None:
-    """Keeps what exists."""
+    """Installs the hub and adds the silos that do not exist yet."""
     _install_hub(api)
     for silo in silos:
         if not api.client.find(f"{rest.UMBEL}/silos/{silo}"):
@@ -79,7 +79,7 @@ def install(api: Api, silos: list[str]) -> None:
 
 @functools.cache
 def _install_hub(api: Api) -> None:
-    """Once for each API server: no test takes the kinds or the operator's account away again."""
+    """Runs once per API server, since no test removes the CRDs or the operator's account."""
     api.kubectl("apply", "--server-side", "-f", str(ROOT / "crds"))
     api.kubectl("apply", "--server-side", "-f", "-", input=charts.account(charts.HUB, "umbel-system"))
     for kind in ("federatedjobs", "federatedclients", "silos"):
@@ -91,7 +91,7 @@ def gateways(api: Api) -> None:
     kinds = ("gateways", "tlsroutes")
     for kind in kinds:
         text = (tools.built("gateway-api") / f"gateway.networking.k8s.io_{kind}.yaml").read_text()
-        if tools.oldest():  # whose rules do not know isIP, and which had a Gateway API without it
+        if tools.oldest():  # its CEL has no isIP, and the Gateway API of its time did not use it
             text = text.replace("!isIP(h)", "true")
         api.kubectl("apply", "--server-side", "-f", "-", input=text)
     names = [f"crd/{kind}.gateway.networking.k8s.io" for kind in kinds]
@@ -106,8 +106,9 @@ def until(
     every: float = 0.25,
     anew: Callable[[], object] = lambda: None,
 ) -> Any:
-    """Waits for a condition. A look may start a program, so at most half of the time is spent on looks. The time begins
-    anew whenever the value of ``anew`` has changed."""
+    """Polls a condition. A poll may start a program, so polls take at most half of the time. The timeout restarts
+    whenever the value of ``anew`` changes.
+    """
     end, before = time.monotonic() + seconds, anew()
     while (looked := time.monotonic()) < end:
         if found := true():
@@ -119,7 +120,7 @@ def until(
 
 
 def beat(client: rest.Client, lease: dict[str, Any]) -> None:
-    """Writes the heartbeat of a silo's agent. It is no matter if one is not heard."""
+    """Writes the heartbeat of a silo's agent. A failed write is ignored."""
     leases = f"/apis/coordination.k8s.io/v1/namespaces/{lease['metadata']['namespace']}/leases"
     if client.status("PATCH", f"{leases}/{lease['metadata']['name']}", lease) == 404:
         client.status("POST", leases, lease)

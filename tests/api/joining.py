@@ -167,7 +167,7 @@ def fresh(bundle: Path) -> HubMembership:
 
 
 def joined(bundle: Path, **changes: str) -> HubMembership:
-    """Joins with the agent's own code. ``changes``: to the bundle."""
+    """Joins with the agent's own code. ``changes``: override fields of the bundle."""
     given = dataclasses.replace(joining.read_bundle(bundle), **changes)
     return asyncio.run(client.join(decisions.decide(None, given, None), given.token, time.time()))
 

@@ -60,7 +60,8 @@ class Played:
         self._epoch = epoch
         self._rounds = rounds
         self._phase = "Training"
-        self.told: Callable[[], None] = lambda: None  # called once, when it was, and before its caller hears so
+        # Called once, after the server got its members and before it answers.
+        self.told: Callable[[], None] = lambda: None
         self.members: frozenset[str] = frozenset()
         self.total = 0
         self._files = self._credentials(folder)
@@ -68,7 +69,7 @@ class Played:
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._ready = threading.Event()
 
-    # ---- what happens to it
+    # ---- starting and ending
 
     def start(self) -> None:
         """Starts the server's container."""
@@ -95,7 +96,7 @@ class Played:
             self._stop()
             self._thread.join(20)
 
-    # ---- as the operator finds it
+    # ---- what the operator sees
 
     def status(self) -> dict[str, Any]:
         history = [record(number, self._silos) for number in range(1, self._rounds + 1)]
@@ -132,7 +133,7 @@ class Played:
         self._ready.set()
         await stop.wait()
         await endpoint.stop()
-        # TLS has both sides say goodbye; a loop that ends before leaves the socket open. One file is the loop's own.
+        # Wait for the TLS shutdown, or the socket stays open. One of the files belongs to the loop itself.
         while len(selector.get_map()) > 1:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 

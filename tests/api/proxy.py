@@ -64,7 +64,7 @@ class Proxy:
     def __init__(self, server: str, context: ssl.SSLContext) -> None:
         self.calls: list[str] = []
         self.answers: list[tuple[str, int]] = []  # path fragment → status to answer once instead
-        self.too_old = 0  # so many watches are answered that they would go on from too long ago
+        self.too_old = 0  # this many watches are told that their resource version is too old
         self.not_let_in = ""  # the next watch whose path holds this is answered 401
         self.cuts: tuple[Cut, ...] = ()
         self.held: list[str] = []

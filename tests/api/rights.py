@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-Right = tuple[str, str, str, str]  # API group, resource with its subresource, verb, name; a granted one's: "" for any
+Right = tuple[str, str, str, str]  # API group, resource/subresource, verb, name ("" grants any name)
 FIXED = {"umbel-agent", "umbel-operator", "umbel-ca", "umbel-join"}  # names that are the same in every hub
 
 

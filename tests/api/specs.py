@@ -255,7 +255,7 @@ def put(spec: Spec, path: tuple[str, ...], chosen: Any) -> None:
     for step in parents:
         at = at.setdefault(step, {})
         if not isinstance(at, dict):
-            return  # something wrong is there already
+            return  # the parent already has an invalid value
     at[last] = chosen
 
 

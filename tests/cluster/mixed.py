@@ -32,7 +32,7 @@ RUNTIME: dict[str, Any] = {
     "environment": {"OMP_NUM_THREADS": "1"},
 }
 DIGITS = {"epochs": 20, "batchSize": 16, "learningRate": 0.1, "hidden": 32}
-SLURM = {"partition": "spare", "timeLimitSeconds": 1200, "termSeconds": 30}  # where jobs give way to those of `hi`
+SLURM = {"partition": "spare", "timeLimitSeconds": 1200, "termSeconds": 30}  # jobs in `hi` preempt these
 
 
 @dataclass
@@ -85,16 +85,16 @@ class Silo:
         return [line.split()[0] for line in listed if line.split()[1].startswith(f"umbel-{self.name}-")]
 
     def log(self, of: Job) -> str:
-        """What its client says of the job."""
+        """Returns the log of the job's client."""
         return (self.folder(of) / "client.log").read_text()
 
     def folder(self, of: Job) -> Path:
-        """Where it keeps what is of the job."""
+        """Returns the folder in which the silo keeps the job's files."""
         (found,) = (self.state / "clients").glob(f"*-{of.uid}")
         return found
 
     def idle(self) -> bool:
-        """Nothing runs or waits to run for any job."""
+        """Whether no client of any job is running or queued."""
         return not self.clients() and not (self.slurm and self.queue())
 
 
@@ -113,7 +113,7 @@ class Mixed:
             silo.start()
 
     def stop(self) -> None:
-        """The hub is left as it was found, and the machine too."""
+        """Leaves the hub and the machine as they were found."""
         for name, silo in self.silos.items():
             until(silo.idle, f"{name}'s clients to end", PATIENCE)
             if self.federation.hub.kubectl("get", "silo", name, "--ignore-not-found", "-o", "name").strip():
@@ -124,7 +124,9 @@ class Mixed:
 
     @contextlib.contextmanager
     def job(self, name: str, members: Sequence[str] = SILOS, app: Object | None = None) -> Iterator[Job]:
-        """For as long as the test wants. ``app``: what trains; if None, rounds take six seconds, and hardly any CPU."""
+        """Yields a job that runs until the test ends it. Without ``app``, rounds take six seconds and hardly any
+        CPU.
+        """
         silos = [{"name": silo, "dataset": DATASETS[silo]} for silo in members]
         rounds = {"total": 100_000, "quorum": 3, "gatherSeconds": 5, "timeoutSeconds": 120}
         slow = {"image": images.reference(TROUBLED), "client": "troubled:app", "config": {"steps": 60}}

@@ -36,7 +36,7 @@ def build_cpp(folder: Path) -> Path:
 
 
 def build(folder: Path) -> Path:
-    """The client with the compiler's checks of memory and arithmetic built in."""
+    """Builds the client with the compiler's memory and arithmetic sanitizers."""
     source = shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("*.o", "umbel-client"))
     done = subprocess.run(["make", "checked"], cwd=source, capture_output=True, text=True, timeout=PATIENCE)
     assert done.returncode == 0, f"hack/setup dev installs what it takes to build this:\n{done.stderr}"
@@ -71,7 +71,7 @@ class Federation:
         self._authority.issue(folder / "server/tls", pki.server_id("umbel.local", "default", "c-client"), [NAME])
 
     def start(self, name: str, *command: str | Path) -> subprocess.Popen[bytes]:
-        """Its output goes to ``<name>/log``."""
+        """Starts a process whose output goes to ``<name>/log``."""
         (self.folder / name).mkdir(exist_ok=True)
         with (self.folder / name / "log").open("wb") as log:
             process = subprocess.Popen(
@@ -94,7 +94,7 @@ class Federation:
         )
 
     def addresses(self) -> list[str]:
-        """Of gRPC and of HTTP, once the server listens."""
+        """Waits until the server listens, and returns its gRPC and HTTP addresses."""
         end = time.monotonic() + PATIENCE
         while not (self.folder / "endpoints.json").exists():
             assert time.monotonic() < end, self.said("server")
@@ -107,10 +107,10 @@ class Federation:
         return self.folder / silo / "tls"
 
     def strange_identity(self, silo: str) -> Path:
-        """The right name, signed by an authority that the server does not know."""
+        """Makes credentials with the right name, signed by an authority that the server does not know."""
         folder = self.folder / "stranger"
         pki.Authority.create(folder / "ca").issue(folder / "tls", pki.silo_id("umbel.local", silo))
-        (folder / "tls/ca.crt").write_bytes(self._authority.bundle)  # it does know the server
+        (folder / "tls/ca.crt").write_bytes(self._authority.bundle)  # the client still trusts the server
         return folder / "tls"
 
     def python(self, silo: str, dataset: str, address: str) -> subprocess.Popen[bytes]:
@@ -130,7 +130,7 @@ class Federation:
         )
 
     def devices(self, program: Path, address: str, pool: str, count: int) -> None:
-        """They have the same key, and the names ``device-0`` and so on."""
+        """Starts devices that share one key and are named ``device-0`` and so on."""
         self._authority.issue(self.folder / pool, pki.pool_id("umbel.local", pool))
         for name in (f"device-{number}" for number in range(count)):
             self.start(
@@ -154,10 +154,10 @@ class Federation:
         return (self.folder / name / "log").read_text()
 
     def until(self, device: subprocess.Popen[bytes], words: str) -> None:
-        """Wait until the device says so."""
+        """Waits until the device's log contains ``words``."""
 
         def heard() -> bool:
-            runs = device.poll() is None  # asked first, since its last words count
+            runs = device.poll() is None  # poll before reading the log, so that its last lines are not missed
             found = words in self.said("device")
             assert found or runs, self.said("device")
             return found
@@ -169,7 +169,7 @@ class Federation:
         return [json.loads(line) for line in (self.folder / "server/state/history.jsonl").read_text().splitlines()]
 
     def wait(self) -> list[int]:
-        """Everybody's exit status, in the order in which they were started."""
+        """Returns the exit codes of all processes, in the order in which they were started."""
         return [process.wait(PATIENCE) for process in self._running]
 
     def end(self) -> None:

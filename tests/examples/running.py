@@ -39,7 +39,7 @@ class Run:
 
     @property
     def accuracy(self) -> list[float]:
-        """Released by evaluation, round by round."""
+        """The released evaluation accuracy of each round."""
         return [record["evaluate"]["accuracy"] for record in self.committed]
 
     @property
@@ -63,12 +63,12 @@ def with_silos(job: Path, *datasets: str) -> None:
 
 
 def umbel(*arguments: str | Path, cwd: Path = ROOT) -> tuple[int, str]:
-    """(exit code, everything it printed) of one command line."""
+    """Runs one command, and returns its exit code and all its output."""
     return execute([UMBEL, *arguments], cwd)
 
 
 def execute(command: list[str | Path], cwd: Path) -> tuple[int, str]:
-    """Whatever ends this, a timeout too, kills the command; and what `umbel run` has started ends with it."""
+    """Runs a command and kills it on any exception or timeout. The children of `umbel run` end with it."""
     ended = subprocess.run(
         list(map(str, command)),
         cwd=cwd,

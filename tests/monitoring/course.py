@@ -1,6 +1,6 @@
 """One job's whole course under a real operator and a real Prometheus, with faults on the way.
 
-What happens is made to happen, and waited for until Prometheus has seen it.
+Each step causes an event, and waits until Prometheus has seen it.
 """
 
 from __future__ import annotations
@@ -47,8 +47,9 @@ SHORTER = {
 
 @dataclass
 class Scene:
-    """``middle``: a moment at which a round trained and others had been released; ``late``: one in the last round, when
-    everything had happened to the job that is going to. ``fired``: alerts, in order."""
+    """``middle``: a moment at which a round trained and others had been released; ``late``: one in the last round,
+    after all of the job's faults. ``fired``: alerts, in order.
+    """
 
     prometheus: Prometheus
     start: float
@@ -65,7 +66,7 @@ class Scene:
 
 
 def from_the_chart(values: Mapping[str, Any], folder: Path) -> dict[str, Any]:
-    """The rules that Helm makes of ``values``, as they stand beneath `alerts` of the chart."""
+    """Returns the rules that Helm renders with ``values`` as the chart's `alerts`."""
     path = folder / "alerts.json"  # which is YAML too
     path.write_text(json.dumps({"alerts": values, "prometheusRule": {"enabled": True}}))
     (found,) = charts.rendered(charts.HUB, f"--values={path}", "--show-only=templates/prometheusrule.yaml")
@@ -74,7 +75,7 @@ def from_the_chart(values: Mapping[str, Any], folder: Path) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def played(folder: Path) -> Iterator[Scene]:
-    """When the job has ended; Prometheus can be asked for as long as the block lasts."""
+    """Plays the job to its end. Prometheus can be queried until the block ends."""
     with prometheuses.running(folder / "prometheus", from_the_chart(SHORTER, folder)) as prometheus:
         scene = Scene(prometheus, time.time())
         with processes() as started, hubs.running(folder / "hub", started, SILOS) as hub:
@@ -171,7 +172,7 @@ def _abandoned(scene: Scene, job: hubs.Job) -> None:
 
 
 def _hanging(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
-    """A job whose rule does not end, past the deadline of its round, with no checkpoint written; and then it does."""
+    """Hangs a job's strategy until the alerts for a missed deadline and an old checkpoint fire, then lets it go on."""
     spec = {"rounds": {"total": 1, "timeoutSeconds": 10}, "evaluation": {"everyRounds": 0}}
     job = hubs.Job(hub, _job("hanging", strategy={"name": "hanging:Hanging"}, **spec), folder / "hanging")
     job.control.order("step", "hold")
@@ -185,8 +186,7 @@ def _hanging(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
 
 
 def _away(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
-    """Agents that are silent, a job whose server cannot start, and then an API server that is away while a job goes
-    on."""
+    """Plays three outages: silent agents, a server that cannot start, and an API server that is down during a job."""
     going = hubs.Job(hub, _job("going", rounds={"total": 1, "timeoutSeconds": 600}), folder / "going")
     going.control.order("fit.1", "hold")
     going.start_server()
@@ -204,6 +204,6 @@ def _away(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
 
 
 def text(address: str) -> bytes:
-    """What a process says of itself."""
+    """Returns the text of a process's /metrics."""
     with urllib.request.urlopen(f"http://{address}/metrics", timeout=30) as answer:
         return bytes(answer.read())

@@ -1,7 +1,7 @@
-"""A hub without a kubelet: a real API server and operator, and what nodes and agents would do is done here, with the
-real server and client processes.
+"""A hub without a kubelet: the API server and the operator are real. This module does the work of nodes and agents,
+with real server and client processes.
 
-Services have addresses of loopback, so that what the operator dials is where the server listens.
+Services have loopback addresses, so that the operator reaches the server.
 """
 
 from __future__ import annotations
@@ -73,7 +73,6 @@ class Hub:
         return self.client.listed(f"{GROUPS.get(kind, CORE)}/{kind}", f"{names.JOB}={job}")
 
     def start_operator(self) -> subprocess.Popen[str]:
-        """Returns once it has its own numbers."""
         arguments = ["hub", "run", "--kubeconfig", self.kubeconfig, "--http", self.plain]
         return self.processes.start(arguments, program=(UMBEL,), output=self.folder / "operator.log")
 
@@ -82,7 +81,7 @@ class Hub:
 
     @contextlib.contextmanager
     def without_api(self) -> Iterator[None]:
-        """The API server is away for as long as the block lasts."""
+        """Stops the API server for the duration of the block."""
         self.agents()
         self._components.stop("apiserver", signal.SIGKILL)
         try:
@@ -93,7 +92,7 @@ class Hub:
     # ---- what an agent does
 
     def agents(self, *silos: str) -> None:
-        """These, and no others, report that they are alive."""
+        """Makes only these silos' agents send heartbeats."""
         self._beating = set(silos)
 
     def _beat(self) -> None:

@@ -1,4 +1,4 @@
-"""A server that holds updates while idle. There is none: what a real one says is served with two numbers changed."""
+"""Fakes a server that holds updates while idle, by serving a real server's metrics with two numbers changed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HELD = re.compile(rb"^(fl_server_update_buffer_bytes\{.*\}) .*$", re.MULTILINE)
 
 @contextmanager
 def leaking(metrics: bytes, job: str) -> Iterator[str]:
-    """``metrics``: what the server of ``job`` said; where it is to be scraped from, for as long as the block lasts."""
+    """Yields the address to scrape. ``metrics``: the real metrics of ``job``'s server."""
     text = metrics.replace(f'fl_job="{job}"'.encode(), f'fl_job="{JOB}"'.encode())
     for pattern, value in ((IDLE, b"1"), (HELD, b"4096")):
         text, found = pattern.subn(rb"\1 " + value, text)

@@ -25,7 +25,7 @@ class Asked:
 
     @property
     def said(self) -> str:
-        """Without the page: most panels of the one are on the other."""
+        """The query's name without its page, since the two pages share most panels."""
         return f"{self.panel} {self.letter}"
 
     def __str__(self) -> str:
@@ -38,7 +38,7 @@ def read(path: Path) -> dict[str, Any]:
 
 
 def panels(page: dict[str, Any]) -> list[dict[str, Any]]:
-    """Those that show something."""
+    """Returns the page's panels, without the row headers."""
     return [panel for panel in page["panels"] if panel["type"] != "row"]
 
 
@@ -51,7 +51,7 @@ def queries(page: dict[str, Any]) -> Iterator[Asked]:
 
 
 CLOCK = re.compile(r"time\(\) - | - time\(\)")
-# What has an end that stands: nothing but the clock moves in them.
+# These queries count down to a fixed time, so only the clock changes their values.
 ENDS = {
     *("First certificate ends in A", "First certificate ends in B", "Certificates end in A", "Authority ends in A"),
     *("Job's deadline in A", "Jobs D"),
@@ -73,7 +73,7 @@ def values_of_variables(page: dict[str, Any]) -> Iterator[tuple[str, str, str]]:
 
 
 def substituted(text: str, **variables: str) -> str:
-    """As Grafana does before it asks: every variable must have a value."""
+    """Substitutes variables as Grafana does before a query. Every variable must have a value."""
     for name, value in variables.items():
         text = text.replace(f"${name}", value)
     assert "$" not in text, f"a variable without a value: {text}"

@@ -59,7 +59,7 @@ class Prometheus:
         return [(entry["metric"], _points(entry["values"])) for entry in data["result"]]
 
     def moves(self, expr: str, start: float, end: float) -> bool:
-        """Whether, between two moments at which it shows something at all, it shows something else."""
+        """Whether the expression's result changes during the interval. Moments without data are ignored."""
         shown: dict[float, set[tuple[object, float]]] = {}
         for labels, points in self.over(expr, start, end):
             for at, value in points:
@@ -72,7 +72,7 @@ class Prometheus:
         return found[0] if found else None
 
     def until(self, expr: str, value: float) -> None:
-        """Returns once it has scraped that."""
+        """Waits until the expression has this value."""
         wait_for(lambda: self.value(expr) == value, f"{expr} to be {value:g}", PATIENCE)
 
     def firing(self, name: str, **labels: str) -> bool:
@@ -94,8 +94,9 @@ def running(
     popen: Callable[..., subprocess.Popen[Any]] = subprocess.Popen,
     reached: Callable[[int], AbstractContextManager[int]] = contextlib.nullcontext,
 ) -> Iterator[Prometheus]:
-    """For as long as the block lasts; everything is in ``folder``. ``popen``: starts it, in another network perhaps;
-    ``reached``: the port of our loopback that leads to a port of its own."""
+    """Runs Prometheus for the duration of the block, with its files in ``folder``. ``popen``: starts it, possibly in
+    another network. ``reached``: maps one of its ports to a port on our loopback.
+    """
     (folder / "targets").mkdir(parents=True)
     (folder / "rules.yaml").write_text(yaml.safe_dump(dict(rules)))
     every = f"{SCRAPE_SECONDS}s"

@@ -1,4 +1,4 @@
-"""Real processes for a test: started, watched by polling conditions, and gone when the test is, also if it failed."""
+"""Starts real processes for a test, polls their state, and kills them when the test ends, even if it fails."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from manifests import job_manifest, silo_entries
 HERE = Path(__file__).parent
 APP = HERE / "app"
 LAUNCHER = HERE / "launcher.py"
-PATIENCE = 60.0  # seconds until a condition that ought to come true is given up
+PATIENCE = 60.0  # seconds to wait for a condition
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ def manifest(silos: Sequence[str] = ("silo-1", "silo-2", "silo-3"), **spec: Any)
 
 
 class Control:
-    """The test's end of what `controlled` and `launcher` obey."""
+    """The control folder, through which a test steers `controlled` and `launcher`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -62,7 +62,7 @@ class Control:
         (self.folder / "do" / place).unlink()
 
     def at(self, silo: str, place: str, round: int) -> int | None:
-        """The process that is, or was, there; None if none has come so far."""
+        """Returns the process that has reached this place; None if none has yet."""
         with contextlib.suppress(FileNotFoundError):
             return int((self.folder / "at" / f"{silo}.{place}.{round}").read_text())
         return None
@@ -72,7 +72,7 @@ class Control:
 
 
 class Processes:
-    """Everything a test has started, and what that has started in turn."""
+    """The processes that a test has started, and their descendants."""
 
     def __init__(self) -> None:
         self._started: list[subprocess.Popen[str]] = []
@@ -106,7 +106,7 @@ class Processes:
         return process
 
     def family(self) -> list[psutil.Process]:
-        """Every process that was started so far, seen now or before, and is alive."""
+        """Returns the living processes among those that were started or seen so far."""
         for process in self._started:
             with contextlib.suppress(psutil.Error):
                 root = psutil.Process(process.pid)
@@ -115,7 +115,7 @@ class Processes:
 
     def end(self) -> None:
         """Kill whatever is left, by id."""
-        for _ in range(2):  # who was being started during the first pass is there in the second
+        for _ in range(2):  # the second pass catches processes that were starting during the first
             for process in self.family():
                 with contextlib.suppress(psutil.Error):
                     process.kill()
@@ -124,7 +124,7 @@ class Processes:
 
 
 def _alive(process: psutil.Process) -> bool:
-    """Running, and still the one that had this id; a zombie is not."""
+    """Whether the process is running. A zombie, or another process that reuses the PID, does not count."""
     with contextlib.suppress(psutil.Error):
         return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
     return False
@@ -148,7 +148,7 @@ class Run:
         launcher: Mapping[str, str] | None = None,
         terminal: int | None = None,
     ) -> Run:
-        """``job`` None: resume. ``launcher``: its settings, to run under it; see there."""
+        """Starts the run, or resumes it if ``job`` is None. ``launcher``: settings for a run under `launcher.py`."""
         if job is None:
             what: tuple[str | Path, ...] = ("--resume", self.path)
         else:
@@ -200,7 +200,7 @@ class Run:
         return json.loads((self.path / "server" / "endpoints.json").read_text())  # type: ignore[no-any-return]
 
     def server(self, not_pid: int = 0) -> psutil.Process:
-        """The server's process, once it is ready; ``not_pid``: of the one before."""
+        """Waits until the server is ready and returns its process. ``not_pid``: an earlier server to ignore."""
 
         def ready() -> psutil.Process | None:
             with contextlib.suppress(OSError, ValueError, psutil.Error):

@@ -85,7 +85,7 @@ def main() -> None:
 
 
 def launch_children() -> None:
-    """Whatever `umbel run` starts as ``-m umbel`` is started as this file, with its pauses as the test wants them."""
+    """Makes `umbel run` start this file in place of ``-m umbel``, with the pauses that the test has set."""
     from umbel.cli.running import restarts, supervisor
 
     if pause := os.environ.get("UMBEL_TEST_PAUSE"):
@@ -166,7 +166,7 @@ def keep_history(path: Path) -> None:
 
 
 def arm(point: str, round: int, number: signal.Signals) -> None:
-    """Send this process the signal at ``point`` of ``round``, unless an earlier one has had it."""
+    """Send this process the signal at ``point`` of ``round``, unless an earlier server already got it there."""
     module, owner, method, when = POINTS[point]
     found = getattr(__import__(f"umbel.server.{module}", fromlist=[owner]), owner)
     original = getattr(found, method)
@@ -195,7 +195,7 @@ def around(original: Callable[..., Any], strike: Callable[[tuple[Any, ...]], Non
 
 
 def fill_disk(limit: int) -> None:
-    """Before each checkpoint: no room if the test says so. The signal that goes with it is Python's to ignore."""
+    """Makes the disk look full before each checkpoint if the test asks for it. Python ignores the resulting SIGXFSZ."""
     from umbel.server.checkpoint import CheckpointStore
 
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)

@@ -1,7 +1,7 @@
-"""A program that stands in for Apptainer: of `exec --containall` it does what becomes of the environment.
+"""A stand-in for Apptainer that imitates only what `exec --containall` does to the environment.
 
-It lets in what APPTAINERENV_ names, gives the image's own PATH (argv has none of it), and becomes the command. Its
-file system is the host's: what is bound is only taken note of.
+It passes on the APPTAINERENV_ variables, sets the image's own PATH (which is not in argv), and execs the command. It
+uses the host's file system, and only records bind mounts.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
-"""Tests on real Slurm sites: one of a single node, one of two that have GPUs. Each worker has its own, for the whole
-session."""
+"""Tests on real Slurm sites: one with a single node, and one with two GPU nodes. Each worker has its own, for the whole
+session.
+"""
 
 from __future__ import annotations
 

@@ -67,8 +67,11 @@ class Federation:
 
 
 def worked(history: list[dict[str, Any]]) -> list[tuple[int, int]]:
-    """Partial and full updates of each committed round. An attempt at the second may have been opened to a client that
-    was about to leave: no update comes, and it does not wait for its deadline."""
+    """Returns the numbers of partial and full updates of each committed round.
+
+    Round 2 may have an abandoned attempt, if it opened for a client that was about to leave. That attempt has no update
+    and must not have waited for its deadline.
+    """
     for record in history:
         if record["outcome"] != "Committed":
             counts = [record[name] for name in ("full", "partial", "timedOut")]

@@ -65,7 +65,7 @@ class GridEngine:
         return done.stdout
 
     def submit(self, folder: Path, *words: str) -> str:
-        """Returns the job's number. ``words``: after `qsub`."""
+        """Returns the job's number. ``words``: the arguments of `qsub`."""
         (number,) = re.findall(r"Your job (\d+) ", self.run("qsub", *words, folder=folder))
         return str(number)
 

@@ -40,13 +40,13 @@ class SlurmUser:
             user.leave()
 
     def leave(self) -> None:
-        """The next test finds the site as this one did."""
+        """Restores the site for the next test."""
         for name in (CONTROLLER, *self.site.nodes):
             self.site.start_daemon(name)
         for job in self.site.run("squeue", "--me", "--noheader", "--format=%A").split():
             self.site.run("scancel", "--quiet", job)
         for node in self.site.nodes:
-            with contextlib.suppress(Exception):  # one that is idle cannot be resumed
+            with contextlib.suppress(Exception):  # an idle node cannot be resumed
                 self.site.run("scontrol", "update", f"NodeName={node}", "State=RESUME")
         self.site.await_nodes(*self.site.nodes)
 
@@ -55,7 +55,7 @@ class SlurmUser:
         return JobOptions(name=name, folder=self.folder, output=self.folder / "output", **(defaults | wishes))
 
     async def submit(self, command: Sequence[str | Path], name: str = "umbel-test", **wishes: Any) -> str:
-        """As the agent does it: the batch script becomes `srun`, which passes signals on."""
+        """Submits a job as the agent does: the batch script execs `srun`, which passes signals on."""
         options = self.options(name, **wishes)
         line = shlex.join(["srun", "--export=ALL", f"--ntasks={options.tasks}", *map(str, command)])
         job = await self.slurm.submit(f"#!/bin/sh\nexec {line}\n", options)
@@ -67,7 +67,7 @@ class SlurmUser:
         return found
 
     def nodes(self, id: str) -> int:
-        """On how many a job runs, or ran."""
+        """Returns the number of nodes on which a job runs or ran."""
         return int(self.site.run("squeue", "--noheader", "--states=all", f"--jobs={id}", "--format=%D"))
 
     async def until(self, id: str, happened: Callable[[BatchJob, JobStatus], bool]) -> tuple[BatchJob, JobStatus]:
@@ -94,7 +94,7 @@ class SlurmUser:
 
 
 def heeding(seconds: float = 0, code: int = 75) -> list[str]:
-    """A command that runs until it is told to end, says so, and does."""
+    """Returns a command that runs until TERM, reports the signal, and exits with ``code`` after ``seconds``."""
     script = f"trap 'echo told to end; sleep {seconds}; exit {code}' TERM; echo up; while :; do sleep 0.1; done"
     return ["sh", "-c", script]
 

@@ -7,9 +7,9 @@ import contextlib
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 
-PIECE_SECONDS = 0.01  # of the line's time: what is handed on at once
-LATE_SECONDS = 0.2  # by which this relay may lag on a busy machine without the line becoming slower
-IDLE_SECONDS = 0.005  # without data: the line had nothing to pass, and what it did not pass is not made up for
+PIECE_SECONDS = 0.01  # data are relayed in pieces that take this long on the line
+LATE_SECONDS = 0.2  # the relay may lag this much on a busy machine without slowing the line
+IDLE_SECONDS = 0.005  # after this long without data the line is idle, and its unused capacity is lost
 
 
 @dataclass(frozen=True)

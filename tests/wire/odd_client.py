@@ -1,5 +1,6 @@
-"""A small client that does one thing wrong, which its first argument names. With "nothing" all is right, as long as
-it need not listen while it sends. The name of a refusal, an answer or a status: it does the opposite of what that asks.
+"""A small client that does one thing wrong, which its first argument names. With "nothing" all is right, as long as it
+need not listen while it sends. Given the name of a refusal, an answer or a status, it does the opposite of what that
+asks.
 
 python odd_client.py WRONG URL NAME TLS_FOLDER
 """
@@ -26,7 +27,7 @@ DEVICE = "" if WRONG == "nameless" else "a1b2c3d4e5f60718"
 
 
 class Digest:
-    """Takes the place of the real one."""
+    """A stand-in for the hash, whose digest is always zero."""
 
     def update(self, data: object) -> None:
         pass
@@ -65,7 +66,7 @@ class Client:
                 self.welcome = message.welcome
                 await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=0 if WRONG == "examples" else 5)))
             elif kind == "task":
-                if WRONG == "declares":  # which is right
+                if WRONG == "declares":  # the protocol allows this
                     await session.send(pb.ClientMessage(declare=pb.Declare(num_examples=7)))
                     await asyncio.sleep(0.2)
                 await self.work(message.task)
@@ -112,7 +113,7 @@ class Client:
     async def deliver(self, header: pb.UpdateHeader) -> None:
         while True:
             self.tries += 1
-            if WRONG == "anew":  # which is right
+            if WRONG == "anew":  # the protocol allows this
                 header.ClearField("offset")
             try:
                 ack = await self.connection.put_update(header, lambda: self.update(header.length))
@@ -145,5 +146,5 @@ if WRONG == "offset":
 if WRONG == "unverified":
     download.Download.verified_digest = lambda _: b""
 if WRONG == "digest":
-    grpc_connection.xxhash = SimpleNamespace(xxh3_128=Digest)  # that of downloads stays
+    grpc_connection.xxhash = SimpleNamespace(xxh3_128=Digest)  # downloads keep the real hash
 asyncio.run(Client().live())

@@ -1,4 +1,4 @@
-"""What grpc.aio's channel is to a member by hand, over HTTP: the same calls, each a request on a connection of its own.
+"""An HTTP replacement for grpc.aio's channel in `speaking.Member`. Each call is a request on its own connection.
 
 A refusal is raised as grpc.aio.AioRpcError with the code that the status stands for, so that one test holds for both.
 """
@@ -57,7 +57,7 @@ class Exchange:
     async def close(self) -> None:
         self._writer.close()
         with contextlib.suppress(OSError):
-            # Who is cancelled here must not cancel what others wait for too.
+            # A cancelled caller must not cancel the future that others also await.
             await asyncio.shield(asyncio.ensure_future(self._writer.wait_closed()))
 
 
@@ -200,7 +200,7 @@ class Upload:
             await self.write(frame)
         if self._exchange is not None:
             await self._exchange.close()
-        return pb.Ack(code=pb.TRY_AGAIN).SerializeToString()  # what a client makes of a line that broke
+        return pb.Ack(code=pb.TRY_AGAIN).SerializeToString()  # how a client treats a broken connection
 
 
 def translated(sent: Sequence[bytes]) -> bytes:

@@ -163,7 +163,7 @@ class Member:
         call = self.upload()
         for frame in sent:
             await call.write(frame)
-        # What is answered now came after them: on one connection, or by the order in which the server reads.
+        # The answer proves that the frames arrived: this call shares their connection, or the server reads it later.
         assert (await self.evaluate(task, 0, {})).reason == pb.BAD_EXAMPLES
         return call
 

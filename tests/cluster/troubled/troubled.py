@@ -12,7 +12,7 @@ import umbel
 
 STEPS, PAUSE = 10, 0.1  # a round takes a second and next to no CPU time, so that a job can go on beside other tests
 EXIT = 7
-GREED = 2**30  # bytes; more than any pod here is to have
+GREED = 2**30  # bytes; above the memory limit of any pod here
 
 
 class Troubled(umbel.Client):
@@ -57,7 +57,7 @@ def measured(parameters):
 
 
 def tried(data):
-    """What the silo's own volume holds, and what became of a write to it."""
+    """Returns the content of a file on the silo's volume, and the result of trying to overwrite it."""
     held = (data / "scan.txt").read_text()
     try:
         (data / "scan.txt").write_text("overwritten")

@@ -1,4 +1,4 @@
-"""A rule of a job's own that does not end."""
+"""A user's strategy that hangs."""
 
 from __future__ import annotations
 

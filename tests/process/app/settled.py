@@ -1,4 +1,4 @@
-"""A client that takes its settings apart, as code does that hands them on, and writes down what it was given."""
+"""A client that takes its settings apart, as code often does to pass them on. It records the settings it received."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def fedavgm(x: Vector, rounds: Rounds, p: Parameters) -> Vector:
 def _adaptive(x: Vector, rounds: Rounds, p: Parameters, second: Sequence[Vector]) -> Vector:
     for t in range(len(rounds)):
         first = sum((1 - p["beta1"]) * p["beta1"] ** (t - s) * _mean(rounds[s]) for s in range(t + 1))
-        if p["biasCorrection"]:  # each moment by itself; tau is that of the corrected second one
+        if p["biasCorrection"]:  # each moment is corrected separately; tau is scaled like the root of the second
             first = first / (1 - p["beta1"] ** (t + 1))
             missing = 1 - p.get("beta2", 0.0) ** (t + 1)
             x = x + p["serverLearningRate"] * first / ((second[t] / missing) ** 0.5 + p["tau"] / missing**0.5)
@@ -75,7 +75,7 @@ def fedyogi(x: Vector, rounds: Rounds, p: Parameters) -> Vector:
 
 
 def _length(steps: int, p: Parameters) -> float:
-    """‖a‖₁, a written out: how much of gradient j is in the local change after all steps."""
+    """Returns ‖a‖₁ as an explicit sum. Entry j of a is the weight of gradient j in the local change after all steps."""
     if p["mu"]:
         return math.fsum((1 - p["mu"] * p["clientLearningRate"]) ** (steps - 1 - j) for j in range(steps))
     return math.fsum(math.fsum(p["momentum"] ** i for i in range(steps - j)) for j in range(steps))

@@ -13,7 +13,7 @@ Bytes = NDArray[np.uint8]
 
 
 class DiskFull(Exception):
-    """A checkpoint could not be written; what was there before still is."""
+    """A checkpoint could not be written. The earlier one is intact."""
 
 
 @dataclass

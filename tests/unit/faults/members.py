@@ -138,7 +138,7 @@ class Member:
         return self._task is task
 
     def _send(self, task: do.SendTask, steps: int, *, poison: bool = False, stubborn: bool = False) -> None:
-        """``stubborn``: whatever has been said meanwhile. An unanswered upload is tried again under its token."""
+        """``stubborn``: send even if the task is outdated. An unanswered upload is retried with the same token."""
         if not (self._is_current(task) or stubborn):
             return
         epoch = self._epoch

@@ -25,7 +25,7 @@ class Taken:
 
 
 def applies_to(job: FederatedJob) -> bool:
-    """Other rules are held to references of their own, elsewhere."""
+    """Whether this oracle covers the strategy. Other strategies are tested against their own references."""
     rule = job.spec.strategy
     return rule.name in ("FedAvg", "FedProx") and rule.parameters.get("serverLearningRate", 1.0) == 1.0
 

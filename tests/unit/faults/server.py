@@ -81,7 +81,7 @@ class SimulatedServer:
     # ---- what members do
 
     def put_update(self, upload: Upload) -> Ack:
-        """As the wire's PutUpdate: token, then values, then the engine."""
+        """Checks the token, then the values, then asks the engine, like the real PutUpdate."""
         before, openings, folds = self._sums.image(), self._openings, self._folds
         ack = self._judge(upload)
         if self._openings > openings:
@@ -164,7 +164,7 @@ class SimulatedServer:
         return bool(self._queue)
 
     def work(self) -> None:
-        """One queued step, and its answer to the engine."""
+        """Runs one queued step, and gives its result to the engine."""
         action, state = self._queue.popleft()
         self._danger()
         match action:

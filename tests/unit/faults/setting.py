@@ -77,7 +77,7 @@ class Sums:
         self._aggregation.fold(update, self._aggregation.admit(facts, action.rescale))
 
     def finish(self, model: Bytes) -> bool:
-        """In place; whether the new model is finite."""
+        """Updates the model in place. Returns whether the new model is finite."""
         return self._aggregation.finish(model, model).finite
 
     def state(self) -> dict[str, NDArray[np.generic]]:

@@ -1,4 +1,4 @@
-"""Watches a simulated job and holds it to what is promised whatever goes wrong.
+"""Watches a simulated job and checks the invariants that must hold under any fault.
 
 I1  no committed round is lost or opened again
 I2  a silo counts 0 or 1 times in a round
@@ -62,7 +62,7 @@ class Witness:
         self._hold(silo in self._taken, "I3", "a member was told that its update counts, and it does not")
 
     def refused(self, before: bytes, after: bytes) -> None:
-        """An upload was answered and did not count: the sums before and after it."""
+        """Checks that a refused upload has left the sums unchanged."""
         self.refusals += 1
         self._hold(before == after, "I4", "a refused update changed the sums")
 
@@ -87,7 +87,7 @@ class Witness:
         self.commits += 1
 
     def written(self, committed: int) -> None:
-        """The state file alone was replaced: it must go with the model beside it."""
+        """Checks that a state file that was replaced alone matches the model beside it."""
         self._hold(committed == self._durable[0], "I1", f"state of {committed} over the model of {self._durable[0]}")
 
     def restarted(self, version: int, model: Bytes, committed: int) -> None:

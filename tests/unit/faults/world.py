@@ -26,7 +26,7 @@ from umbel.rounds import events as ev
 
 A = TypeVar("A")
 INTERRUPTION_SECONDS = 200.0  # between two chances of an interruption
-CRASHES = 25  # at most; so that a job of many rounds still ends
+CRASHES = 25  # the limit, so that a job with many rounds still ends
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class World:
         self._disk = Disk(0, self._setting.initial.copy())
         self._witness = Witness(job, self._setting.down, self._setting.up, self._setting.initial)
         self._everybody = frozenset(s.name for s in job.spec.silos)
-        self._names = self._everybody  # who is on the list now
+        self._names = self._everybody  # the current members
         self._agenda: list[tuple[float, int, Callable[[], object]]] = []
         self._entries = 0
         self._sessions = 0
@@ -87,7 +87,7 @@ class World:
     # ---- the server
 
     def _start(self) -> None:
-        """It hears who belongs to the job a moment later, as after a restart in a cluster."""
+        """Starts a server. It learns the job's members a moment later, as after a restart in a cluster."""
         self._epoch += 1
         self._working, self._tick_at = False, None
         self._server = SimulatedServer(
@@ -119,7 +119,7 @@ class World:
         self._witness.at(self.now, 0, False, False)
 
     def _deliver(self, message: Message) -> None:
-        """After the call that it belongs to, as over a network."""
+        """Delivers a message after the call that caused it has returned, as a network would."""
         if isinstance(message, do.Finish):
             for member in self._members.values():
                 member.receive(message)
@@ -163,7 +163,7 @@ class World:
         self.later(INTERRUPTION_SECONDS, self._interrupt)
 
     def _suspend(self, suspend: bool) -> None:
-        """As the operator does, over and over until the server has heard it."""
+        """Suspends or resumes the job. Resuming is retried until the server receives it, as the operator does."""
 
         def say(server: SimulatedServer) -> bool:
             server.feed(ev.Suspended() if suspend else ev.Resumed())
@@ -177,7 +177,7 @@ class World:
         self._list_members()
 
     def run(self, limit: float) -> Outcome:
-        """Until the job has ended. Raises Violation, also if it has not after ``limit`` virtual seconds."""
+        """Runs until the job ends. Raises Violation, also if it has not ended after ``limit`` virtual seconds."""
         self._start()
         self.later(INTERRUPTION_SECONDS, self._interrupt)
         for member in self._members.values():

@@ -1,4 +1,4 @@
-"""A disk that fails at the nth thing asked of it, and what a crash right there would leave behind."""
+"""A disk that fails at its nth operation, and the files that a crash at that point would leave behind."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def store(directory: Path, uid: str = UID, epoch: int = EPOCH) -> CheckpointStor
 
 
 def save(into: CheckpointStore, round: int) -> None:
-    """A checkpoint in which everything says which round it is of."""
+    """Saves a checkpoint in which every part contains the round's number."""
     into.save(round, model(round), LAYOUT, {"momentum": np.full(4, round, np.float64)}, {"engine": {"round": round}})
 
 
@@ -55,7 +55,7 @@ def load(directory: Path, epoch: int = EPOCH) -> Loaded:
 
 
 def agrees(loaded: Loaded) -> bool:
-    """Whether model, strategy and state are of one and the same round."""
+    """Whether model, strategy and state belong to the same round."""
     round = loaded.info.round
     momentum = loaded.strategy_state["momentum"]
     return bool(

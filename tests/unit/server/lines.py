@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from umbel.server.slow_uploads import RunningUpload, upload_to_end
 
 LENGTH = 1_000_000
-CHECK_SECONDS = 0.5  # as the server looks
+CHECK_SECONDS = 0.5  # how often the server checks the uploads
 RETURN_SECONDS = 0.25  # until a client whose upload was ended is back
 
 
@@ -23,7 +23,7 @@ class Line:
     slow_start: float = 0.0
 
     def seen(self, elapsed: float, left: float) -> RunningUpload:
-        """As the server sees it after ``elapsed`` seconds."""
+        """Returns the upload as the server sees it after ``elapsed`` seconds."""
         part = min(1.0, elapsed / self.seconds)
         if elapsed < self.slow_start:  # it doubles with every round trip
             part *= 2 ** -(10 * (1 - elapsed / self.slow_start))
@@ -33,12 +33,12 @@ class Line:
 def play(
     lines: Sequence[Line], slots: int, timeout: float, known: dict[int, float] | None = None
 ) -> tuple[set[int], int]:
-    """Which silos' uploads were whole at the deadline, and how often one was ended.
+    """Returns the silos whose uploads were complete at the deadline, and how often an upload was ended.
 
-    ``known``: the seconds that each took in earlier rounds; those of this one are put in.
+    ``known``: each silo's upload time in earlier rounds. This round's times are added to it.
     """
     queue = [(False, line.ready, silo) for silo, line in enumerate(lines)]
-    running: dict[int, float] = {}  # since when
+    running: dict[int, float] = {}  # start times, by silo
     known = {} if known is None else known
     done: dict[int, float] = {}
     now, ended = 0.0, 0
@@ -68,7 +68,7 @@ def play(
 
 
 def most(lines: Sequence[Line], slots: int, timeout: float) -> int:
-    """No order of uploads has more whole in time: the shortest ones, as if their time could be split over the slots."""
+    """Returns an upper bound on the uploads that finish in time: the shortest ones, split freely over the slots."""
     total, count = 0.0, 0
     for seconds in sorted(line.seconds for line in lines if line.ready + line.seconds <= timeout):
         total += seconds

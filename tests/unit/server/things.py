@@ -33,7 +33,7 @@ def job(**model: Any) -> FederatedJob:
 
 
 def record(round: int = 1, **changes: Any) -> RoundRecord:
-    """A committed round in which every count is another number."""
+    """A committed round whose counts all differ."""
     made = RoundRecord(round, 2, 1000.0 + round)
     made.seconds = {"gather": 1.0, "train": 2.0, "close": 0.5, "checkpoint": 0.25, "evaluate": 3.0, "release": 0.125}
     made.outcome = "Committed"
@@ -74,7 +74,7 @@ def view(phase: str = "Training", **changes: Any) -> View:
 
 
 class Stage:
-    """A publication with everything round it."""
+    """A publication with the objects that it needs."""
 
     def __init__(self, directory: Path, saved: dict[str, Any] | None = None, **model: Any) -> None:
         self.log = io.StringIO()

@@ -69,7 +69,7 @@ class World:
         self.silent_since = 0.0
         self.invalid = ""
         self.serves_since = math.inf  # Unix time since when the server's container runs
-        self.keeps_little = False  # passes see what the operator keeps of objects, not the whole of them
+        self.keeps_little = False  # whether passes see the operator's trimmed objects instead of whole ones
 
     # ---- what happens
 
@@ -103,7 +103,7 @@ class World:
         self.server, self.silent_since = None, self.now
 
     def agents(self) -> None:
-        """Has the agents of all silos that are alive report."""
+        """Makes the agents of all live silos report."""
         for client in self.clients.values():
             silo = client["spec"]["silo"]
             if silo not in self.silos or not self.silos[silo].alive:

@@ -30,7 +30,7 @@ class Server:
         self._numbers = itertools.count(1)
         self._watches: list[tuple[str, asyncio.Queue[tuple[str, Object]]]] = []
 
-    # ---- for those who play in the cluster
+    # ---- for the simulated parts of the cluster
 
     def put(self, obj: Object) -> Object:
         """Writes an object unconditionally."""
