@@ -48,7 +48,7 @@ def test_the_next_agent_finds_the_job_or_learns_how_it_ended(api: Api, cluster: 
         agent.end(signal.SIGKILL)
         log = agent.client_folder() / "client.log"
         until(lambda: ": connected," in log.read_text(), "its client heeds TERM", log.read_text)
-        ends_unseen(cluster, first, "--signal=TERM")  # and ends with exit code 75
+        ends_unseen(cluster, first, "--signal=TERM")  # the client exits with code 75
         agent.start()
         ((second, _),) = until(lambda: mine(cluster, agent), "it is submitted again", agent.log)
         job.await_condition(HPC, "Ready", "Running")

@@ -1,4 +1,4 @@
-"""Training code that does what scripts do behaves under Slurm as it does under `umbel run`."""
+"""Ordinary script code behaves the same under Slurm as under `umbel run`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.api, pytest.mark.process, pytest.mark.slurm]
 
 
 def test_code_behaves_as_in_its_own_script(api: Api, cluster: Site, tmp_path: Path) -> None:
-    """Worker processes however they are started, signal handlers, an event loop, and logging."""
+    """Covers worker processes with every start method, signal handlers, an event loop, and logging."""
     spec = {"app": {"client": "scripted:app"}, "rounds": {"total": 1, "timeoutSeconds": 300}, "metrics": []}
     with federation(api, tmp_path, SILOS, **spec) as job:
         agent = hpc(job, cluster)

@@ -99,7 +99,7 @@ def test_a_client_gets_a_reduced_environment_and_is_stopped_with_its_children(ap
         job.change("desktop-1", desiredState="Suspended")
         job.await_condition("desktop-1", "Ready", "Suspended")
         until(lambda: not running(agent.state_dir), "it is stopped", agent.log)
-        exit_ = agent.client_folder() / "exit"  # written by who waits for it, a moment after its end
+        exit_ = agent.client_folder() / "exit"  # the client's parent writes this just after the client ends
         until(lambda: exit_.exists() and exit_.read_text().strip() == "75", "it can go on from there", agent.log)
         job.change("desktop-1", desiredState="Running")
         until(lambda: running(agent.state_dir), "it goes on", agent.log)

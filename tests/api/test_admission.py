@@ -107,7 +107,7 @@ def _unrule(api: Api, sort: str, job: str) -> None:
 
 
 def _tried(api: Api, probe: dict[str, Any], job: str) -> str:
-    """Returns what would be made of an object with the job's label, or why it is refused."""
+    """Returns an object with the job's label as it would be admitted, or the reason why it is refused."""
     made = {**probe, "metadata": {"name": "probe", "labels": {"umbel.dev/job": job}}}
     try:
         return api.kubectl("create", "--dry-run=server", "-o", "json", "-f", "-", input=json.dumps(made))

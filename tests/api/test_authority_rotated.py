@@ -22,7 +22,7 @@ from .joining import IMAGE, Agent, Hub, renewed, running
 from .played import DEFAULT
 
 pytestmark = pytest.mark.api
-OVERLAP_SECONDS = 45.0  # hours in earnest; what has to be in time here is a pass of the operator
+OVERLAP_SECONDS = 45.0  # hours in production; here it only has to cover a pass of the operator
 JOB, SILO = "rotated", "rotated-1"
 
 
@@ -79,8 +79,9 @@ def pair(hub: Hub) -> tuple[str, str] | None:
 
 
 def followed(hub: Hub, membership: HubMembership, phases: set[str], told: Any) -> tuple[str, str]:
-    """Renews the access in every phase with what the phase before has given. Returns the job's certificates at the
-    end."""
+    """Renews the access in every phase with the credentials of the previous phase. Returns the job's certificates at
+    the end.
+    """
     seen: set[str] = set()
     found = None
     end = time.monotonic() + 600

@@ -275,7 +275,7 @@ class TestFederatedClient:
         assert not clients.create(client(**fields)).accepted
 
     def test_the_columns_of_a_client(self, crds: Api, clients: ResourceWriter) -> None:
-        clients.create(client(), dry_run=False)  # a list of nothing has no head
+        clients.create(client(), dry_run=False)  # kubectl prints no header for an empty list
         header = crds.kubectl("get", "fc", "-n", "umbel-silo-hospital-a").splitlines()[0]
         assert header.split() == ["NAME", "JOB", "SILO", "READY", "REASON", "AGE"]
 

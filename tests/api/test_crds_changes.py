@@ -18,7 +18,7 @@ from umbel.manifest.changes import MUTABLE
 pytestmark = pytest.mark.api
 
 SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
-# Every field, as it is before and as it is to become.
+# The old and the new value of every field.
 CHANGES: dict[str, tuple[Any, Any]] = {
     "app.image": ("a", "b"),
     "app.client": ("a:b", "a:c"),
@@ -78,7 +78,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "ttlSecondsAfterFinished": (1, 2),
     "managedBy": ("a/b", "a/c"),
 }
-APART = {  # cannot stand beside the others, or is not seen by rules at all
+APART = {  # fields that conflict with the others, or that no rule can see
     "siloSelector": ({**SELECTOR}, {**SELECTOR, "dataset": "e"}),
     "pool": ({"name": "a"}, {"name": "b"}),
     "rounds.stopWhen.atMost": (1, 0.5),
@@ -91,7 +91,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "rounds": {"rounds__stopWhen__metric": "loss"},
     "server": {"server__expose__type": "LoadBalancer"},
 }
-NOT_SEEN = {"app.config"}  # nor the settings of silos: the operator compares them
+NOT_SEEN = {"app.config"}  # the operator compares this field, and the silos' settings too
 CANNOT = "cannot change once the job exists; delete the job and apply it anew"
 
 

@@ -32,7 +32,7 @@ GATEWAY = {
 
 
 SCHEME = {"service.beta.kubernetes.io/aws-load-balancer-scheme": "internet-facing"}
-# As OpenShift's `restricted-v2` refuses pods that name a user outside of their namespace's range.
+# Imitates OpenShift's `restricted-v2`, which refuses pods that name a user outside of their namespace's range.
 PODS = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
 SECURITY = "object.spec.securityContext"
 OPENSHIFT = {

@@ -78,7 +78,7 @@ async def _scene(probed: Probed, proxy: Proxy) -> None:
     await probed.comes(lambda: heart.echoed == clock.now, "an echo")
     with proxy.holding(lambda call: "watch=" in call):
         await probed.comes(lambda: proxy.held, "a watch that is held up")
-        await probed.later(1)  # not heard: from now on, or from a second ago, if a beat came between
+        await probed.later(1)  # the silence starts now, or a second ago if a beat came in between
         await probed.later(DEAF_SECONDS - 2)
         assert await probed.probe() == 200
         await probed.later(2)

@@ -230,7 +230,7 @@ def test_a_wrong_clock_is_reported(hub: Hub, silo: str, agent: Agent, hours: flo
     assert told in said
     assert "set " in said
     clock.off_by(0)
-    agent.join(bundle, environment=clock.environment)  # has used nothing up
+    agent.join(bundle, environment=clock.environment)  # the failed attempt did not use up the bundle
 
 
 def test_another_hub_at_the_url_is_not_trusted(hub: Hub, silo: str) -> None:
@@ -315,7 +315,7 @@ def test_an_agent_in_a_pod_joins_only_once(hub: Hub, silo: str, agent: Agent, tm
     other = dataclasses.replace(joining.read_bundle(bundle), url="https://other.example.org:8444")
     (tmp_path / "other.yaml").write_text(other.text())
     for given in (bundle, tmp_path / "gone.yaml", tmp_path / "other.yaml"):
-        (agent.folder / "agent.log").unlink()  # an agent before has started too
+        (agent.folder / "agent.log").unlink()  # the previous agent logged its start too
         with running(agent, "--join", given):
             until(lambda: "the agent starts" in agent.log(), "started", told=agent.log)
             until(lambda: hub.condition(silo, "Ready").get("status") == "True", "alive", told=agent.log)

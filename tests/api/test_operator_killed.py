@@ -1,7 +1,8 @@
-"""The operator is killed at each kind of write in one job's life, and in the end the job is as without that. That this
-holds for every single write alone is tried in memory, by `tests/unit/operator/promises/test_killed.py`. A read changes
-nothing: an operator that is killed at a read leaves the same as one that is killed after the write before it. So only
-one read of each kind is tried. There is no node, so the job's server is simulated (`played.py`)."""
+"""The operator is killed at each kind of write in one job's life, and in the end the job is the same as an undisturbed
+one. Every single write is tested in memory, by `tests/unit/operator/promises/test_killed.py`. A read changes nothing:
+an operator that is killed at a read leaves the same state as one that is killed after the write before it. So only one
+read of each kind is tried. There is no node, so the job's server is simulated (`played.py`).
+"""
 
 from __future__ import annotations
 

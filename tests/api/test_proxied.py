@@ -23,7 +23,7 @@ pytestmark = [
     pytest.mark.api,
     pytest.mark.skipif(os.geteuid() != 0, reason="makes a network namespace, which only root may"),
 ]
-HUB = "kubernetes.default.svc"  # which the API server's certificate is for
+HUB = "kubernetes.default.svc"  # the name in the API server's certificate
 JOB, SILO = "proxied", "proxied-1"
 
 

@@ -49,7 +49,7 @@ def operator(api: Api, tmp_path: Path) -> Iterator[Operator]:
     join = f"127.0.0.1:{free_port()}"
     started = Operator(api.kubeconfig_for("umbel-system", "umbel-operator"), tmp_path, "--join", join)
     started.start()
-    told = "/api/v1/namespaces/umbel-system/configmaps/umbel-join"  # not what an operator before said
+    told = "/api/v1/namespaces/umbel-system/configmaps/umbel-join"  # may still hold an earlier operator's address
     until(lambda: join in str(api.client.find(told)), "joining told", told=started.log)
     yield started
     started.kill()
@@ -119,8 +119,8 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
         agent.terminate()
         agent.wait(30)
     own = {right for role in _roles(charts.SILO, *SITE) for right in rights.granted(role["rules"])}
-    # Only in the agents' own tests: a volume is labelled as retained, with a retained state, and a token is kept in
-    # the silo, which takes half of its life.
+    # Only the agents' own tests use these two: labelling a volume whose state is retained, and storing a renewed token
+    # in the silo, which happens after half of its lifetime.
     patched = ("", "persistentvolumeclaims", "patch", "")
     for user, granted, elsewhere in (
         (at_home, own, {patched, ("", "secrets", "patch", "")}),
@@ -145,7 +145,7 @@ async def _renewed(hub: Path) -> None:
     tokens.credentials.close()
 
 
-# ---- lives
+# ---- scenarios
 
 
 def _joined(api: Api, folder: Path) -> None:

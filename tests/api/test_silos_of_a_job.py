@@ -24,7 +24,7 @@ from .proxy import Proxy
 pytestmark = pytest.mark.api
 
 JOBS = f"{UMBEL}/namespaces/default/federatedjobs"
-# The watch by which the operator knows all jobs' clients begins with this; a job's own are asked for by its uid.
+# This request starts the operator's watch on all jobs' clients. Requests for one job's clients name its uid.
 BOOK = re.compile(r"GET .*/federatedclients\?.*labelSelector=umbel.dev/job-uid(&|$)")
 STAMP = "2027-01-15T08:00:00Z"
 LUNG = {"study": "lung"}

@@ -38,7 +38,7 @@ def test_trains_to_complete_gives_the_laptops_model_and_leaves_nothing(federatio
 
 
 def _model_outlives_the_job(federation: Federation, uid: str, told: Object, out: Path) -> None:
-    """Until it is removed: what `umbel model` does with it, there being no FederatedJob any more."""
+    """Checks that `umbel model` can list, get, report on and remove the model after its FederatedJob is gone."""
     (listed,) = (line for line in federation.umbel("model", "ls", "-A").splitlines() if told["volume"] in line)
     assert listed.split()[:4] == ["default", "digits", uid[:8], str(told["round"])]
     assert told["digest"].startswith(listed.split()[5])

@@ -1,5 +1,7 @@
-"""One manifest, one job, every sort of silo: a Kubernetes cluster, two Slurm sites, a bare machine. Preempted,
-suspended, removed, the authority replaced: each in the middle of a round, and the job ends Complete."""
+"""One manifest, one job, every sort of silo: a Kubernetes cluster, two Slurm sites, a bare machine. Silos are
+preempted, suspended and removed, and the authority is replaced, each in the middle of a round. The job still ends
+Complete.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ from .test_kills import history_is_whole
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slurm]
 
-OVERLAP_SECONDS = 25.0  # hours in earnest; what has to be in time here is a kubelet that looks every few seconds
+OVERLAP_SECONDS = 25.0  # hours in production; here it only has to cover a kubelet that polls every few seconds
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +97,7 @@ def another(job: str, queue: list[str]) -> bool:
 
 @contextmanager
 def occupied(silo: Silo) -> Iterator[None]:
-    """By a job that needs all of the site; until the end, nothing else runs there."""
+    """Fills the whole site with another job, so that nothing else runs there until the block ends."""
     assert silo.slurm is not None
     urgent = ("--parsable", "--partition=hi", "--exclusive", "--output=/dev/null", "--wrap=sleep 600")
     winner = silo.slurm.run("sbatch", *urgent)
@@ -107,7 +109,7 @@ def occupied(silo: Silo) -> Iterator[None]:
 
 @contextmanager
 def suspended(silo: Silo, job: Job) -> Iterator[None]:
-    """From the middle of a round on. The hub ends its session by itself; at the end it has a new one."""
+    """Suspends the silo in mid-round, and the hub ends its session. After the block the silo has a new one."""
     (before,), there = silo.clients(), job.connected()
     job.until_mid_round()
     silo.federation.umbel("silo", "suspend", silo.name)
@@ -122,7 +124,7 @@ def suspended(silo: Silo, job: Job) -> Iterator[None]:
 
 
 def remove(silo: Silo, job: Job) -> None:
-    """In the middle of a round: nothing is left of it at the hub, nor of its access in the silo."""
+    """Removes the silo in mid-round. Checks that the hub keeps nothing of it, and that its access is deleted."""
     there = job.connected()
     job.until_mid_round()
     silo.federation.umbel("silo", "remove", silo.name)
@@ -136,7 +138,7 @@ def remove(silo: Silo, job: Job) -> None:
 
 
 def rotate_authority(job: Job, silos: Mixed) -> None:
-    """From the middle of a round until only the new one is trusted; nothing was started again for it."""
+    """Starts a rotation in mid-round, and waits until only the new authority is trusted. Nothing may restart."""
     hub = job.federation
     before, ran = issuer(job), running(job, silos)
     job.until_mid_round()
@@ -160,11 +162,11 @@ def running(job: Job, silos: Mixed) -> dict[str, object]:
     return found
 
 
-# ---- what the job tells
+# ---- the job's status
 
 
 def progress(status: Object) -> Object:
-    """The condition of that name; without a word before there is one."""
+    """Returns the condition Progressing. Its reason and message are empty until it exists."""
     found = (c for c in status.get("conditions", ()) if c["type"] == "Progressing")
     return {"reason": "", "message": "", **next(found, {})}
 
@@ -191,12 +193,12 @@ def absent(entry: Object) -> int:
 
 
 def its_part_counted(silo: Silo, job: Job) -> None:
-    """What it had when it was told to end: the server took it, and the round's members say so."""
+    """Checks that the server accepted and counted the partial update that the silo sent when told to stop."""
     _, was_told, then = silo.log(job).partition("told to end")
     assert was_told
     afterwards = then.partition("connected")[0]
     told = re.search(r"round (\d+): update accepted", afterwards)
-    if told is not None:  # else it was told between two rounds, and had nothing
+    if told is not None:  # otherwise it was stopped between two rounds and had nothing to send
         entry = job.history(int(told[1]))
         assert entry is not None
         assert taken_in(entry) == len(SILOS)
@@ -218,7 +220,7 @@ def under_way(federation: Federation) -> bool:
 
 
 def ended(job: Job, silos: Mixed, members: Sequence[str]) -> None:
-    """Complete after the round that is open, with no round lost; the members have its model, and are idle."""
+    """Ends the job early. Checks that no round was lost, and that the members have the model and are idle."""
     found = job.server_metrics()
     assert found.value("fl_rounds_total", outcome="abandoned") == 0
     job.patch(rounds={"total": job.status["round"]["number"] + 1})

@@ -61,7 +61,7 @@ def rounds_of_seconds(image: str) -> dict[str, Any]:
 
 
 def server_killed(job: Job, *others: str) -> int:
-    """The round that its server was killed in, and with it ``others`` of the control plane; all are there again."""
+    """Kills the server and the components ``others`` in mid-round. Returns that round once all are back."""
     processes, restarts = job.server_processes(), job.server_restarts()
     assert processes
     number = job.until_mid_round()
@@ -76,7 +76,7 @@ def server_killed(job: Job, *others: str) -> int:
 
 
 def trained_again(job: Job, number: int) -> None:
-    """The attempt is lost that its server was killed in, and the round is not."""
+    """Checks that killing the server has cost one attempt, but not the round."""
     entry: Object = job.until(lambda j: j.history(number), f"round {number} committed")
     assert entry["attempt"] >= 2
 

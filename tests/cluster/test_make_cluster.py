@@ -142,7 +142,7 @@ def ready(cluster: Cluster, namespace: str, pod: str) -> None:
 
 
 def output(cluster: Cluster, namespace: str, pod: str) -> str:
-    """What a pod has said when it has ended well."""
+    """Returns the log of a pod once it has succeeded."""
     path = "jsonpath={.status.phase}"
     cluster.kubectl("wait", f"--for={path}=Succeeded", f"pod/{pod}", "-n", namespace, "--timeout=60s")
     return cluster.kubectl("logs", pod, "-n", namespace).strip()
@@ -182,7 +182,7 @@ def service(name: str) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
 
 
-# ---- what is left of one
+# ---- what a cluster leaves behind
 
 
 def make(target: str, name: str) -> str:

@@ -84,7 +84,7 @@ def operator_metrics(federation: Federation) -> Scrape:
 
 
 def nobody_is_named(seen: Scrape, job: Job) -> None:
-    """Neither a silo nor anything else of one: its client's name, its pod, its address."""
+    """Checks that no silo's name, client name, pod or address appears."""
     samples = [sample for family in seen.families.values() for sample in family.samples]
     assert not [name for name in seen.families if name.endswith("_created")], "when something was first seen"
     assert {label for sample in samples for label in sample.labels} <= LABELS

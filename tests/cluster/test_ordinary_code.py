@@ -1,4 +1,4 @@
-"""Training code that does what scripts do behaves in a pod as it does under `umbel run`."""
+"""Ordinary script code behaves the same in a pod as under `umbel run`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.cluster
 
 
 def test_code_behaves_as_in_its_own_script(federation: Federation, troubled: str) -> None:
-    """Worker processes however they are started, signal handlers, an event loop, logging, and `sys.exit`."""
+    """Covers worker processes with every start method, signal handlers, an event loop, logging, and `sys.exit`."""
     app = {"image": troubled, "client": "scripted:app"}
     with federation.job("scripted", app=app, rounds={"total": 1, "timeoutSeconds": 300}, metrics=[]) as job:
         job.until_complete()

@@ -1,4 +1,4 @@
-"""The final model in an object store that asks who is there: the server's credentials are those of the job's Secret."""
+"""The final model goes to an object store that requires authentication, with the credentials in the job's Secret."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ key = iam.create_access_key(UserName="umbel")["AccessKey"]
 s3.create_bucket(Bucket=sys.argv[2])
 print(json.dumps([key["AccessKeyId"], key["SecretAccessKey"]]))
 """
-OPEN_CALLS = 4  # those of PREPARE; from then on the store checks signatures
+OPEN_CALLS = 4  # the calls in PREPARE; after them the store checks signatures
 FETCH = """
 import boto3, sys
 endpoint, bucket, name, key, secret = sys.argv[1:]
@@ -42,7 +42,7 @@ sys.stdout.buffer.write(boto3.client("s3", **known).get_object(Bucket=bucket, Ke
 
 @dataclass(frozen=True)
 class Store:
-    """In the network of the hub's cluster, as the server's pod reaches it."""
+    """An object store in the network of the hub's cluster, where the server's pod can reach it."""
 
     federation: Federation
     endpoint: str

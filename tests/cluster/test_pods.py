@@ -38,7 +38,7 @@ def test_connections_are_those_of_the_policies_and_versions_those_of_the_lock_fi
 
 @dataclass(frozen=True)
 class Pod:
-    """``came``: ports of it that others connected to; ``went``: ports elsewhere that it connected to."""
+    """``came``: its own ports that others connected to; ``went``: ports elsewhere that it connected to."""
 
     policies: list[Object]
     root: Path
@@ -58,7 +58,7 @@ def pod(cluster: Cluster, found: Object, processes: list[int]) -> Pod:
 
 
 def sockets(process: int, *options: str) -> list[tuple[int, int]]:
-    """Ports here and there, of TCP in the network of a process; also of connections that were closed a minute ago."""
+    """Returns (local, remote) TCP ports in a process's network, including connections closed in the last minute."""
     command = ["nsenter", f"--net=/proc/{process}/ns/net", "ss", "--no-header", "--tcp", "--numeric"]
     states = options or ("state", "connected")
     lines = subprocess.run([*command, *states], check=True, capture_output=True, text=True).stdout.splitlines()
@@ -84,7 +84,7 @@ def ports(rules: list[dict[str, Any]]) -> set[int]:
 
 
 def locked(seen: Pod) -> None:
-    """What pip has installed into the image is as constraints.txt has it, the example's own needs too."""
+    """Checks that the image's packages, including the example's own, have the versions in constraints.txt."""
     wanted: dict[str, set[str]] = {}
     for line in (ROOT / "constraints.txt").read_text().splitlines():
         name, _, version = line.partition(";")[0].strip().partition("==")

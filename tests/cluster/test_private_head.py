@@ -31,7 +31,7 @@ def test_a_private_head_survives_its_pod_being_moved_and_data_stay_where_they_ar
 
 def heads(federation: Federation, troubled: str) -> None:
     app = {"image": troubled, "client": "troubled:app", "config": {"steps": STEPS}}
-    # The one that is moved may send what it has; however little, that counts as a whole round of its work.
+    # The moved silo may send a partial update. However small, it is rescaled to a whole round of work.
     rounds = {"total": ENDLESS, "quorum": len(SILOS), "timeoutSeconds": 300, "rescaleCap": STEPS}
     with federation.job("heads", app=app, rounds=rounds, model={"localParameters": ["head.*"]}) as job:
         job.until_round(3)
@@ -54,7 +54,7 @@ def heads(federation: Federation, troubled: str) -> None:
 
 
 def keep_data(cluster: Cluster) -> None:
-    """A volume of the silo's own, which everybody may write to but for how it is mounted."""
+    """Creates a volume in the silo. Its files are writable by everybody, so only the mount protects them."""
     folder = cluster.folder / "volumes" / CLAIM
     (folder / FOLDER).mkdir(parents=True)
     (folder / FOLDER / "scan.txt").write_text("a scan")
@@ -71,7 +71,7 @@ def keep_data(cluster: Cluster) -> None:
 
 
 def data_stay_in_the_silo(job: Job) -> None:
-    """Its client has read them, cannot write to them, and the hub knows no more of them than a name."""
+    """Checks that the client has read the data and cannot write to them, and that the hub knows only their name."""
     assert "a scan: Read-only file system" in job.client_log(MOVED)
     known = job.federation.hub.kubectl("get", "fj,fc,silo,lease,configmap,secret,event,pod", "-A", "-o", "json")
     assert "digits-3-of-10" in known
@@ -87,6 +87,6 @@ def state(job: Job, silo: str) -> Path:
 
 
 def volume(cluster: Cluster, namespace: str, claim: str) -> Path:
-    """Where the node keeps it."""
+    """Returns the volume's folder on the node."""
     name = cluster.kubectl("get", "pvc", claim, "-n", namespace, "-o", "jsonpath={.spec.volumeName}")
     return cluster.folder / "volumes" / name

@@ -1,4 +1,4 @@
-"""The benchmark of recoveries, with the words that `docs/performance.md` gives it, on the clusters of these tests."""
+"""Runs the recovery benchmark on the tests' clusters, with the arguments that `docs/performance.md` gives."""
 
 from __future__ import annotations
 

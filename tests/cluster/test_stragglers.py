@@ -25,7 +25,7 @@ GIVEN_UP = 15.0  # seconds that a silo without a session is waited for
 def test_a_client_on_a_tenth_of_a_cpu_is_told_in_time_and_its_part_counts(
     federation: Federation, troubled: str
 ) -> None:
-    """A whole update is four seconds of CPU time: forty for it."""
+    """A full update needs four seconds of CPU time, which takes this client forty."""
     steps = 200
     silos = [{"name": silo, "dataset": f"digits-{n}-of-10"} for n, silo in enumerate(SILOS, 1)]
     silos[0] = {**silos[0], "resources": TENTH}
@@ -53,8 +53,9 @@ def test_a_client_that_hangs_while_its_session_lives_costs_the_timeout(federatio
 
 
 def test_a_client_that_is_frozen_costs_no_more_than_its_absence(federation: Federation, troubled: str) -> None:
-    """Nothing is heard of it: keepalive ends its session within half a minute, and 15 s later the round closes. It
-    closes because nobody is left to wait for: the deadline is far."""
+    """The client is silent: keepalive ends its session within half a minute, and 15 s later the round closes. It closes
+    because nobody is left to wait for: the deadline is far.
+    """
     app = {"image": troubled, "client": "troubled:app", "config": {"slow": "silo-3"}}
     with federation.job("frozen", app=app, rounds={**QUORUM, "timeoutSeconds": 600}) as job:
         job.until(lambda j: j.condition("Progressing").get("reason") == "Training", "round 1 open")
@@ -82,12 +83,12 @@ def frozen(job: Job, silo: str) -> Iterator[None]:
 
 
 def told(entry: Object) -> dict[str, int]:
-    """What the history says became of the invitations, without what did not happen."""
+    """Returns the history's counts of invited members by outcome, without the zeros."""
     return {what: count for what, count in entry["members"].items() if count}
 
 
 def assert_counted(job: Job, outcome: str) -> None:
-    """The metrics say of every round what the history says of the first."""
+    """Checks that the metrics show, for every round, the counts that the history has for the first."""
     found = job.server_metrics()
     rounds = found.value("fl_rounds_total", outcome="committed")
     expected = {"full": 3, "partial": 0, "declined": 0, "timed_out": 0, "lost": 0, outcome: 1}
@@ -96,8 +97,11 @@ def assert_counted(job: Job, outcome: str) -> None:
 
 
 def steps_accepted(job: Job, silo: str) -> int:
-    """How much of a round the client says that the server took. A slow one hears of it after the round has closed, and
-    of one round may never: an answer that was lost is asked for again, when the round is gone."""
+    """Returns the accepted steps of a round, according to the client's log.
+
+    A slow client gets the answer after the round has closed. For some rounds it never does: it asks again for a lost
+    answer when the round is already gone.
+    """
     told = re.compile(r"round \d+: update accepted \((\d+) steps\)")
     found: re.Match[str] = job.until(lambda j: told.search(j.client_log(silo)), "the client told that it counts")
     return int(found[1])

@@ -1,4 +1,4 @@
-"""What goes wrong in one silo is told where it belongs, and the others go on."""
+"""A fault in one silo is reported in the right place, and the other silos go on."""
 
 from __future__ import annotations
 
@@ -87,8 +87,9 @@ def elsewhere_than(federation: Federation, silo: str) -> list[str]:
 
 
 def short_of_memory(job: Job, silo: str) -> bool:
-    """Whether the silo is told. By cgroup v1 the kernel ends the process of the user's code alone, and by v2 the whole
-    container, which Kubernetes then starts again."""
+    """Whether the silo reports the lack of memory. With cgroup v1 the kernel ends the process of the user's code alone,
+    and with v2 the whole container, which Kubernetes then starts again.
+    """
     words = "killed by SIGKILL; the machine may be out of memory"
     return job.ready(silo).get("reason") == "OOMKilled" or words in job.client_log(silo)
 

@@ -45,7 +45,7 @@ def program_for_arm(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def silos(job: Federation) -> tuple[str, str]:
-    """One over gRPC and one over HTTP; returns both addresses."""
+    """Starts one silo over gRPC and one over HTTP. Returns both addresses."""
     grpc, http = job.addresses()
     job.python("silo-1", "digits-1-of-3", grpc)
     job.python("silo-2", "digits-2-of-3", http)

@@ -41,7 +41,7 @@ def test_penguins_are_told_apart_though_no_island_has_them_all(tmp_path: Path) -
 
 @pytest.mark.frameworks
 def test_heads_stay_at_home(tmp_path: Path) -> None:
-    """In two of the silos: importing torch takes longer than the training."""
+    """Uses only two silos, because importing torch takes longer than the training."""
     job = shutil.copytree(EXAMPLES / "private-head", tmp_path / "job") / "job.yaml"
     with_silos(job, "digits-1-of-4", "digits-2-of-4")
     run = complete(job, tmp_path / "run")
@@ -54,12 +54,12 @@ def test_heads_stay_at_home(tmp_path: Path) -> None:
         assert all(np.array_equal(silo[name], shared[name]) for name in shared)
     for one, other in combinations(silos.values(), 2):
         assert not np.array_equal(one["head.weight"], other["head.weight"])
-    assert run.accuracy[-1] > 0.9  # which one head for all could not reach: every silo numbers the digits differently
+    assert run.accuracy[-1] > 0.9  # a shared head could not reach this: every silo numbers the digits differently
 
 
 @pytest.mark.frameworks
 def test_each_silo_counts_its_own_privacy_budget(tmp_path: Path) -> None:
-    """Two of the silos and three of the rounds: importing the libraries takes longer than the training."""
+    """Uses only two silos and three rounds, because importing the libraries takes longer than the training."""
     job = shutil.copytree(EXAMPLES / "opacus", tmp_path / "job") / "job.yaml"
     job.write_text(job.read_text().replace("total: 15", "total: 3"))
     with_silos(job, "digits-1-of-4", "digits-2-of-4")

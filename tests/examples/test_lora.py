@@ -16,7 +16,7 @@ from .running import EXAMPLES, complete, execute, with_silos
 
 FOLDER = EXAMPLES / "lora"
 
-# Runs a script as Python does, and fails if a library tried to reach a hub, also if it did without an answer.
+# Runs a script as Python does, and fails if a library tried to reach a hub, even if it coped without an answer.
 WATCHED = """
 import runpy, sys
 from huggingface_hub import errors

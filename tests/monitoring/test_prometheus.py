@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.api, pytest.mark.serial]
 
 VARIABLES = {"namespace": "default", "job": "steered", "__rate_interval": "15s"}
 ALL = [query for path in FILES for query in queries(read(path))]
-# What moves only in a fault that cannot be had without breaking the server, or faster than a machine is.
+# These panels change only if the server is broken, or too quickly to be observed.
 STILL = {"Updates held", "Checkpoints not written", "How long an update is held"}
 MOVING = [query for query in ALL if query.panel not in STILL and query.said not in ENDS]
 

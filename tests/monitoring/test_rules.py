@@ -1,4 +1,4 @@
-"""The shipped alerts with the shipped thresholds, before Prometheus's own promtool."""
+"""Tests the shipped alerts and thresholds with promtool."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def expected(scenario: Scenario) -> list[dict[str, Any]]:
 
 
 def tried(scenario: Scenario, rules: Path) -> dict[str, Any]:
-    """As promtool reads it."""
+    """Returns the scenario in promtool's test format."""
     asked = {"alertname": scenario.alert, "eval_time": scenario.at, "exp_alerts": expected(scenario)}
     series = [{"series": name, "values": values} for name, values in scenario.series.items()]
     test = {"interval": "1m", "input_series": series, "alert_rule_test": [asked]}
@@ -90,7 +90,7 @@ def test_every_alert_is_tried_both_ways() -> None:
     assert {scenario.alert for scenario in SCENARIOS if not scenario.says} == set(ALERTS)
 
 
-# ---- what a chart makes of them
+# ---- the rules that the chart renders
 
 ALL_CHANGED = {key: {name: _another(name, value) for name, value in values.items()} for key, values in SHIPPED.items()}
 

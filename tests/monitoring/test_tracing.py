@@ -54,7 +54,7 @@ def receiver() -> Iterator[Receiver]:
 
 @pytest.fixture
 def ran(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], Run]:
-    """A run of two rounds, to its end, with traces for that address."""
+    """Runs a job of two rounds that sends its traces to this address."""
 
     def run(endpoint: str) -> Run:
         monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)

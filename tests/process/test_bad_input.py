@@ -19,7 +19,7 @@ pytestmark = pytest.mark.process
 
 
 def assert_refused(run: Run, *words: str) -> None:
-    """Exit code 2 and, besides the line that says what was started, one line of an error."""
+    """Checks for exit code 2 and exactly one error line, apart from the line that says what was started."""
     assert run.wait() == 2
     said = [line for line in run.said().splitlines() if not line.startswith("steered: ")]
     assert len(said) == 1, said
@@ -62,7 +62,7 @@ class Stopped:
         self.state = run.path / "server" / "state"
 
     def serve(self, name: str, *, uid: str | None = None, http: str = "127.0.0.1:0") -> tuple[int, list[str]]:
-        """(exit code, what it said besides its log) of a server that ought not to start."""
+        """Runs a server that must refuse to start. Returns its exit code, and its output without log lines."""
         output = self.run.path.parent / f"{name}.txt"
         process = self.processes.start(
             [
@@ -92,7 +92,7 @@ def stopped(run: Run, processes: Processes) -> Stopped:
 
 
 def stop(stopped: Stopped) -> None:
-    """By SIGTERM to the supervisor only. Nothing outlives it."""
+    """Sends SIGTERM to the supervisor only. No other process may outlive it."""
     everybody = stopped.run.processes.family()
     assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
     stopped.run.signal(signal.SIGTERM)
@@ -123,8 +123,7 @@ def test_whose_state_a_server_takes(stopped: Stopped) -> None:
 
 
 def test_a_spoiled_checkpoint(stopped: Stopped) -> None:
-    """The one before it is gone on from: its round is the last that counts. With none left, the job does not start
-    anew by itself."""
+    """The job resumes from the previous checkpoint. If none is left, it does not start from scratch by itself."""
     stop(stopped)
     newest, older = sorted((stopped.state / "checkpoints").glob("checkpoint-*"), reverse=True)
     model = newest / "model.safetensors"
@@ -147,7 +146,7 @@ def test_a_spoiled_checkpoint(stopped: Stopped) -> None:
 
 @pytest.mark.parametrize("room", [100_000, 100], ids=["for all but the model", "for nothing"])
 def test_a_full_disk(run: Run, room: int) -> None:
-    """The round is undone and opened again; once there is room the job goes on, as if nothing had been."""
+    """The round is undone and opened again; once there is room the job goes on, as if nothing had happened."""
     silos = ("silo-1", "silo-2", "silo-3")
     run.control.order("fit.2", "hold")
     job = manifest(

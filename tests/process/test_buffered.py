@@ -72,7 +72,7 @@ def test_late_work_counts_in_the_round_in_which_it_arrives(tmp_path: Path, trans
 
 
 def test_fedasync_moves_the_newest_model_towards_what_a_late_silo_sends(tmp_path: Path) -> None:
-    """Silo c makes three models alone. The slow one has trained on the first: it sends 10, and three are between."""
+    """Silo c makes three models alone. The slow silo trains on the initial one, and sends 10 three versions late."""
     spec = {
         "app": {"client": "client:app"},
         "strategy": {"name": "FedAsync"},

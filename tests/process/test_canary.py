@@ -1,4 +1,4 @@
-"""A canary: what one silo is called, does and sends is found nowhere outside of it."""
+"""A canary silo's name, activity and updates are found nowhere outside of it."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def status(run: Run) -> bytes:
 
 
 def _dial(connection: http.client.HTTPSConnection, context: ssl.SSLContext) -> None:
-    """To the address, expecting the name that the certificate carries."""
+    """Connects to the address, and expects the name in the server's certificate."""
     http.client.HTTPConnection.connect(connection)
     connection.sock = context.wrap_socket(connection.sock, server_hostname=pki.server_name("steered", "default"))
 

@@ -13,7 +13,7 @@ from .harness import Run, manifest, wait_for
 pytestmark = pytest.mark.process
 
 SILOS = ("silo-1", "silo-2", "silo-3")
-FOUR = (*SILOS, "silo-4")  # of which a round can do without one
+FOUR = (*SILOS, "silo-4")  # a round can do without one of them
 QUICK = {"UMBEL_TEST_PAUSE": "0.1"}
 BACK = QUICK | {"UMBEL_TEST_GONE": "600"}  # the round waits for a silo, however slow the machine
 BRIEF = {"timeoutSeconds": 2}  # an evaluation waits for everybody who is connected
@@ -26,7 +26,7 @@ def text_of(run: Run) -> str:
 
 
 def test_killed_before_its_upload(run: Run) -> None:
-    """In the middle of training. It is back within the round, gets the task again and does it: nothing is missing."""
+    """The client is killed while it trains. It returns within the round and repeats the task, so nothing is lost."""
     run.control.order("fit.2.silo-1", "hold")
     run.start(manifest(SILOS), launcher=BACK)
     pid = wait_for(lambda: run.control.at("silo-1", "fit", 2), "silo-1 to train")
@@ -40,7 +40,7 @@ def test_killed_before_its_upload(run: Run) -> None:
 
 
 def test_killed_after_its_upload(run: Run) -> None:
-    """Its update counts once; the task that it gets when it is back is answered with that."""
+    """The update counts once, also if the client gets the task again after its restart."""
     run.control.order("fit.1.silo-2", "hold")
     run.start(manifest(SILOS), launcher=BACK)
     run.control.await_all(SILOS, "fit", 1)
@@ -55,7 +55,7 @@ def test_killed_after_its_upload(run: Run) -> None:
 
 
 def test_killed_within_its_upload(run: Run) -> None:
-    """Of 16 MB, stopped dead between two frames: what came is not counted, and the round has the rest."""
+    """A 16 MB upload stops between two frames. It does not count, and the round commits the other updates."""
     size = 4_000_000
     run.control.order("fit.1.silo-2", "hold")
     job = manifest(SILOS, app={"client": "controlled:app", "config": {"size": size}}, rounds={"total": 1})
@@ -123,7 +123,7 @@ def test_a_slow_client_hears_of_the_close_and_its_partial_work_counts(run: Run) 
 
 
 def test_honest_members_finish_while_another_crashes_all_the_time(run: Run) -> None:
-    """In round 4, which stays open for three crashes: back each time, and given the task again."""
+    """Round 4 stays open for three crashes. After each, the client returns and gets the task again."""
     run.control.order("fit.2.silo-1", "hold")
     run.control.order("fit.4.silo-1", "hold")
     run.control.order("fit.4.silo-4", "die")

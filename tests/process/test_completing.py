@@ -61,7 +61,7 @@ def test_a_small_job_runs_to_complete(first: Run) -> None:
 
 
 def test_one_seed_gives_one_model_to_the_last_bit(first: Run, processes: Processes, tmp_path: Path) -> None:
-    """Everybody taking part; the order in which updates arrive is left to chance."""
+    """All silos take part, and their updates arrive in any order."""
     second, other = (started(processes, tmp_path / str(seed), seed) for seed in (7, 8))
     models = [digest(run.path / "model.safetensors") for run in (first, second, other)]
     assert models[0] == models[1]

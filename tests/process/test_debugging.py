@@ -30,7 +30,7 @@ class Person:
         os.write(self.end, keys.encode())
 
     def read_until(self, words: str) -> str:
-        """What was shown since the last call, up to ``words``."""
+        """Returns the output since the last call, up to ``words``."""
         limit = time.monotonic() + 2 * PATIENCE
         while words not in self.seen:
             assert time.monotonic() < limit, f"waited for {words!r}, and read {self.seen!r}"

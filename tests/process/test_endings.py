@@ -43,7 +43,7 @@ def test_a_model_that_diverges_fails_it(run: Run) -> None:
 
 @pytest.mark.parametrize("manner", ["slow", "hold"])
 def test_a_job_has_a_deadline(run: Run, manner: str) -> None:
-    """Whether its clients heed it or not: the reason is the server's, and no silo is blamed."""
+    """The deadline holds whether or not clients heed it. The server gives the reason, and no silo is blamed."""
     run.control.order("fit.2", manner)
     job = manifest(rounds={"total": 3, "timeoutSeconds": 600}, activeDeadlineSeconds=8)
     run.start(job, launcher={"UMBEL_TEST_PAUSE": "0.2"})

@@ -1,4 +1,4 @@
-"""Thirty rounds of one server: it holds no more in the end than early on."""
+"""A server uses no more memory after thirty rounds than early on."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No wrong number in silence: what the console, the report and the run's folder say of a job's metrics."""
+"""The console, the report and the run's folder never show a wrong metric without a warning."""
 
 from __future__ import annotations
 

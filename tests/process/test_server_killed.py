@@ -1,4 +1,4 @@
-"""kill -9 of the server, wherever it is in a round: what was committed stays, what was released is not said again."""
+"""kill -9 of the server at any point of a round loses no committed round, and releases no value twice."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def kill(server: psutil.Process) -> None:
 
 
 def histories(run: Run) -> list[list[dict[str, Any]]]:
-    """What every server found when it started, and what is there in the end."""
+    """Returns the history that each server found at its start, and the final one."""
     kept = sorted(run.control.folder.glob("history-*.jsonl"))
     found = [[json.loads(line) for line in path.read_text().splitlines() if line.endswith("}")] for path in kept]
     return [*found, run.history()]
@@ -31,7 +31,7 @@ def histories(run: Run) -> list[list[dict[str, Any]]]:
 
 def assert_nothing_lost_or_said_twice(run: Run, rounds: int) -> None:
     assert run.committed() == list(range(1, rounds + 1))
-    for record in run.history():  # what training brought is in the checkpoint, and outlives its server
+    for record in run.history():  # the training metrics are in the checkpoint, so they survive the server
         if record["outcome"] == "Committed":
             assert record["full"] == 3
             assert record["train"]["loss"] == pytest.approx(1 / record["round"])

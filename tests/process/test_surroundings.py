@@ -1,4 +1,4 @@
-"""What surrounds `umbel run`: a signal at an early moment, a full disk below its output."""
+"""`umbel run` in adverse conditions: an early signal, and output to a full disk."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_run_is_stopped_while_the_first_model_is_made(run: Run, tmp_path: Path
 
 
 def test_a_server_is_stopped_while_the_first_model_is_made(run: Run, processes: Processes, tmp_path: Path) -> None:
-    """75, as always when it was stopped by a signal: whoever watches it starts it again."""
+    """The exit code is 75, as after any stop by a signal, so that a supervisor starts the server again."""
     (tmp_path / "slow.py").write_text(SLOW)
     pki.Authority.create(tmp_path / "ca").issue(tmp_path / "tls", pki.server_id("umbel.local", "default", "steered"))
     run.start(manifest(app={"client": "slow:app", "config": {"size": 8}}), "--dry-run")

@@ -16,7 +16,7 @@ SILOS = ("silo-1", "silo-2", "silo-3", "silo-4")
 
 
 def test_code_behaves_as_in_its_own_script(run: Run) -> None:
-    """Worker processes however they are started, signal handlers, an event loop, logging, and `sys.exit`."""
+    """Covers worker processes with every start method, signal handlers, an event loop, logging, and `sys.exit`."""
     shutil.copy(SCRIPTED, run.job.parent)
     run.start(manifest(SILOS, app={"client": "scripted:app"}, rounds={"total": 1, "timeoutSeconds": 120}, metrics=[]))
     run.complete()

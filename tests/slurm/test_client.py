@@ -1,4 +1,4 @@
-"""A real client in a real job: TERM, whoever sends it, makes it send what its training has come to."""
+"""A real client in a real Slurm job sends its partial update on TERM, wherever the signal comes from."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ def federation_of(processes: Processes, folder: Path) -> Federation:
 
 
 def request(federation: Federation, folder: Path, **resources: Any) -> SlurmJob:
-    """As an agent makes it; the client's folder is made, too."""
+    """Builds the request as an agent does, and creates the client's folder."""
     slurm = {
         "container": {"program": str(shim(folder)), "images": {"registry.local/mnist": "/images/mnist.sif"}},
         "appPath": [str(EXAMPLE)],
@@ -67,7 +67,7 @@ def request(federation: Federation, folder: Path, **resources: Any) -> SlurmJob:
 async def test_two_ranks_in_containers_train_as_one_client_does_alone(
     large_site_user: SlurmUser, processes: Processes, tmp_path: Path
 ) -> None:
-    """The same model, but for the order in which floating point numbers are added."""
+    """The models are equal except for the order in which floating-point numbers are added."""
     folder = tmp_path / "together"
     federation = federation_of(processes, folder)
     made = request(federation, folder, **{"umbel.dev/tasks": "2", "umbel.dev/nodes": "2"})

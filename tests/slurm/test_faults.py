@@ -1,5 +1,4 @@
-"""Every fault that a site has in store, provoked: each ends in the right state, with a reason that a person
-understands."""
+"""Provokes each fault of a Slurm site, and checks that the job ends in the right state with a clear reason."""
 
 from __future__ import annotations
 
@@ -32,7 +31,7 @@ async def test_a_job_that_ends_by_itself_and_gets_nothing_of_the_agents(user: Sl
 
 
 async def test_a_jobs_environment_is_slurms_and_what_its_commands_need(user: SlurmUser) -> None:
-    """No login shell of the user's is run for it, which takes as long as it likes."""
+    """The job does not run the user's login shell, which could take any amount of time."""
     id = await user.submit(["env", "-0"])
     await user.until_phase(id, JobPhase.ENDED)
     names = {entry.partition("=")[0] for entry in user.said().split("\0") if entry}
@@ -56,7 +55,7 @@ async def test_cancelled(user: SlurmUser) -> None:
     _, found = await user.until_phase(id, JobPhase.ENDED)
     assert found.reason == "Cancelled"
     assert "told to end" in user.said()
-    await user.slurm.cancel(id)  # once more is no error
+    await user.slurm.cancel(id)  # cancelling twice is not an error
     await user.slurm.cancel("999999")
 
 
@@ -218,7 +217,7 @@ async def test_accepted_and_never_started(user: SlurmUser, wishes: dict[str, int
 
 
 async def test_the_controller_is_away(user: SlurmUser) -> None:
-    """Nothing is taken for an end, and what runs is found again."""
+    """The outage is not mistaken for the end of a job, and running jobs are found again."""
     id = await user.submit(heeding())
     await user.until_said("up")
     user.site.stop_daemon(CONTROLLER)
@@ -244,7 +243,7 @@ def shim(folder: Path, before: str) -> str:
 
 @pytest.mark.parametrize("arrives", [True, False])
 async def test_an_sbatch_that_hangs(user: SlurmUser, tmp_path: Path, arrives: bool) -> None:
-    """It may have submitted, or not: the name of the job tells."""
+    """The job's name tells whether sbatch submitted it before hanging."""
     path = user.environment["PATH"]
     hung = shim(tmp_path / "bin", f'PATH={path} sbatch "$@"' if arrives else "")
     slurm = SlurmCommands({**user.environment, "PATH": f"{hung}:{path}"}, seconds=10)

@@ -41,7 +41,7 @@ def test_a_client_sends_its_partial_update_and_goes_on_in_the_next_job(
     trains = wait_for(lambda: control.at(SILO, "fit", 1), "the first training")
     if how == "its seconds are over":
         clock = next(parent for parent in psutil.Process(trains).parents() if parent.name() == "timeout")
-        clock.terminate()  # what it does itself after 14000 seconds; the status 99 has the job queued again
+        clock.terminate()  # normally happens after 14000 seconds; exit code 99 requeues the job
     else:
         site.run("qdel", number)  # SIGUSR2, and SIGKILL a minute later
         wait_for(lambda: site.ended(number), "the end of the job")

@@ -60,7 +60,7 @@ async def completed(user: SlurmUser, id: str) -> None:
 
 
 def step(folder: Path, rank: int) -> int:
-    """At which the rank is, or ended, in its first round."""
+    """Returns the step that the rank has reached in its first round."""
     path = folder / f"round-1.rank-{rank}"
     return int(path.read_text() or 0) if path.exists() else 0
 
@@ -100,7 +100,7 @@ async def test_both_nodes_stop_at_the_same_step(
 async def test_a_node_that_is_lost_ends_all_ranks(
     large_site_user: SlurmUser, processes: Processes, tmp_path: Path
 ) -> None:
-    """Nobody waits in a reduction for one that is gone; the next attempt trains the round."""
+    """No rank waits in a reduction for the lost one. The next attempt trains the round."""
     federation = adding(processes, tmp_path, total=1)
     command = federation.client("--rank-host", "127.0.0.1", **LOOPBACK)
     id = await large_site_user.submit(command, tasks=2, nodes=2)

@@ -1,4 +1,4 @@
-"""What a client asks for, its ranks get: the agent's own script and options, at a real Slurm whose nodes have GPUs."""
+"""Ranks get the resources that their client asks for. Uses the agent's script and options on a real Slurm with GPUs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The library that starts sites leaves nothing behind, also when what uses it fails."""
+"""The library that starts sites leaves nothing behind, even if its caller fails."""
 
 from __future__ import annotations
 

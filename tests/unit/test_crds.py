@@ -137,7 +137,7 @@ def bounded(node: Mapping[str, Any]) -> bool:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_everything_is_bounded_and_described(name: str) -> None:
-    # What Kubernetes bounds and describes itself.
+    # Leave out the fields that Kubernetes bounds and describes itself.
     nodes = {
         path: node
         for path, node in crd_nodes(schema(name), "")

@@ -1,4 +1,4 @@
-"""The old content or the new, never something between."""
+"""A replaced file has the old content or the new, never a mixture."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/http.md, by which clients are written: its bytes and statuses are those of the code."""
+"""The bytes and statuses in docs/http.md, on which client authors rely, agree with the code."""
 
 from __future__ import annotations
 

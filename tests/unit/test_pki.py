@@ -134,7 +134,7 @@ def test_the_server_side_of_a_rotation_still_accepts_old_certificates(tmp_path: 
     client = old.issue(tmp_path / "a", pki.silo_id("umbel.local", "a"))
     server = old.issue(tmp_path / "s", pki.server_id("umbel.local", "default", "ct"), [dns])
     pki.Authority.create(tmp_path / "ca")
-    # The bundle goes round first; certificates follow.
+    # The bundle is distributed first, and the certificates follow.
     server.authorities.write_bytes((tmp_path / "ca" / "ca.crt").read_bytes())
     assert handshake(client, server, dns)
 

@@ -30,7 +30,7 @@ Parameters = dict[str, NDArray[np.float32]]
 
 @pytest.fixture(scope="module")
 def digits() -> Iterator[ModuleType]:
-    """The example's client module; its neighbour is called ``data``, a name that others may want."""
+    """Yields the example's client module, then unloads it and ``data``, since other tests may use these names."""
     sys.path.insert(0, str(DIGITS))
     before = {name: sys.modules.pop(name, None) for name in ("client", "data")}
     try:
@@ -101,7 +101,7 @@ def accuracy_after(digits: ModuleType, silos: list[Silo], *, dropped: bool) -> f
 
 def test_keeping_partial_updates_gives_a_better_model(digits: ModuleType) -> None:
     parts = [digits.part(f"digits-{k}-of-{SILOS}") for k in range(1, SILOS + 1)]
-    median = float(np.median([len(part[0]) for part in parts]))  # who has much to train on is not done in time
+    median = float(np.median([len(part[0]) for part in parts]))  # silos with more data do not finish in time
     silos = [Silo(part, straggles=len(part[0]) > median) for part in parts]
     assert sum(silo.straggles for silo in silos) == SILOS // 2
     kept, dropped = (accuracy_after(digits, silos, dropped=dropped) for dropped in (False, True))

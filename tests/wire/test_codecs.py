@@ -1,4 +1,4 @@
-"""Encoded updates: their length, their error, and that each piece of the network's choice gives the same bytes."""
+"""Encoded updates: their length, their error, and that their bytes do not depend on how they are split into pieces."""
 
 from __future__ import annotations
 

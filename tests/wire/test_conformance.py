@@ -61,7 +61,7 @@ FAULTS = {
 
 @pytest.fixture(scope="module", autouse=True)
 def _each_model_is_made_once() -> Iterator[None]:
-    """It takes a process to make one."""
+    """Caches initial models, because making one starts a process."""
     made, make = {}, runner.starting_state
 
     async def once(job: FederatedJob, *more: Any) -> Any:

@@ -28,7 +28,7 @@ Dial = Callable[[], Awaitable[Connection]]
 
 @asynccontextmanager
 async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Dial, Mock]]:
-    """Yields such a line, what connects a client to one end, and the service of a server at the other."""
+    """Yields a shaped line, a function that dials through it, and the mock service at its other end."""
     authority = pki.Authority.create(folder / "ca")
     certified = authority.issue(folder / "server", pki.server_id("umbel.local", "default", "tiny"), [SERVER_NAME])
     own = authority.issue(folder / "silo", pki.silo_id("umbel.local", "silo-1"))

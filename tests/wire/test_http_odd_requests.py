@@ -27,7 +27,7 @@ MODEL = np.zeros(1000, np.uint8)
 
 
 class Server(PlayedServer):
-    """Its round has closed."""
+    """A server whose round has closed."""
 
     async def put_update(self, silo: str, header: pb.UpdateHeader, frames: AsyncIterator[Bytes | pb.Commit]) -> pb.Ack:
         return pb.Ack(code=pb.ROUND_CLOSED)

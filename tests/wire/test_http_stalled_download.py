@@ -1,4 +1,4 @@
-"""What a client gets of a model is the model, also if it stops reading for a while."""
+"""A client receives the model intact even if it stops reading for a while."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ async def test_a_slow_upload_succeeds_while_nobody_waits(cohort: Cohort) -> None
     await call.write(head)
     for start in range(0, len(data), step):
         await call.write(frames.data_frame(data[start : start + step]))
-        await asyncio.sleep(PAUSE)  # this is the slowness
+        await asyncio.sleep(PAUSE)
     await call.write(commit)
     await call.done_writing()
     assert pb.Ack.FromString(await call).code == pb.ACCEPTED

@@ -213,7 +213,8 @@ async def test_declining_for_another_round_changes_nothing(cohort: Cohort) -> No
 async def test_a_declined_task_is_counted(cohort: Cohort) -> None:
     await cohort.mallory.decline(cohort.task)
 
-    # The decline and the upload travel on streams of their own: a message behind the decline says that it was heard.
+    # The decline and the upload travel on streams of their own: the answer to a later message shows that the decline
+    # has arrived.
     await cohort.mallory.hello()
     assert (await refused(cohort.mallory)).reason == pb.PROTOCOL_ERROR
     assert (await cohort.mallory.put(cohort.good_frames(MALLORY))).code == pb.ROUND_CLOSED

@@ -45,7 +45,7 @@ CASES: dict[str, tuple[str, dict[str, float], Reference]] = {
 
 
 def courses(seed: int = 3) -> list[list[Sent]]:
-    """Losses near 1, where q-FedAvg's cap is out of play; steps from 1, where FedNova's is in it."""
+    """Losses are near 1, so q-FedAvg's cap does not apply. Step counts start at 1, so FedNova's cap does."""
     rng = np.random.default_rng(seed)
     return [
         [

@@ -17,7 +17,7 @@ MIXED = [*TRAINED, ("mean", "float32", (4,), True), ("count", "int64", (), True)
 
 
 def rows(layout: Layout, count: int) -> np.ndarray:
-    """Unlike one another, and with a stride of whole words as the simulator has it."""
+    """Returns distinct updates, in rows with a stride of whole words as in the simulator."""
     made = np.zeros((count, (layout.nbytes + 7) // 8), dtype=np.uint64).view(np.uint8)[:, : layout.nbytes]
     draw = np.random.default_rng(3).normal
     for region in layout.regions:

@@ -1,4 +1,4 @@
-"""What `umbel run` says besides the rounds: each matter once, with the silo that told it first."""
+"""`umbel run` prints each piece of advice once, and names the silo that first reported it."""
 
 from __future__ import annotations
 

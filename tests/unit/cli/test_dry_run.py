@@ -41,7 +41,7 @@ def test_settings_stand_there_as_they_were_written() -> None:
 
 @pytest.mark.parametrize("text", ["1e-3", "1e6", "10:30", "0o17", "on", "2026-01-01", "1_000", "null", "a: b", "ü", ""])
 def test_a_string_stays_one(tmp_path: Path, text: str) -> None:
-    """For whoever saves the plan and runs it, and for other readers of YAML."""
+    """This matters when the plan is saved and run, or read by another YAML parser."""
     (tmp_path / "job.yaml").write_text("\n".join(dry_run.annotate({"x": text, "y": 1e-5}, {})), "utf-8")
     assert document(tmp_path / "job.yaml") == {"x": text, "y": 1e-5}
     assert yaml.safe_load((tmp_path / "job.yaml").read_text("utf-8"))["x"] == text

@@ -1,4 +1,4 @@
-"""The command group: what it lists, what it imports, and how it says no."""
+"""The command group: what it lists, what it imports, and how it reports errors."""
 
 from __future__ import annotations
 

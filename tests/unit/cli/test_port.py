@@ -1,4 +1,4 @@
-"""A port that is kept for a server between its lives."""
+"""A port stays reserved for a server across its restarts."""
 
 from __future__ import annotations
 

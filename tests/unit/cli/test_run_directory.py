@@ -1,4 +1,4 @@
-"""A run's directory: made once, found again, held by one."""
+"""A run's directory is created once, can be reopened, and is locked by one process at a time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The supervisor over stand-in processes: who is started, who is started again, and how a run ends."""
+"""The supervisor over stand-in processes: which are started, which are restarted, and how a run ends."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from umbel.cli.running.processes import CommandLines
 from umbel.cli.running.progress import Quiet
 from umbel.cli.running.supervisor import RunResult, Supervisor
 
-# Ready at once on a port where nobody answers /status; then whatever the test wants.
+# A server that is ready at once, on a port that does not answer /status. The test's own code follows.
 READY = """
 import json, os, pathlib, signal, sys, time
 endpoints = pathlib.Path({endpoints!r})

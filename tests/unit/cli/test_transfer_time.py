@@ -1,4 +1,4 @@
-"""What a silo's link makes of a round, before it runs."""
+"""Estimates of a round's transfer times over a silo's link."""
 
 from __future__ import annotations
 

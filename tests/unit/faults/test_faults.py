@@ -38,7 +38,7 @@ JOBS = {
     ),
     "short rounds": job(5, rounds={"total": 8, "timeoutSeconds": 10, "graceSeconds": 4, "partialUpdates": "AsIs"}),
 }
-SEEDS = 100  # of each
+SEEDS = 100  # per job
 
 
 @pytest.mark.parametrize("tens", range(SEEDS // 10))
@@ -63,7 +63,7 @@ def test_the_same_seed_gives_the_same_course() -> None:
 
 
 def test_the_seeds_meet_what_they_are_meant_to_meet() -> None:
-    """Crashes, refusals, jobs that complete in spite of them and jobs that fail: else the rest proves little."""
+    """The seeds must cover crashes, refusals, and completed and failed jobs, or the other tests prove little."""
     outcomes = [simulate(JOB, seed=seed) for seed in range(40)]
     phases = Counter(outcome.phase for outcome in outcomes)
     assert phases["Complete"] > 10
@@ -81,7 +81,7 @@ def fold_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     def twice(self: Sums, *arguments: Any) -> None:
         fold(self, *arguments)
         if arguments[0].silo == "s1":
-            # Past the aggregation's own guard, which knows that the weights exceed the cohort's.
+            # Bypasses the aggregation's guard, which would notice that the weights exceed the cohort's.
             self._aggregation._accumulator.fold(arguments[2], arguments[0].examples, 1.0)
 
     monkeypatch.setattr(Sums, "fold", twice)
@@ -279,7 +279,7 @@ class Server(RuleBasedStateMachine):
 
     @rule(late=st.booleans())
     def everybody_takes_part(self, late: bool) -> None:
-        """From wherever the job is: through the round, or through what is owed of the last one."""
+        """Completes the open round, or the remaining steps of the last one, from any state of the job."""
         self.everybody_joins()
         if late:
             self.wait(60.0)
@@ -290,7 +290,7 @@ class Server(RuleBasedStateMachine):
 
     @rule(seconds=st.sampled_from([1.0, 15.0, 60.0, 100.0]))
     def wait(self, seconds: float) -> None:
-        """All work is done on the way, as it would be."""
+        """Lets time pass, and does all queued work meanwhile."""
         until = self.now + seconds
         self.do_the_work()
         while (wake := self.engine.wake_at) is not None and wake <= until:

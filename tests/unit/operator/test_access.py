@@ -128,7 +128,7 @@ def test_a_pod_uses_its_service_account(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 async def who(request: web.Request) -> web.Response:
-    """Returns who calls."""
+    """Returns the caller's identity."""
     shown = request.transport.get_extra_info("peercert") if request.transport else None
     (name,) = shown["subject"][0] if shown else (("", "nobody"),)
     return web.json_response({"metadata": {"name": name[1]}})

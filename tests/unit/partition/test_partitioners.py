@@ -25,7 +25,7 @@ SPLITS = {
 
 
 def shares(split: Partition) -> np.ndarray:
-    """The part of its rows that each label has, for each part."""
+    """Returns each label's share of the rows, for each part."""
     return np.array([np.bincount(LABELS[rows], minlength=10) / len(rows) for rows in split])
 
 

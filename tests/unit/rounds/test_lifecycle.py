@@ -187,7 +187,7 @@ def test_an_edit_survives_a_restart_until_the_manifest_changes() -> None:
 
 
 def test_more_silos_ask_for_more_updates_from_the_next_round_on() -> None:
-    play = open_round()  # of four, quorum 3
+    play = open_round()  # four members, quorum 3
     play.tell(ev.MembersChanged(frozenset(f"s{n}" for n in range(8))))
     play.tell(ev.TermsChanged({"updates": 8, "quorum": 6}))
     assert only(play.updates("s0", "s1", "s2", "s3"), do.Commit), "the open round has its own"

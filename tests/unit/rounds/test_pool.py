@@ -125,7 +125,7 @@ def test_nothing_is_kept_about_a_device_that_has_left() -> None:
     it.whole_round()
     it.leave(*phones(1, 2, 3))
     held = repr({name: vars(value) if name == "_idle" else value for name, value in vars(pool).items()})
-    assert "phones/1" in held  # of the open round
+    assert "phones/1" in held  # it takes part in the open round
     assert "phones/10" not in held
     assert "phones/14" not in held
 

@@ -31,7 +31,8 @@ event = st.one_of(
     st.builds(lambda limit: ev.TermsChanged({"activeDeadlineSeconds": limit}), st.floats(1000, 100_000)),
     st.sampled_from([ev.Suspended(), ev.Resumed(), ev.Resumed(), ev.Tick()]),
 )
-# What refers to the open round, so that most sequences get somewhere: completed from the engine's view when it is sent.
+# Steps that refer to the open round, so that most sequences make progress. They are filled in from the engine's view
+# when they are sent.
 current = st.sampled_from(["update", "update", "update", "evaluate", "evaluate", "committed", "failed", "evaluated"])
 acted = st.tuples(current, silo, st.integers(0, 6))
 whole = st.sampled_from(["everybody joins", "everybody updates", "the shell answers", "everybody evaluates"])

@@ -52,7 +52,7 @@ class Hub:
     address: str
 
     async def ask(self, who: Credentials | None, method: str, path: str, body: bytes = b"") -> int:
-        """The status. Raises aiohttp.ClientError when there is no connection."""
+        """Returns the HTTP status. Raises aiohttp.ClientError when there is no connection."""
         context = ssl.create_default_context(cafile=str(self.folder / "ca" / "ca.crt"))
         if who is not None:
             context.load_cert_chain(who.certificate, who.key)

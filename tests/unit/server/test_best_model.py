@@ -66,4 +66,4 @@ def test_it_is_released_with_its_round_and_stays_when_a_later_one_is_worse() -> 
     assert released.best == {"round": 1, "value": 0.5}
     assert ReleasedRounds.from_json(released.to_json()).best == released.best
     old = {name: value for name, value in released.to_json().items() if name != "best"}
-    assert ReleasedRounds.from_json(old).best == {}  # of a server that kept none
+    assert ReleasedRounds.from_json(old).best == {}  # the state of a server that kept no best model

@@ -1,4 +1,4 @@
-"""Checkpoints: together or not at all, whatever the disk does and whenever the process dies."""
+"""Checkpoints are written completely or not at all, whatever the disk does and whenever the process dies."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def names(directory: Path) -> list[str]:
 
 
 def spoil(file: Path, at: int = -1) -> None:
-    """One bit is not what it was."""
+    """Flips one bit."""
     content = bytearray(file.read_bytes())
     content[at] ^= 1
     file.write_bytes(content)
@@ -145,7 +145,7 @@ def update(directory: Path) -> Callable[[], None]:
 
 
 def operations_of(work: Callable[[Path], Callable[[], None]], directory: Path, monkeypatch: Any) -> int:
-    """How often ``work`` turns to the disk when nothing fails."""
+    """Counts the disk operations of ``work`` when nothing fails."""
     disk.save(disk.store(directory), 1)
     act = work(directory)
     with disk.failing(monkeypatch, 0, disk.broken) as counted:
@@ -241,7 +241,7 @@ def test_a_crash_at_any_step_leaves_one_whole_checkpoint(
 
 
 def test_a_crash_while_a_round_is_saved_again_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A spoiled newer checkpoint hid its round: the round is done again, over what is left of it."""
+    """A damaged checkpoint was skipped, so its round is repeated and saved over the remains."""
     for n in itertools.count(1):
         directory, left = tmp_path / f"{n}", tmp_path / f"{n}-left"
         store = disk.store(directory)
@@ -299,7 +299,7 @@ def test_a_spoiled_newest_checkpoint_is_skipped(tmp_path: Path, file: str, how: 
 
 
 def test_a_number_changed_in_the_state_is_noticed(tmp_path: Path) -> None:
-    """JSON that still parses is no proof: the state's own digest is."""
+    """The changed JSON still parses; only the state's digest reveals the damage."""
     store = disk.store(tmp_path)
     disk.save(store, 1)
     disk.save(store, 2)
@@ -343,7 +343,7 @@ def test_the_next_save_supersedes_a_spoiled_one(tmp_path: Path) -> None:
     assert names(tmp_path) == ["checkpoint-000002", "checkpoint-000003"]
 
 
-# ---- whose it is
+# ---- ownership
 
 
 def test_a_directory_of_another_job_is_refused(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ else:
 
 
 def limited(directory: Path, limit: int, what: str) -> str:
-    """What a process says that may write files of at most ``limit`` bytes."""
+    """Returns the output of a process that may write files of at most ``limit`` bytes."""
     tests = Path(__file__).parents[2]
     done = subprocess.run(
         [sys.executable, "-c", f"import sys; sys.path.insert(0, {str(tests)!r}){LIMITED}", directory, str(limit), what],

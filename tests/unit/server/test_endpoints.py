@@ -425,7 +425,7 @@ async def test_metrics_are_served_as_the_text_format(plain: Endpoint) -> None:
 
 @pytest.mark.parametrize("passes", range(5))
 async def test_a_connection_of_the_moment_of_closing_ends_with_its_caller(tmp_path: Path, passes: int) -> None:
-    """Whenever it comes: ``passes`` of the loop lie between its connecting and the server's end."""
+    """``passes``: turns of the event loop between the connection and the server's shutdown."""
     async with serving(tmp_path) as admin:
         host, _, port = admin.endpoint.address.rpartition(":")
         caller = socket.create_connection((host, int(port)))

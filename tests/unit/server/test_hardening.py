@@ -32,7 +32,7 @@ logging.getLogger("asyncio").error("CANARY of %s", "10.0.0.1")
 
 
 def hardened(folder: Path, **environment: str) -> tuple[dict[str, Any], str]:
-    """(what the process found, its standard error)."""
+    """Returns the findings of a hardened process, and its standard error."""
     base = {name: value for name, value in os.environ.items() if name != "UMBEL_TEST_DUMPABLE"}
     done = subprocess.run(
         [sys.executable, "-c", LOOK, str(folder / "file")],

@@ -1,4 +1,4 @@
-"""One server a state directory, and every start has an epoch of its own."""
+"""Only one server uses a state directory, and every start has its own epoch."""
 
 from __future__ import annotations
 

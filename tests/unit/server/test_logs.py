@@ -1,4 +1,4 @@
-"""The log says what is in its schema, and libraries say where, not what."""
+"""The log contains only what its schema allows. A library's message is logged by location, without its text."""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ def metrics() -> ServerMetrics:
 
 
 def samples(metrics: ServerMetrics) -> Samples:
-    """Ours, without the two labels that all of them carry."""
+    """Returns Umbel's samples, without the two labels that all of them carry."""
     found: Samples = {}
     for family in text_string_to_metric_families(metrics.text().decode()):
         for sample in family.samples:

@@ -1,4 +1,4 @@
-"""An address may hold a password; what is said of it does not."""
+"""A password in an address never appears in a message."""
 
 from __future__ import annotations
 

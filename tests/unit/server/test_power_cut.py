@@ -1,4 +1,4 @@
-"""What was said to be on disk is there after a power cut: everything that was not fsynced is lost, names too."""
+"""Saved state survives a power cut, which loses all content and names that were not fsynced."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from . import disk
 
 
 class Platter:
-    """Keeps what each fsync made durable: of a file its content, of a folder its names; nothing else survives."""
+    """Keeps only what fsync has made durable: a file's content, or the names in a folder."""
 
     def __init__(self, base: Path) -> None:
         self._base = os.stat(base).st_ino
@@ -36,7 +36,7 @@ class Platter:
             self._contents[status.st_ino] = Path(path).read_bytes()
 
     def restore(self, to: Path, folder: int | None = None) -> None:
-        """Make under ``to`` what is there after the power came back."""
+        """Recreates under ``to`` the files that survive the power cut."""
         to.mkdir()
         for name, (inode, is_folder) in self._names.get(self._base if folder is None else folder, {}).items():
             if is_folder:

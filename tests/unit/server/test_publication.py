@@ -23,7 +23,7 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def visible(stage: Stage) -> tuple[dict[str, Any], str, str]:
-    """Everything that somebody outside can read, less what says when the process was asked."""
+    """Returns everything that is readable from outside, except values that depend on the time of the request."""
     status = stage.publication.status(view("Evaluating"))
     lines = stage.publication.exposition(view("Evaluating")).decode().splitlines()
     ours = [line for line in lines if not line.startswith(("process_", "python_", "#"))]
@@ -210,7 +210,7 @@ def test_the_end_counts_as_read_only_once_it_is_there(stage: Stage, phase: str, 
 
 @pytest.mark.parametrize("written", [True, False])
 def test_a_job_is_complete_once_it_is_known_what_became_of_its_copy(tmp_path: Path, written: bool) -> None:
-    """Else the server may have gone, or been stopped, before anybody could read it."""
+    """Otherwise the server might end or be stopped before anybody could read the result of the copy."""
     stage = Stage(tmp_path, output={"uri": "s3://models/it"})
     told = stage.publication.status(view("Complete"))
     assert (told["phase"], told["reason"], told["output"]) == ("Releasing", "Releasing", {})

@@ -1,4 +1,4 @@
-"""What is wrong with an update is its sender's to know, also when that closes the round."""
+"""A silo learns why its update was refused, even if the refusal closes the round."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In buffered mode, silos still train on the model before while the next one is published."""
+"""In buffered mode, silos still train on the previous model while the next one is published."""
 
 from __future__ import annotations
 

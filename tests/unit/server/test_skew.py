@@ -36,7 +36,7 @@ def settings() -> Settings:
 
 @pytest.fixture
 def service(settings: Settings) -> Iterator[FederationService]:
-    """Its engine hears of everything; nothing of a round is needed here."""
+    """A service whose events go straight to a real engine. These tests need no round."""
     engine = Engine(job(), epoch=1, snapshot=None, members=frozenset(SILOS), now=0.0)
     strategy = SimpleNamespace(scalars={"training_loss"})
     driver: Any = SimpleNamespace(engine=engine, feed=lambda event: engine.handle(event, 0.0), strategy=strategy)
@@ -55,7 +55,7 @@ def service(settings: Settings) -> Iterator[FederationService]:
 
 
 async def answered(service: FederationService, hello: pb.ClientMessage) -> pb.ServerMessage:
-    """The first answer to a client that says this and stays."""
+    """Returns the first answer to a client that sends this Hello and stays connected."""
 
     async def saying() -> AsyncIterator[pb.ClientMessage]:
         yield hello

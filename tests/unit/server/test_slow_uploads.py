@@ -1,4 +1,4 @@
-"""Which upload has to make room for those who wait: in virtual time, with what arrives in a round."""
+"""Which upload is ended to make room for waiting ones, and how many updates then arrive. Time is virtual."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MB = 2**20
     ("seconds", "whole"), [(6, 10), (12, 10), (13, 8), (14, 8), (20, 6), (30, 4), (45, 2), (59, 2)]
 )
 def test_of_ten_equal_lines_as_many_as_fit_are_whole(seconds: float, whole: int) -> None:
-    """Room for two, and a minute."""
+    """There are two buffers, and the round lasts a minute."""
     assert len(play([Line(seconds)] * 10, slots=2, timeout=60)[0]) == whole
 
 

@@ -244,7 +244,7 @@ async def test_files_of_numpy_and_keras_are_named_too(tmp_path: Path) -> None:
 
 @pytest.mark.process
 async def test_a_config_at_its_bounds_reaches_the_app(tmp_path: Path) -> None:
-    """Longer than one argument of a process may be."""
+    """The config is longer than a single command-line argument may be."""
     write_app(tmp_path, "return {'length': np.array(sum(len(v) for v in ctx.config.values()))}")
     found = await begin(tmp_path, {f"k{n}": "ü" * 4096 for n in range(64)})
     assert found.down.views(found.model)["length"] == 64 * 4096

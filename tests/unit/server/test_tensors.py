@@ -1,4 +1,4 @@
-"""Our safetensors files are everybody's, and carry the layout."""
+"""Our model files are standard safetensors, and carry the layout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A trace tells of a round's steps, in their order, and of nobody who took part."""
+"""A trace shows a round's steps in order, and names no participant."""
 
 from __future__ import annotations
 

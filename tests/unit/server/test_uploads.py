@@ -1,4 +1,4 @@
-"""What broke off waits for its silo, and for nothing else."""
+"""The bytes of an interrupted upload are kept only so that its silo can continue it."""
 
 from __future__ import annotations
 

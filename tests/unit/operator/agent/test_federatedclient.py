@@ -93,7 +93,7 @@ def test_an_image_reference_cannot_evade_a_pattern(image: str) -> None:
         read(federated_client(app={"image": image + "@sha256:" + "0" * 64, "client": "ct.client:app"}))
 
 
-# ---- the hub's word against the silo's paths, names, arguments and lines
+# ---- values from the hub in the silo's paths, names, arguments and lines
 
 PLACES = [
     *(("metadata", name) for name in ("name", "namespace")),
@@ -223,7 +223,7 @@ def test_an_invalid_status_is_ignored(status: Any) -> None:
     assert found.get("finalModel", {"round": 0})["round"] >= 0
 
 
-# ---- the same words as the hub's own definition
+# ---- agreement with the hub's definition
 
 SAID = ("pattern", "maxLength", "minimum", "maximum", "maxProperties")
 DEFINED = dict(crd_nodes(schema("federatedclients")["properties"]["spec"], "spec"))

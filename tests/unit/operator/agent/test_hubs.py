@@ -157,7 +157,7 @@ def store(api: Cluster, agent: str = "") -> ConfigMapStore:
 
 
 def released(api: Cluster) -> None:
-    """As a released agent and its administrator wrote them."""
+    """Stores requests and answers as an agent of an earlier release and its administrator wrote them."""
     for document in ("requests", "answers"):
         data = {f"{document}.json": f"released {document}"}
         api.put("ConfigMap", f"umbel-{document}-hospital-a", HERE, labels=ASKED, data=data)

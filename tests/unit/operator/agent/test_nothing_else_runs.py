@@ -85,7 +85,7 @@ class Centre(Queue):
         super().do(action, steps)
         if isinstance(action, SubmitJob):
             self.submits[action.options.name] = action
-            self.become(self.jobs[-1].id, "RUNNING", started=self.now)  # what waits does not use up its time
+            self.become(self.jobs[-1].id, "RUNNING", started=self.now)  # a pending job does not use up its time
 
     def running(self) -> Iterator[Seen]:
         for job in self.active:
@@ -271,9 +271,9 @@ class Watched:
         try:
             client = federatedclient.read(self.silo.fc)
         except ValueError:
-            return  # nobody is asked
+            return  # the administrator is not asked about an unreadable client
         if client.silo != self.site["silo"]:
-            return  # nor of what is meant for another silo
+            return  # the administrator is not asked about another silo's client
         request = request_of(client)
         self.silo.answers = answered({}, {request.name: request}, request.name, verdict, "ada", "t", "")
         self.approved = judged(self.silo.fc["spec"]) if verdict == "Approved" else None

@@ -448,7 +448,7 @@ def test_the_final_state_does_not_depend_on_missed_edits(
         world.sign()
         for number, edit in enumerate(edits):
             if edit[0] in ("sign", "final", "later", "lose the secret"):
-                continue  # these leave a trace by being seen: a model that was kept, a certificate, a key
+                continue  # seeing these has a lasting effect: a kept model, a certificate, a key
             do(world, edit)
             if number in looks:
                 world.one_pass()

@@ -17,7 +17,7 @@ from umbel_operator.agent.time_limit import seconds_left, within_time_limit
 
 SPAN = 40_000.0  # more than a bench waits by itself
 SHORT = {"images": ["*"], "requireDigest": False, "maxSeconds": 40_000, **UNASKED}
-BRIEF: dict[str, Any] = {"activeDeadlineSeconds": 60}  # so says the job
+BRIEF: dict[str, Any] = {"activeDeadlineSeconds": 60}  # the deadline that the job declares
 POLICY = site_file(policy=SHORT).policy
 USED_UP = ("False", "TimeUsedUp")
 
@@ -172,7 +172,7 @@ def test_after_a_start_that_no_agent_saw_only_the_rest_is_left(tmp_path: Path) -
 
 
 def test_a_slurm_job_gets_only_the_time_that_is_left(tmp_path: Path) -> None:
-    """So the job ends in time although the agent may not come back."""
+    """The job then ends in time even if the agent never comes back."""
     queue = brief(Queue(tmp_path, policy=SHORT))
     queue.begin()
     times = []

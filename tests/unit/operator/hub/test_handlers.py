@@ -75,7 +75,7 @@ async def test_a_daemon_that_is_stopped_completes_its_pass(monkeypatch: pytest.M
     async with asyncio.timeout(10):
         await loop.at_it.wait()
         stopped.event.set()
-        for _ in range(10):  # more than it takes from there to the wait for the pass
+        for _ in range(10):  # enough loop turns for the daemon to start waiting for the pass
             await asyncio.sleep(0)
         assert not task.done()
         if given_up:

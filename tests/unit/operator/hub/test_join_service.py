@@ -62,7 +62,7 @@ async def test_a_connection_during_the_replacement_is_answered(passes: int) -> N
     try:
         async with asyncio.timeout(20):
             assert joining.REQUEST_NOT_VALID in await asked(socket.create_connection(address))
-            for _ in range(2):  # at the second change what accepts has been changed once
+            for _ in range(2):  # the second replacement starts from a listener that was already replaced
                 steps = [lambda: callers.append(socket.create_connection(address)), replace]
                 first, second = steps if passes >= 0 else reversed(steps)
                 first()

@@ -191,7 +191,7 @@ def test_the_usual_transport_is_not_told_to_servers_that_may_not_know_the_field(
     assert "transports" in resolved_manifest(job(server={"transports": ["grpc", "http"]}))
 
 
-# ---- who comes and goes
+# ---- incoming and outgoing connections
 
 
 def test_the_network_policy_allows_only_three_ports() -> None:

@@ -90,7 +90,7 @@ BACK_OFF = waiting("CrashLoopBackOff")
         # Two ends for other reasons, and then the first with status 2.
         ([pod(ended(137), restarts=1), pod(ended(2), ended(137), 2)], 1),
         ([pod(ended(2)), pod(ended(137), ended(2), 1), pod(ended(2), ended(137), 2)], 1),
-        # What was between them nobody has seen.
+        # The exits between these two were not observed.
         ([pod(ended(2)), pod(BACK_OFF, ended(2), 2)], 1),
         ([pod(ended(2)), {**pod(ended(2)), "metadata": {"uid": "the next"}}], 1),
         ([pod(ended(2)), None, pod(waiting("ContainerCreating"), ended(2), 1)], 1),

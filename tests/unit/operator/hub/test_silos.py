@@ -87,7 +87,7 @@ def test_an_agent_whose_clock_is_off_is_alive_as_long_as_its_lease_changes(off: 
     for now in range(10, 60, 10):
         kept = received(lease(NOW + now + off), kept, NOW + now)
         assert ready(status(silo(), kept, NOW + now + 5)) == ("True", "AgentAlive")
-    kept = received(lease(NOW + 50 + off), kept, NOW + 70)  # something else of it has changed
+    kept = received(lease(NOW + 50 + off), kept, NOW + 70)  # another field of the Lease has changed
     assert ready(status(silo(), kept, NOW + 91)) == ("Unknown", "AgentSilent")
 
 

@@ -156,7 +156,7 @@ def lived(at: int = 0, *, carried_out: bool = False) -> Life:
 
 @pytest.mark.parametrize("carried_out", [False, True])
 def test_killed_at_every_write_of_a_jobs_life(carried_out: bool) -> None:
-    """The two take turns, since a write that was carried out leaves what the next one finds if it is not."""
+    """The two cases alternate, since a kill just after one write leaves the same state as one just before the next."""
     undisturbed = lived()
     writes = undisturbed.server.writes
     assert {kind for _, (kind, _, _) in writes} == WRITTEN

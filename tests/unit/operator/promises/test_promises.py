@@ -31,7 +31,7 @@ CLOCKED = (controller, executor, handlers, loop, reader, silo_registry, model)
 SILOS = ("hospital-a", "hospital-b", "hospital-c", "hospital-d")
 JOBS = ("digits", "triton")
 DEADLINE = 900  # every job's activeDeadlineSeconds
-HUBS_OWN = ("FederatedJob", "Silo", "Event", "Lease")  # whose status, and which Events, it writes by right
+HUBS_OWN = ("FederatedJob", "Silo", "Event", "Lease")  # the hub may write their status, and Events
 
 
 class Story:
@@ -42,7 +42,7 @@ class Story:
         self.cluster = Cluster(self.api, SILOS)
         self.admin = Admin(self.cluster)
         self.foreign: set[str] = set()  # uids
-        self.complete: dict[str, Object] = {}  # jobs by uid, once they are told to be Complete
+        self.complete: dict[str, Object] = {}  # jobs by uid, once their status is Complete
         self.cut_off = False  # somebody else has stopped a server
         self.api.guards.append(self._guard)
         self.api.put({"kind": "Namespace", "metadata": {"name": "default"}})
@@ -238,7 +238,7 @@ def play(events: Events) -> Story:
     return stories[0]
 
 
-# What would need very many examples to come about by chance, or to be shrunk to its core.
+# Stories that Hypothesis would need very many examples to find or to shrink.
 KNOWN: dict[str, Events] = {
     "names that are taken": [(("take", "digits", "Service"), 0), (("submit", "digits", None), 1)],
     "a silo without a namespace": [(("namespace goes", SILOS[0]), 3), (("submit", "digits", None), 1)],
@@ -265,7 +265,7 @@ KNOWN: dict[str, Events] = {
         (("suspend", "digits", True), 1),
     ],
 }
-COMPLETE = {"names that are taken": 0}  # how many jobs of each story are in the end, where it is not one
+COMPLETE = {"names that are taken": 0}  # how many jobs of a story end Complete, if not one
 
 
 @pytest.mark.parametrize("story", KNOWN)

@@ -1,5 +1,6 @@
-"""What the API server refuses the operator is told, and ends no job. The hub's real loops run against an API server in
-memory."""
+"""A call that the API server refuses is reported, and does not end a job. The hub's real loops run against an API
+server in memory.
+"""
 
 from __future__ import annotations
 
