@@ -10,6 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
+REFERENCE = re.compile(r"^\[[^\]]*\]: (\S+)$", re.MULTILINE)
 ITEM = re.compile(r"^- (.*(?:\n  .*)*)", re.MULTILINE)
 HEADING = re.compile(r"^#+ +(.*)$", re.MULTILINE)
 
@@ -39,7 +40,8 @@ def blocks(language: str) -> list[Block]:
 
 def links(page: Path) -> list[str]:
     """Returns the links in the page's text, without its code."""
-    return LINK.findall(FENCE.sub("", page.read_text("utf-8")))
+    text = FENCE.sub("", page.read_text("utf-8"))
+    return LINK.findall(text) + REFERENCE.findall(text)
 
 
 def anchors(page: Path) -> set[str]:
