@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.api, pytest.mark.process]
 
 SILO = "desktop-asked"
 PATTERN, NOTE = "registry.example.org/acme/exam*", "not before the ethics board has met"
-WHO = "ada-of-radiology"
+APPROVER = "ada-of-radiology"
 OTHER_FLOORS = {"minCohort": 4, "minExamples": 11}
 
 
@@ -48,16 +48,16 @@ def test_a_client_is_approved_changed_approved_again_and_denied(api: Api, tmp_pa
             ("refused", "Denied"),
         ]
         assert [line["privacy"]["minCohort"] for line in told] == [3, 3, 4, 4, 4]
-        assert told[-1]["answer"] == {**told[-1]["answer"], "verdict": "Denied", "by": WHO, "note": NOTE}
+        assert told[-1]["answer"] == {**told[-1]["answer"], "verdict": "Denied", "by": APPROVER, "note": NOTE}
         assert audit.stat().st_mode & 0o777 == 0o600
         at_the_hub = json.dumps(job.client(SILO))
-        assert not [word for word in (NOTE, WHO, "exam*") if word in at_the_hub]
+        assert not [word for word in (NOTE, APPROVER, "exam*") if word in at_the_hub]
 
 
 def _asking(job: Federation, audit: Path) -> Agent:
     site = {"policy": {"images": [PATTERN]}, "datasets": {f"{job.job}-1-of-3": {}}, **process_site()}
     options = ("--backend=process", f"--audit-log={audit}")
-    agent = job.add(SILO, site, *options, environment={"LOGNAME": WHO}, within=ORDINARY)
+    agent = job.add(SILO, site, *options, environment={"LOGNAME": APPROVER}, within=ORDINARY)
     assert agent.process is not None
     return agent
 

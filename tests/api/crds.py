@@ -17,7 +17,7 @@ from umbel_cluster.tools import ClusterError
 CRDS = Path(__file__).parents[2] / "crds"
 # `--for=condition` fails on a definition that has no status yet.
 ESTABLISHED = '--for=jsonpath={.status.conditions[?(@.type=="Established")].status}=True'
-SORTS = ("Invalid value", "Forbidden", "Required value", "Unsupported value")
+ERROR_KINDS = ("Invalid value", "Forbidden", "Required value", "Unsupported value")
 OLDER = r'(?<=: )"(object|array|string)": |map\[string\]interface {}'  # older versions insert the types of values too
 
 
@@ -50,7 +50,7 @@ def job(name: str = "digits", **fields: Any) -> dict[str, Any]:
 def words(answer: Answer) -> list[str]:
     """Returns field and message as the runtime writes them, without the type of fault that Kubernetes inserts."""
     lines = answer.causes
-    for sort in SORTS:
+    for sort in ERROR_KINDS:
         lines = [line.replace(f": {sort}: ", ": ", 1) for line in lines]
     lines = [re.sub(OLDER, "", line) for line in lines]
     return sorted(re.sub(r"\[([a-z]\w*)\]", r".\1", line) for line in lines)

@@ -19,7 +19,7 @@ DEFAULT = "/api/v1/namespaces/default"
 ADMISSION = "admissionregistration.k8s.io/v1"
 
 
-def test_a_quota_that_refuses_the_servers_pod_is_told_and_waited_for(api: Api, operator: Operator) -> None:
+def test_a_job_reports_a_quota_that_refuses_the_servers_pod_and_waits(api: Api, operator: Operator) -> None:
     install(api, SILOS)
     api.kubectl("create", "quota", "small", "--hard=pods=0")
     until(lambda: "hard" in _found(api, f"{DEFAULT}/resourcequotas/small")["status"], "the quota counts")

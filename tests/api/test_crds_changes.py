@@ -92,7 +92,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "server": {"server__expose__type": "LoadBalancer"},
 }
 NOT_SEEN = {"app.config"}  # the operator compares this field, and the silos' settings too
-CANNOT = "cannot change once the job exists; delete the job and apply it anew"
+CANNOT_CHANGE = "cannot change once the job exists; delete the job and apply it anew"
 
 
 def mutable(path: str) -> bool:
@@ -137,7 +137,7 @@ class TestWhatMayChange:
         new = copy.deepcopy(full)
         put(new["spec"], tuple(path.split(".")), CHANGES[path][1])
         said = after(jobs, full, new)
-        assert (f"spec.{path}: {CANNOT}" in said) == (not mutable(path))
+        assert (f"spec.{path}: {CANNOT_CHANGE}" in said) == (not mutable(path))
         if mutable(path):
             assert jobs.replace(new).accepted
 
@@ -151,8 +151,8 @@ class TestWhatMayChange:
         put(more["spec"], steps, CHANGES[path][1])
         default = FIELDS[steps].get("default")
         before, later = CHANGES[path]
-        assert (f"spec.{path}: {CANNOT}" in after(jobs, full, less)) == (not mutable(path) and before != default)
-        assert (f"spec.{path}: {CANNOT}" in after(jobs, bare, more)) == (not mutable(path) and later != default)
+        assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, full, less)) == (not mutable(path) and before != default)
+        assert (f"spec.{path}: {CANNOT_CHANGE}" in after(jobs, bare, more)) == (not mutable(path) and later != default)
 
     @pytest.mark.parametrize("path", APART)
     def test_fields_in_other_sections_are_named(self, jobs: ResourceWriter, path: str) -> None:
@@ -164,7 +164,7 @@ class TestWhatMayChange:
         old = dict(answer.body)
         new = copy.deepcopy(old)
         put(new["spec"], tuple(path.split(".")), later)
-        assert after(jobs, old, new) == [f"spec.{path}: {CANNOT}"]
-        assert f"spec.{path}: {CANNOT}" in after(
+        assert after(jobs, old, new) == [f"spec.{path}: {CANNOT_CHANGE}"]
+        assert f"spec.{path}: {CANNOT_CHANGE}" in after(
             jobs, old, {**old, "spec": removed(copy.deepcopy(old["spec"]), tuple(path.split(".")))}
         )

@@ -82,7 +82,7 @@ def test_any_job(jobs: ResourceWriter, spec: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("path", sorted(FIELDS), ids=".".join)
-def test_anything_at_a_field(jobs: ResourceWriter, path: tuple[str, ...]) -> None:
+def test_api_server_and_runtime_agree_on_odd_values_in_a_field(jobs: ResourceWriter, path: tuple[str, ...]) -> None:
     for value in ODD:
         data = job(**{"__".join(path): value})
         if not differs(data):

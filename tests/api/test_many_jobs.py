@@ -19,7 +19,7 @@ WRITES = {"create", "update", "patch", "delete"}
 
 JOBS = 60
 PATIENCE = 300.0  # for some 900 writes on a machine that is busy with other tests
-LOOK = 2.0  # seconds between two lists
+POLL_SECONDS = 2.0  # seconds between two lists
 SILOS = ["one", "two", "three"]
 
 
@@ -33,14 +33,24 @@ def test_sixty_jobs_at_once(api: Api, tmp_path: Path) -> None:
         listed = {"apiVersion": "v1", "kind": "List", "items": [namespace, *jobs]}
         api.kubectl("apply", "--server-side", "-f", "-", input=json.dumps(listed))
         made = lambda path: _count(api, path, "umbel.dev/job-namespace=many")  # noqa: E731
-        until(lambda: made("/apis/apps/v1/statefulsets") == JOBS, "a server for each", PATIENCE, every=LOOK)
-        until(lambda: made(f"{UMBEL}/federatedclients") >= JOBS * len(SILOS), "clients for each", PATIENCE, every=LOOK)
+        until(lambda: made("/apis/apps/v1/statefulsets") == JOBS, "a server for each", PATIENCE, every=POLL_SECONDS)
+        until(
+            lambda: made(f"{UMBEL}/federatedclients") >= JOBS * len(SILOS),
+            "clients for each",
+            PATIENCE,
+            every=POLL_SECONDS,
+        )
         seen = [-1]
         rest = lambda: _same_as_last(seen, _written(api))  # noqa: E731
         until(rest, "rest: nothing written for five seconds", 240, every=5.0)
         for job in jobs:  # kubectl deletes no more than a few a second, or all in one call that may time out
             assert api.client.status("DELETE", f"{UMBEL}/namespaces/many/federatedjobs/{_name(job)}") == 200
-        until(lambda: _count(api, f"{UMBEL}/namespaces/many/federatedjobs") == 0, "all deleted", PATIENCE, every=LOOK)
+        until(
+            lambda: _count(api, f"{UMBEL}/namespaces/many/federatedjobs") == 0,
+            "all deleted",
+            PATIENCE,
+            every=POLL_SECONDS,
+        )
         assert operator.runs, operator.log()
     finally:
         operator.kill()

@@ -31,7 +31,7 @@ SILOS = ["rights-1", "rights-2", "rights-3", "rights-4"]
 PINNED = "registry.local/umbel-digits@sha256:" + "0" * 64
 SETS = "/apis/apps/v1/namespaces/default/statefulsets"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/umbel/deployments"
-OF_A_CLIENT = (
+CLIENT_RESOURCES = (
     DEPLOYMENTS,
     "/apis/networking.k8s.io/v1/namespaces/umbel/networkpolicies",
     *(f"/api/v1/namespaces/umbel/{kind}" for kind in ("persistentvolumeclaims", "secrets")),
@@ -104,7 +104,7 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
         where = ["--site", tmp_path / "site.yaml", "--kubeconfig", api.kubeconfig, "--namespace", "umbel"]
         (name,) = until(lambda: _waiting(where), "a request")
         deployment = f"{DEPLOYMENTS}/{name}"
-        left = lambda: [item for kind in OF_A_CLIENT for item in api.client.listed(kind, "umbel.dev/job=agents")]  # noqa: E731
+        left = lambda: [item for kind in CLIENT_RESOURCES for item in api.client.listed(kind, "umbel.dev/job=agents")]  # noqa: E731
         assert not left()
         umbel("agent", "approve", name, *where)
         until(lambda: api.client.find(deployment), "its Deployment")

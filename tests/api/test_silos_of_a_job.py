@@ -25,7 +25,7 @@ pytestmark = pytest.mark.api
 
 JOBS = f"{UMBEL}/namespaces/default/federatedjobs"
 # This request starts the operator's watch on all jobs' clients. Requests for one job's clients name its uid.
-BOOK = re.compile(r"GET .*/federatedclients\?.*labelSelector=umbel.dev/job-uid(&|$)")
+CLIENT_INDEX_CALL = re.compile(r"GET .*/federatedclients\?.*labelSelector=umbel.dev/job-uid(&|$)")
 STAMP = "2027-01-15T08:00:00Z"
 LUNG = {"study": "lung"}
 
@@ -78,7 +78,7 @@ def test_the_clients_of_selected_silos_are_deleted_with_the_job(api: Api, proxy:
 
     operator.kill()
     delete(api, "selected")
-    with proxy.holding(lambda call: BOOK.match(call) is not None):
+    with proxy.holding(lambda call: CLIENT_INDEX_CALL.match(call) is not None):
         operator.start()
         until(lambda: gone(api, "selected"), "deleted", told=operator.log)
         assert proxy.held, "the watch was there before"

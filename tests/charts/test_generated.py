@@ -39,7 +39,7 @@ def test_every_object_of_the_schema_is_closed(chart: str) -> None:
 
 
 @pytest.mark.parametrize("chart", CHARTS)
-def test_versions_are_the_project_s(chart: str) -> None:
+def test_charts_have_the_version_of_the_project(chart: str) -> None:
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     found = yaml.safe_load((ROOT / f"helm/{chart}/Chart.yaml").read_text())
     assert (found["version"], found["appVersion"]) == (version, version)

@@ -165,7 +165,7 @@ def test_the_silos_hook_uses_every_right_that_it_has_beyond_the_agents(api: _api
     assert there == ["configmap/kube-root-ca.crt"]
 
 
-def test_what_fails_leaves_what_has_its_log_and_no_right(hub: _api.Api) -> None:
+def test_failed_hooks_keep_their_logs_and_leave_no_permissions(hub: _api.Api) -> None:
     """Neither the test nor the hook ends, as no pod runs: of each its pod or Job stays. Then the hub is uninstalled
     without hooks, and the documentation's command removes what is left."""
     kinds = "pod,job,configmap,serviceaccount,role,rolebinding,clusterrole,clusterrolebinding"

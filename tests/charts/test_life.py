@@ -112,7 +112,7 @@ def test_a_job_runs_to_complete_and_the_charts_test_themselves(installed: Instal
     assert "the policy: good" in said
 
 
-def test_a_silo_that_is_not_whole_fails_its_test_and_is_uninstalled(installed: Installed) -> None:
+def test_a_misconfigured_silo_fails_its_test_and_is_uninstalled(installed: Installed) -> None:
     more = ["--set-json=site.policy.images=[]", "--set=site.datasets.scans.volumeClaim=not-there"]
     installed.install_silo(SILOS[2], *more)
     with pytest.raises(ClusterError):

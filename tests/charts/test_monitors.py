@@ -55,7 +55,7 @@ def apply(api: _api.Api, obj: Object) -> Object:
 
 
 @pytest.mark.parametrize("chart", MORE, ids=lambda chart: chart.name)
-def test_they_are_taken_as_they_are(api: _api.Api, chart: Path) -> None:
+def test_the_api_server_accepts_monitors_and_rules_unchanged(api: _api.Api, chart: Path) -> None:
     kinds = set()
     for args in ((), tuple(f"--set={value}" for value in MORE[chart])):
         for obj in made(chart, *args):
@@ -109,7 +109,7 @@ def without_what_it_is_about(obj: Object) -> None:
 
 @pytest.mark.parametrize("spoil", [misspelt, not_a_time, without_what_it_is_about])
 @pytest.mark.parametrize("chart", MORE, ids=lambda chart: chart.name)
-def test_what_is_wrong_with_one_would_be_found(api: _api.Api, chart: Path, spoil: Any) -> None:
+def test_the_api_server_refuses_invalid_monitors_and_rules(api: _api.Api, chart: Path, spoil: Any) -> None:
     for obj in made(chart):
         spoil(obj)
         with pytest.raises(ClusterError):

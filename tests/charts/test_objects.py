@@ -112,7 +112,7 @@ def test_the_operator_is_let_through_to_servers() -> None:
     assert deployment["spec"]["strategy"] == {"type": "Recreate"}
 
 
-def test_another_site_starts_the_agent_anew_and_another_release_does_not() -> None:
+def test_a_changed_site_file_restarts_the_agent_and_an_unrelated_value_does_not() -> None:
     def template(*args: str) -> Object:
         (found,) = (obj for obj in charts.rendered(charts.SILO, *SITE, *args) if obj["kind"] == "Deployment")
         return found["spec"]["template"]

@@ -75,7 +75,7 @@ def test_a_silo_has_a_name() -> None:
         charts.rendered(charts.SILO, "--set=hub.existingSecret=hub")
 
 
-def test_a_bundle_is_the_silo_s_own(tmp_path: Path) -> None:
+def test_a_bundle_must_belong_to_the_silo(tmp_path: Path) -> None:
     given = f"--set-file=join.bundle={tmp_path / 'bundle'}"
     (tmp_path / "bundle").write_text(BUNDLE)
     (found,) = (obj for obj in charts.rendered(charts.SILO, given) if obj["kind"] == "ConfigMap")
@@ -87,7 +87,7 @@ def test_a_bundle_is_the_silo_s_own(tmp_path: Path) -> None:
         charts.rendered(charts.SILO, given)
 
 
-def test_something_else_than_a_kubeconfig(tmp_path: Path) -> None:
+def test_an_invalid_kubeconfig_is_refused(tmp_path: Path) -> None:
     (tmp_path / "hub").write_text("hello")
     with pytest.raises(ClusterError, match="is not a kubeconfig: give the file that `umbel silo add` printed"):
         charts.rendered(charts.SILO, "--set=site.silo=a", f"--set-file=hub.kubeconfig={tmp_path / 'hub'}")
@@ -206,7 +206,7 @@ WHOLE = {
 }
 
 
-def test_what_the_schema_takes_the_agent_takes(tmp_path: Path) -> None:
+def test_the_agent_accepts_a_site_file_that_the_schema_accepts(tmp_path: Path) -> None:
     (tmp_path / "values.yaml").write_text(json.dumps({"site": WHOLE}))
     made = charts.rendered(charts.SILO, f"--values={tmp_path / 'values.yaml'}", "--set=hub.existingSecret=x")
     (found,) = (obj for obj in made if obj["kind"] == "ConfigMap")

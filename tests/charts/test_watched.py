@@ -45,9 +45,9 @@ STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind t
 # What says that there is a job, and that it has ended.
 COURSE = {"Job A", "Jobs A", "Jobs by phase A"}
 # Panels whose changes Prometheus may miss, because they are brief or come before its first scrape.
-LUCK = {"Updates held A", "How long an update is held A", "How long an update is held B"}
+EASILY_MISSED = {"Updates held A", "How long an update is held A", "How long an update is held B"}
 
-MOVING = [query for query in ALL if query.said not in STEADY | LUCK | ENDS]
+MOVING = [query for query in ALL if query.said not in STEADY | EASILY_MISSED | ENDS]
 
 Object = dict[str, Any]
 
@@ -169,12 +169,12 @@ def test_a_panel_has_data(scene: Scene, query: Asked) -> None:
 
 
 @pytest.mark.parametrize("query", MOVING, ids=str)
-def test_what_ought_to_move_moves(scene: Scene, query: Asked) -> None:
+def test_panels_that_should_change_do_change(scene: Scene, query: Asked) -> None:
     assert moved(scene, query, scene.end)
 
 
 @pytest.mark.parametrize("query", [query for query in ALL if query.said in FAULTS], ids=str)
-def test_what_shows_faults_shows_none(scene: Scene, query: Asked) -> None:
+def test_fault_panels_stay_at_zero(scene: Scene, query: Asked) -> None:
     shown = scene.hub.over(substituted(query.expr, **VARIABLES), scene.start, scene.end)
     assert {value for _, points in shown for _, value in points} == {0.0}
 

@@ -45,7 +45,7 @@ def test_one_job_to_complete_over_kubernetes_slurm_and_a_bare_machine(silos: Mix
         ended(job, silos, SILOS)
 
 
-def test_the_server_knows_who_waits_for_its_turn_at_its_site(silos: Mixed) -> None:
+def test_the_server_knows_that_a_client_is_queued_at_its_site(silos: Mixed) -> None:
     members = (*CENTRES, DESKTOP)
     with ExitStack() as before_it:
         before_it.enter_context(occupied(silos.silos[CENTRES[0]]))

@@ -14,7 +14,7 @@ NOWHERE = {"nodeSelector": {"kubernetes.io/hostname": "nowhere"}}
 SMALL = {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}}
 
 
-def test_the_others_go_on_and_everyones_trouble_is_told(federation: Federation, troubled: str) -> None:
+def test_healthy_silos_continue_and_each_failure_is_reported(federation: Federation, troubled: str) -> None:
     silos = [{"name": f"silo-{n}", "dataset": f"digits-{n}-of-10"} for n in (1, 2, 3, 4)]
     unknown = {"name": "elsewhere", "dataset": "digits-5-of-10"}
     app = {"image": troubled, "client": "troubled:app", "config": {"exits": "silo-4", "pause": 0.1}}

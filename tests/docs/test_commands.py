@@ -15,7 +15,7 @@ pytestmark = pytest.mark.process
 
 BY_HAND = ("openssl", "umbel server", "umbel client", "curl")  # in test_by_hand, together
 NODES = ("recovery.py",)  # in tests/cluster/test_recovery
-REALLY_MADE = ("run",)  # other targets are tests themselves, or take long: what they would do is looked at
+TARGETS_TO_RUN = ("run",)  # other targets are tests themselves, or take long: what they would do is looked at
 MORE_SILOS = re.compile(r"^ +- \{name: silo-([4-9]|\d\d).*\n", re.MULTILINE)
 
 
@@ -34,7 +34,7 @@ def test_commands(block: Block, tmp_path: Path) -> None:
     for command in commands(block):
         if command.startswith("make "):
             target = command.removeprefix("make ")
-            said = make(target, folder, dry=target not in REALLY_MADE)
+            said = make(target, folder, dry=target not in TARGETS_TO_RUN)
         else:
             said = shell(command, folder)
         if command == "make run":
@@ -51,7 +51,7 @@ def as_promised(said: str) -> None:
         assert line.split()[0] == printed.split()[0]
 
 
-def test_every_target_of_make_is_one(tmp_path: Path) -> None:
+def test_every_listed_make_target_exists(tmp_path: Path) -> None:
     folder = working_copy(tmp_path)
     listed = [line.split()[0] for line in make("help", folder, dry=False).splitlines()]
     assert {"run", "test", "test-fast", "lint", "bench"} <= set(listed)

@@ -188,7 +188,7 @@ MEASURED = {
 }
 
 
-def test_what_was_measured_is_what_the_page_of_performance_says() -> None:
+def test_measured_times_match_the_performance_page() -> None:
     page = (ROOT / "docs/performance.md").read_text("utf-8")
     said = {fault: re.findall(r"([\d.]+) s measured", text) for fault, text in FAULTS.items()}
     told = {
@@ -197,7 +197,7 @@ def test_what_was_measured_is_what_the_page_of_performance_says() -> None:
     assert {fault: found for fault, found in said.items() if found} == told
 
 
-def test_no_time_is_of_a_fault_that_is_gone() -> None:
+def test_every_checked_time_belongs_to_a_documented_fault() -> None:
     assert TIMES.keys() <= FAULTS.keys()
 
 
@@ -208,5 +208,5 @@ def test_the_charts_probes(chart: str) -> None:
     assert found["periodSeconds"] * found["failureThreshold"] == CHART_PROBE
 
 
-def test_the_lease_says_how_long_its_silence_is_borne() -> None:
+def test_the_lease_duration_equals_the_hubs_silence_limit() -> None:
     assert heartbeat.LEASE_SECONDS == silo_registry.SILENT_SECONDS

@@ -96,11 +96,11 @@ def item(name: str, declared: DeclaredMetric) -> str:
 
 
 @pytest.mark.parametrize("name", METRICS)
-def test_every_metric_is_told(name: str) -> None:
+def test_every_metric_is_documented(name: str) -> None:
     assert item(name, METRICS[name]) in items(RUNNING)
 
 
-def test_no_other_metric_is_told() -> None:
+def test_only_existing_metrics_are_documented() -> None:
     assert set(re.findall(r"^- `(fl_\w+)`", RUNNING, re.MULTILINE)) == METRICS.keys()
 
 
@@ -108,19 +108,19 @@ REASONS = [value for name, value in vars(reasons).items() if name.isupper() and 
 
 
 @pytest.mark.parametrize("reason", REASONS)
-def test_every_reason_is_told(reason: str) -> None:
+def test_every_reason_is_documented(reason: str) -> None:
     section = RUNNING.partition("## What to do when")[2]
     assert f"`{reason}`" in "\n".join(entry.partition(": ")[0] for entry in items(section))
 
 
-def test_every_option_of_a_slurm_site_is_told() -> None:
+def test_every_option_of_a_slurm_site_is_documented() -> None:
     page = (ROOT / "docs/site.md").read_text("utf-8")
     told = page.partition("`slurm.options` takes these options:")[2].partition(", because")[0]
     own = {"partition", "account", "qos"}  # fields of their own
     assert set(re.findall(r"`([\w-]+)`", told)) == (SITE_OPTIONS | CLASHES.keys()) - own
 
 
-def test_nothing_tells_of_where_it_was_written() -> None:
+def test_no_file_contains_local_paths_or_host_names() -> None:
     here = [str(ROOT), str(Path.home()), platform.node()]
     words = [*REGISTRIES, *HOMES, *(word for word in here if len(word) > 5)]
     found = re.compile("|".join(rf"(?<![\w.-]){re.escape(word)}" for word in words))

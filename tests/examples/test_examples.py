@@ -40,7 +40,7 @@ def test_penguins_are_told_apart_though_no_island_has_them_all(tmp_path: Path) -
 
 
 @pytest.mark.frameworks
-def test_heads_stay_at_home(tmp_path: Path) -> None:
+def test_private_heads_stay_in_their_silos(tmp_path: Path) -> None:
     """Uses only two silos, because importing torch takes longer than the training."""
     job = shutil.copytree(EXAMPLES / "private-head", tmp_path / "job") / "job.yaml"
     with_silos(job, "digits-1-of-4", "digits-2-of-4")

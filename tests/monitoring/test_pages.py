@@ -108,23 +108,23 @@ def test_every_metric_of_the_server_is_on_a_page_or_known_not_to_be() -> None:
 
 # ---- the page of the docs
 
-TOLD = (ROOT / "docs/monitoring.md").read_text("utf-8")
+DOCS = (ROOT / "docs/monitoring.md").read_text("utf-8")
 
 
 @pytest.mark.parametrize("name", OF_A_JOB)
-def test_every_figure_of_a_job_is_told(name: str) -> None:
+def test_every_metric_of_a_job_is_documented(name: str) -> None:
     declared = OF_A_JOB[name]
     labels = [f"`{key}`: {', '.join(values) or 'any of the job'}" for key, values in declared.labels.items()]
-    unwrapped = re.sub(r"\n +", " ", TOLD).splitlines()
+    unwrapped = re.sub(r"\n +", " ", DOCS).splitlines()
     assert " - ".join([f"- `{name}`: {declared.help.rstrip('.')}.", *labels]) in unwrapped
 
 
-def test_every_metric_of_the_operator_and_no_other_is_told() -> None:
-    told = set(re.findall(r"^- `(fl_\w+)`", TOLD, re.MULTILINE))
+def test_exactly_the_operators_metrics_are_documented() -> None:
+    told = set(re.findall(r"^- `(fl_\w+)`", DOCS, re.MULTILINE))
     own = {f"{m.name}_total" if m.type == "counter" else m.name for m in HubMetrics("1").registry.collect()}
     assert told == own
 
 
-def test_every_alert_and_no_other_is_told() -> None:
-    told = re.findall(r"^- \[`(\w+)`\]\(runbooks/\1\.md\) \((\w+)\): .+$", TOLD, re.MULTILINE)
+def test_exactly_the_existing_alerts_are_documented() -> None:
+    told = re.findall(r"^- \[`(\w+)`\]\(runbooks/\1\.md\) \((\w+)\): .+$", DOCS, re.MULTILINE)
     assert told == [(alert.name, alert.severity) for group in alerts.GROUPS for alert in group.alerts]

@@ -38,7 +38,7 @@ def test_a_panel_has_data(scene: Scene, query: Asked) -> None:
 
 
 @pytest.mark.parametrize("query", MOVING, ids=str)
-def test_what_ought_to_move_moves(scene: Scene, query: Asked) -> None:
+def test_panels_that_should_change_do_change(scene: Scene, query: Asked) -> None:
     assert scene.prometheus.moves(without_clock(substituted(query.expr, **VARIABLES)), scene.start, scene.end)
 
 

@@ -96,7 +96,7 @@ ALL_CHANGED = {key: {name: _another(name, value) for name, value in values.items
 
 
 @pytest.mark.parametrize("values", [{}, course.SHORTER, ALL_CHANGED], ids=["shipped", "shorter", "all-changed"])
-def test_the_chart_makes_the_same_of_its_values(values: dict[str, Any], tmp_path: Path) -> None:
+def test_the_chart_renders_the_same_rules_as_the_code(values: dict[str, Any], tmp_path: Path) -> None:
     """Each value beneath `alerts` has its effect, and what the tests try is what is installed."""
     whole = {key: {**shipped, **values.get(key, {})} for key, shipped in SHIPPED.items()}
     made = rule.rules(alerts.GROUPS, whole, alerts.RUNBOOKS)

@@ -101,7 +101,7 @@ def stop(stopped: Stopped) -> None:
     stopped.run.control.end("fit.2")
 
 
-def test_whose_state_a_server_takes(stopped: Stopped) -> None:
+def test_a_server_refuses_state_that_is_in_use_or_belongs_to_another_job(stopped: Stopped) -> None:
     code, said = stopped.serve("second")
     assert code == 74
     assert said == [f"umbel: {stopped.state} is in use by another server; stop that one first"]

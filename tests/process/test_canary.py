@@ -23,7 +23,7 @@ SILOS = (CANARY, "silo-2", "silo-3", "silo-4")
 NEEDLE = 8 * PATTERN
 AS_INT8 = (np.frombuffer(PATTERN, np.float32) / 127).tobytes() + 28 * b"\x7f"  # how each block begins
 # MALLOC_PERTURB_ overwrites what is freed, except what goes to glibc's cache of small pieces: there must be none.
-SURROUNDINGS = {
+ENVIRONMENT = {
     "UMBEL_TEST_DUMPABLE": "1",
     "GLIBC_TUNABLES": "glibc.malloc.tcache_count=0",
     "MALLOC_PERTURB_": "85",
@@ -105,7 +105,7 @@ def planted(run: Run, request: pytest.FixtureRequest) -> Run:
     transport, updates = request.param
     wire = {"server": {"transports": [transport]}, "compression": {"updates": updates}}
     job = manifest(SILOS, app=app, rounds={"total": 2}, **wire)
-    run.start(job, launcher=SURROUNDINGS)
+    run.start(job, launcher=ENVIRONMENT)
     wait_for(lambda: "round 1: update accepted" in run.client_log(CANARY), "the canary's update to be taken")
     return run
 

@@ -90,7 +90,7 @@ def test_frozen_past_the_deadline(run: Run) -> None:
     assert "silo-1: not done in 6 s: raise rounds.timeoutSeconds" in run.said()
 
 
-def test_raising_is_declining(run: Run) -> None:
+def test_an_exception_in_fit_declines_the_task(run: Run) -> None:
     """The round goes on without it; what was raised is in the silo's own log, and nowhere else."""
     run.control.order("fit.2.silo-3", "raise")
     run.start(manifest(FOUR)).complete()

@@ -22,7 +22,7 @@ def not_now() -> str:
     return json.dumps({"windows": [{"opens": f"{opens:%H:%M}", "closes": f"{closes:%H:%M}"}]})
 
 
-def test_a_window_that_is_not_open_declines_once_and_the_quorum_does_the_rest(run: Run, tmp_path: Path) -> None:
+def test_a_silo_outside_its_window_declines_once_and_the_others_continue(run: Run, tmp_path: Path) -> None:
     rules = tmp_path / "rules.json"
     rules.write_text(not_now())
     job = manifest(SILOS, rounds={"total": 3, "quorum": 3, "timeoutSeconds": 120})
@@ -51,9 +51,7 @@ def plugged(control: Control, silo: str, online: bool) -> None:
     (battery / "type").write_text("Battery\n")
 
 
-def test_lost_in_the_middle_of_a_round_what_is_done_is_sent_or_declined_as_the_silo_says(
-    run: Run, tmp_path: Path
-) -> None:
+def test_a_silo_that_becomes_ineligible_mid_round_sends_or_declines_as_configured(run: Run, tmp_path: Path) -> None:
     losing = {"silo-2": "SendPartial", "silo-3": "Decline"}
     options: list[str] = []
     for silo, on_loss in losing.items():

@@ -14,7 +14,7 @@ MIB = 2**20
 EARLY, LATE = 10, 30  # rounds; in between, a leak of one update a round would be 76 MiB
 
 
-def test_what_the_server_holds_does_not_grow(run: Run) -> None:
+def test_the_server_leaks_no_resources(run: Run) -> None:
     job = manifest(rounds={"total": LATE}, app={"client": "controlled:app", "config": {"size": 1_000_000}})
     run.start(job, launcher={"UMBEL_TEST_CENSUS": f"{EARLY} {LATE}"}).complete()
     early, late = (json.loads((run.control.folder / f"census-{n}.json").read_text()) for n in (EARLY, LATE))

@@ -64,7 +64,7 @@ def test_a_server_is_stopped_while_the_first_model_is_made(run: Run, processes: 
     assert server.wait(60) == 75
 
 
-def test_an_output_that_takes_nothing_does_not_end_the_run(run: Run) -> None:
+def test_an_unwritable_output_does_not_end_the_run(run: Run) -> None:
     """/dev/full fails as a full disk does."""
     run.output = Path("/dev/full")
     assert run.start(manifest(rounds={"total": 1})).wait() == 0

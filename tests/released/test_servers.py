@@ -30,7 +30,7 @@ def paths(value: Any, at: str = "") -> Iterator[str]:
 
 @each()
 @pytest.mark.parametrize("strategy", BUILT_IN)
-def test_a_job_that_uses_nothing_new_has_only_fields_of_that_time(release: Path, strategy: str) -> None:
+def test_a_job_without_new_features_has_only_fields_that_the_release_knows(release: Path, strategy: str) -> None:
     """``server-fields.txt`` has the fields that the operator of that release gave to its servers."""
     known = (release / "server-fields.txt").read_text().splitlines()
     given = {"clientLearningRate": 1} if strategy == "q-FedAvg" else {}

@@ -21,7 +21,7 @@ from .user import SlurmUser, heeding, heedless
 pytestmark = pytest.mark.slurm
 
 
-async def test_a_job_that_ends_by_itself_and_gets_nothing_of_the_agents(user: SlurmUser) -> None:
+async def test_a_job_completes_without_inheriting_the_agents_environment(user: SlurmUser) -> None:
     id = await user.submit(["sh", "-c", "echo $UMBEL_TEST_SECRET.; pwd"], comment="umbel silo=a job=b/c")
     job, found = await user.until_phase(id, JobPhase.ENDED)
     assert (found.reason, job.exit_code, job.signal) == ("Completed", 0, 0)
@@ -91,7 +91,7 @@ def called(name: str, pids: list[int]) -> list[int]:
     return found
 
 
-async def test_one_that_somebody_kills(user: SlurmUser) -> None:
+async def test_a_killed_client_is_reported_as_killed(user: SlurmUser) -> None:
     id = await user.submit(heeding())
     await user.until_said("up")
     kill(called("srun", user.site.processes(id)))
@@ -99,7 +99,7 @@ async def test_one_that_somebody_kills(user: SlurmUser) -> None:
     assert (found.reason, job.signal) == ("Killed", signal.SIGKILL)
 
 
-async def test_one_that_does_not_heed_is_killed(user: SlurmUser) -> None:
+async def test_a_client_that_ignores_term_is_killed(user: SlurmUser) -> None:
     id = await user.submit(heedless())
     await user.until_said("up")
     here = user.site.processes(id)

@@ -48,7 +48,7 @@ async def test_every_rank_has_its_processors_and_a_gpu_of_its_own(large_site_use
 
 
 @pytest.mark.parametrize("option", sorted(CLASHES))
-def test_what_a_site_may_not_add_is_what_sbatch_does_not_take(large_site_user: SlurmUser, option: str) -> None:
+def test_sbatch_refuses_the_clashing_options_too(large_site_user: SlurmUser, option: str) -> None:
     asked = ["--output=/dev/null", "--wrap=true", "--ntasks=1", "--cpus-per-task=1", "--gpus-per-task=1", "--mem=64M"]
     large_site_user.site.run("sbatch", *asked)
     with pytest.raises(SlurmError, match="mutually exclusive"):

@@ -23,7 +23,7 @@ def test_an_address_is_taken_apart_and_put_together(given: str, host: str, port:
 
 
 @pytest.mark.parametrize("given", ["grpcs://localhost:99999", "localhost:-1", "localhost:http", "[::1]:65536"])
-def test_a_port_that_is_none_is_one_line(given: str) -> None:
+def test_an_invalid_port_is_refused(given: str) -> None:
     with pytest.raises(AddressError, match="from 0 to 65535"):
         parse(given, 8443)
 

@@ -18,8 +18,8 @@ CRDS = Path(__file__).parents[2] / "crds"
 NAMES = ("federatedjobs", "federatedclients", "silos")
 SCHEMA = FederatedJob.model_json_schema(by_alias=True)
 CONFIGS = ["spec.app.config.*", "spec.silos[].config.*"]
-SAID = ("type", "enum", "pattern", "default", "minimum", "exclusiveMinimum", "maximum")
-SAID += ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")
+KEYWORDS = ("type", "enum", "pattern", "default", "minimum", "exclusiveMinimum", "maximum")
+KEYWORDS += ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")
 
 
 def definition(name: str) -> dict[str, Any]:
@@ -58,7 +58,7 @@ def as_crd(found: Mapping[str, Any], path: str) -> Iterator[tuple[str, dict[str,
         one = SCHEMA["$defs"][one["$ref"].rpartition("/")[2]]
         said.setdefault("description", one["description"])
         said |= {"type": "object", "required": one.get("required", [])}
-    said |= {key: one[key] for key in SAID if key in one}
+    said |= {key: one[key] for key in KEYWORDS if key in one}
     if found.get("default") is not None:
         said["default"] = found["default"]
     if "exclusiveMinimum" in one:
@@ -77,7 +77,7 @@ def as_crd(found: Mapping[str, Any], path: str) -> Iterator[tuple[str, dict[str,
 
 def in_words(node: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a node of the CRD without the keys that pydantic's schema lacks."""
-    said = {key: node[key] for key in ("description", *SAID) if key in node}
+    said = {key: node[key] for key in ("description", *KEYWORDS) if key in node}
     if node.get("x-kubernetes-preserve-unknown-fields"):
         return {"any": "value"}
     if node.get("x-kubernetes-int-or-string"):

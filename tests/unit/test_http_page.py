@@ -36,6 +36,6 @@ async def test_an_update_of_five_bytes() -> None:
     assert body[: -len(frames.PADDING)].hex() in PAGE.replace(" ", "")
 
 
-def test_every_status_is_told() -> None:
+def test_every_status_is_documented() -> None:
     rows = [line.split(" | ")[:2] for line in PAGE.splitlines() if line[:3].isdecimal() and " | `" in line]
     assert rows == [[str(status), f"`{code}`"] for code, status in STATUS.items()]

@@ -38,7 +38,7 @@ def test_public_authorities_are_read_for_the_first_connection(tmp_path: Path) ->
     python(AUTHORITIES, SSL_CERT_FILE=str(tmp_path / "ca.crt"), SSL_CERT_DIR=str(tmp_path / "none"))
 
 
-def test_a_package_without_its_rest_still_gives_its_modules(tmp_path: Path) -> None:
+def test_a_module_can_be_imported_without_running_its_packages_init(tmp_path: Path) -> None:
     (tmp_path / "outer/inner").mkdir(parents=True)
     for package in ("outer", "outer/inner"):
         (tmp_path / package / "__init__.py").write_text("raise ImportError('the rest')")

@@ -163,7 +163,7 @@ def test_a_key_of_another_authority_is_refused(tmp_path: Path) -> None:
         pki.Authority.load(tmp_path / "ca")
 
 
-def test_whom_a_certificate_belongs_to(tmp_path: Path) -> None:
+def test_the_owner_is_read_from_a_certificate(tmp_path: Path) -> None:
     authority = pki.Authority.create(tmp_path / "ca")
     phones = authority.issue(tmp_path / "phones", pki.pool_id("example.org", "phones"))
     silo = authority.issue(tmp_path / "silo", pki.silo_id("example.org", "hospital-a"))

@@ -77,7 +77,7 @@ async def test_model_and_update(cohort: Cohort, connect: Connect) -> None:
     await cohort.settle()
 
 
-async def test_what_is_refused_has_the_same_status(cohort: Cohort, connect: Connect) -> None:
+async def test_refusals_have_the_same_status_as_over_http_1(cohort: Cohort, connect: Connect) -> None:
     silo = connect(MALLORY)
     assert (await silo.get("everything")).status_code == 501
     assert (await silo.post("updates", content=chunks())).status_code == 411

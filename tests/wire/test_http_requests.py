@@ -43,7 +43,7 @@ MALFORMED = {
 
 
 @pytest.mark.parametrize("fault", MALFORMED)
-async def test_a_body_that_is_no_update_ends_the_silos_part(cohort: Cohort, http: HttpChannel, fault: str) -> None:
+async def test_a_malformed_body_is_rejected(cohort: Cohort, http: HttpChannel, fault: str) -> None:
     status, _, ack = await http.ask("POST", "/v1/updates", MALFORMED[fault](upload(cohort)))
     answer = pb.Ack.FromString(ack)
     assert (status, answer.code) == (200, pb.REJECTED)

@@ -156,7 +156,7 @@ NO_HEADER: dict[str, Frames] = {
 
 @pytest.mark.usefixtures("only_grpc")
 @pytest.mark.parametrize("fault", NO_HEADER)
-async def test_bytes_that_are_no_header_end_the_silos_part(cohort: Cohort, fault: str) -> None:
+async def test_a_malformed_header_is_rejected(cohort: Cohort, fault: str) -> None:
     ack = await cohort.mallory.put(NO_HEADER[fault](cohort, cohort.update(MALLORY).tobytes()))
     assert (ack.code, ack.reason) == (pb.REJECTED, pb.MALFORMED)
     moved = await cohort.settle()

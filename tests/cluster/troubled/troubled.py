@@ -12,7 +12,7 @@ import umbel
 
 STEPS, PAUSE = 10, 0.1  # a round takes a second and next to no CPU time, so that a job can go on beside other tests
 EXIT = 7
-GREED = 2**30  # bytes; above the memory limit of any pod here
+TOO_MANY_BYTES = 2**30  # bytes; above the memory limit of any pod here
 
 
 class Troubled(umbel.Client):
@@ -36,7 +36,7 @@ class Troubled(umbel.Client):
         if ctx.config.get("hangs") == ctx.silo:
             threading.Event().wait()
         if ctx.config.get("greedy") == ctx.silo and ctx.config["greedyRound"] == ctx.round:
-            np.ones(GREED, np.uint8)
+            np.ones(TOO_MANY_BYTES, np.uint8)
         if ctx.dataset.path is not None:
             print(tried(ctx.dataset.path), flush=True)
         steps = 10**6 if ctx.config.get("slow") == ctx.silo else ctx.config.get("steps", STEPS)

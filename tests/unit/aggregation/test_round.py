@@ -47,7 +47,7 @@ def test_a_refused_update_changes_no_byte_of_the_sums(case: str) -> None:
 
 
 @pytest.mark.parametrize("case", ["by the rule", "no steps", "a negative loss", "a loss that is no number"])
-def test_what_a_rule_refuses_can_be_asked_before(case: str) -> None:
+def test_an_update_can_be_checked_by_the_strategy_before_it_is_folded(case: str) -> None:
     strategy, bad = REFUSED[case]
     server = Server(strategy, {"w": np.zeros(3)})
     server.open([bad])
@@ -66,7 +66,7 @@ def test_an_update_whose_weight_is_too_large_is_overwritten() -> None:
     assert not update.any()
 
 
-def test_a_round_with_a_refusal_is_the_round_without() -> None:
+def test_a_refused_update_does_not_affect_the_model() -> None:
     good, bad = Sent({"w": np.full(3, 0.5)}, loss=2.0), Sent({"w": np.ones(3)}, loss=11.0)
     models = []
     for folded in ([good], [good, bad]):
@@ -80,7 +80,7 @@ def test_a_round_with_a_refusal_is_the_round_without() -> None:
     assert models[0] == models[1]
 
 
-def test_a_round_of_nobody_leaves_the_model() -> None:
+def test_a_round_without_updates_leaves_the_model_unchanged() -> None:
     server = Server(built_in("FedAvg"), {"w": np.array([1.0, 2.0])})
     server.open([Sent({"w": np.ones(2)})])
     outcome = server.finish()
@@ -88,7 +88,7 @@ def test_a_round_of_nobody_leaves_the_model() -> None:
     assert server.arrays["w"].tolist() == [1.0, 2.0]
 
 
-def test_the_outcome_tells_of_what_was_folded() -> None:
+def test_the_outcome_describes_the_folded_updates() -> None:
     server = Server(built_in("FedAvg"), {"w": np.zeros(2)})
     outcome = server.round([Sent({"w": np.array([0.6, 0.8])}, examples=n) for n in (3, 4, 5)])
     assert (outcome.finite, outcome.members, outcome.examples) == (True, 3, 12)
@@ -204,7 +204,7 @@ def test_320_tensors_are_one_tensor_in_pieces(rule: str) -> None:
     assert one.model.tobytes() == many.model.tobytes()
 
 
-def test_out_of_place_is_in_place_and_leaves_the_old_model() -> None:
+def test_finishing_out_of_place_gives_the_same_result_and_keeps_the_old_model() -> None:
     sent = [Sent({"w": np.array([0.1, 0.2], np.float32), "n": np.array([3])}, examples=2)]
     inside, outside = (Server(built_in("FedAvg"), {"w": np.ones(2, np.float32), "n": np.array([1])}) for _ in range(2))
     inside.round(sent)

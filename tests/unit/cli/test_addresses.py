@@ -25,7 +25,7 @@ CLIENT = ("client", "--client", "a:b", "--silo", "a", "--state", "state")
         (CLIENT, "--server", "hub", "write it like grpcs://host:8443"),
     ],
 )
-def test_what_is_no_address(
+def test_an_invalid_address_is_refused(
     capsys: pytest.CaptureFixture[str], command: tuple[str, ...], option: str, value: str, remedy: str
 ) -> None:
     assert run([*command, option, value]) == 2

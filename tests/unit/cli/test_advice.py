@@ -34,7 +34,7 @@ def said(**more: Any) -> status.Status:
     return status.parse({"phase": "Training", "members": 3, "connected": 3} | more)
 
 
-def test_a_matter_of_all_silos_is_told_once_and_code_with_its_log(
+def test_a_common_notice_is_shown_once_and_a_code_error_names_its_log(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     advice = advising(tmp_path)
@@ -67,7 +67,7 @@ def test_a_flood_ends(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
     assert (len(lines), lines[-1]) == (MOST + 1, "there are more notices in the silos' logs")
 
 
-def test_what_a_job_waits_for_is_said_once_and_not_while_clients_begin(
+def test_the_reason_for_waiting_is_shown_once_and_not_while_clients_start(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     advice = advising(tmp_path, iter([0.0, 0.0, 19.0, 20.0, 21.0]).__next__)

@@ -104,7 +104,7 @@ def test_jobs_are_shown_side_by_side(folder: Path, capsys: pytest.CaptureFixture
     assert page.count("<a href=") == 6
 
 
-def test_each_run_is_the_one_of_umbel_simulate(folder: Path) -> None:
+def test_each_run_equals_that_of_umbel_simulate(folder: Path) -> None:
     job = manifest(folder / "job.yaml")
     compare(job, "--seeds", "2", out=folder / "out")
     main.run(["simulate", job, "--seed", "2", "--quiet", "--out", str(folder / "alone")])

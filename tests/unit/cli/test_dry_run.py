@@ -40,7 +40,7 @@ def test_settings_stand_there_as_they_were_written() -> None:
 
 
 @pytest.mark.parametrize("text", ["1e-3", "1e6", "10:30", "0o17", "on", "2026-01-01", "1_000", "null", "a: b", "ü", ""])
-def test_a_string_stays_one(tmp_path: Path, text: str) -> None:
+def test_a_string_stays_a_string(tmp_path: Path, text: str) -> None:
     """This matters when the plan is saved and run, or read by another YAML parser."""
     (tmp_path / "job.yaml").write_text("\n".join(dry_run.annotate({"x": text, "y": 1e-5}, {})), "utf-8")
     assert document(tmp_path / "job.yaml") == {"x": text, "y": 1e-5}
@@ -65,7 +65,7 @@ def test_what_is_not_set_is_a_comment() -> None:
     assert yaml.safe_load("\n".join(lines)) == {"rounds": {"total": 5, "stopWhen": {}}}
 
 
-def test_an_item_is_compared_with_the_one_of_its_name() -> None:
+def test_list_items_are_matched_by_name() -> None:
     resolved = [{"name": "loss", "min": 0}, {"name": "accuracy", "min": 0}]
     lines = list(dry_run.annotate(resolved, [{"name": "accuracy", "min": 0}]))
     assert [line for line in lines if "default" in line] == ["- name: loss  # default", "  min: 0  # default"]

@@ -21,14 +21,14 @@ def listener(port: int) -> socket.socket:
     return server
 
 
-def test_servers_come_and_go_on_it() -> None:
+def test_successive_servers_can_listen_on_a_reserved_port() -> None:
     with reserved(0) as port:
         for _ in range(2):
             with listener(port) as server, socket.create_connection(server.getsockname()):
                 pass
 
 
-def test_nobody_else_gets_it_while_no_server_is_there() -> None:
+def test_a_reserved_port_stays_taken_while_no_server_listens() -> None:
     with reserved(0) as port, socket.socket() as stranger:
         with pytest.raises(OSError, match="in use"):
             stranger.bind(("127.0.0.1", port))
@@ -36,6 +36,6 @@ def test_nobody_else_gets_it_while_no_server_is_there() -> None:
             stranger.connect(("127.0.0.1", port))
 
 
-def test_one_that_is_in_use_is_an_error() -> None:
+def test_a_port_in_use_cannot_be_reserved() -> None:
     with listener(0) as server, pytest.raises(OSError, match="in use"), reserved(server.getsockname()[1]):
         pass

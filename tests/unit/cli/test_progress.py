@@ -53,7 +53,7 @@ def test_an_abandoned_attempt_says_why() -> None:
     assert "abandoned" not in told[1]
 
 
-def test_what_only_training_measured_says_so() -> None:
+def test_training_metrics_are_labelled_as_such() -> None:
     assert records.labelled(said(record(1)).history[0]) == {"loss": 0.25, "accuracy": 0.9}
     assert records.labelled(said(record(1, evaluate={})).history[0]) == {"training loss": 0.5}
 

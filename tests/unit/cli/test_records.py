@@ -31,7 +31,7 @@ def test_a_broken_line_elsewhere_is_an_error_that_names_it(tmp_path: Path) -> No
         records.read(path)
 
 
-def test_a_round_released_twice_counts_once_with_its_last_word(tmp_path: Path) -> None:
+def test_a_round_released_twice_counts_once_with_its_last_record(tmp_path: Path) -> None:
     first = {"round": 1, "attempt": 1, "outcome": "Committed", "train": {"loss": 2.0}}
     path = write(tmp_path / "h", first, first | {"evaluate": {"loss": 1.5}})
     (record,) = records.read(path)

@@ -21,7 +21,7 @@ def test_five_new_starts_with_growing_pauses_then_no_more() -> None:
     assert restarts.ended(1, now + 3.0) == GaveUp("ended with exit code 1, after 5 restarts")
 
 
-def test_a_minute_alive_gives_all_five_back() -> None:
+def test_a_minute_of_uptime_resets_the_restart_count() -> None:
     restarts, now = Restarts(frozenset({0})), 0.0
     for _ in range(20):
         restarts.started(now)
@@ -29,7 +29,7 @@ def test_a_minute_alive_gives_all_five_back() -> None:
         assert restarts.ended(-9, now) == Again(now + 1.0, "was killed by SIGKILL")
 
 
-def test_just_under_a_minute_does_not() -> None:
+def test_less_than_a_minute_of_uptime_does_not_reset_the_restart_count() -> None:
     restarts = Restarts(frozenset({0}))
     restarts.started(0.0)
     assert restarts.ended(1, 59.0) == Again(60.0, "ended with exit code 1")

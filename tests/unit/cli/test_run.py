@@ -94,11 +94,11 @@ class TestRefusals:
         Path("job.yaml").write_text(MANIFEST.replace("quorum: 3", "quorum: 4"))
         assert "spec.rounds.quorum" in said(capsys, "run", "job.yaml")
 
-    def test_data_of_a_dataset_nobody_has(self, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_data_for_an_unknown_dataset(self, capsys: pytest.CaptureFixture[str]) -> None:
         text = said(capsys, "run", "job.yaml", "--data", "xray=.")
         assert "no silo's dataset is called 'xray'; the manifest has ct, mr" in text
 
-    def test_a_silo_to_debug_that_nobody_has(self, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_an_unknown_silo_to_debug(self, capsys: pytest.CaptureFixture[str]) -> None:
         text = said(capsys, "run", "job.yaml", "--silo", "d")
         assert "--silo d: no silo has this name; the manifest has a, b, c" in text
 
@@ -142,7 +142,7 @@ class TestRefusals:
         Path("job.yaml").write_text(head + "  siloSelector: {matchLabels: {tier: gold}, dataset: ct}\n")
         assert "spec.silos: is empty" in said(capsys, "run", "job.yaml")
 
-    def test_resume_of_what_is_no_run(self, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_resume_of_a_directory_without_a_run(self, capsys: pytest.CaptureFixture[str]) -> None:
         assert "not the directory of a run" in said(capsys, "run", "--resume", ".")
 
     def test_resume_of_a_complete_run(self, folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -168,7 +168,7 @@ class TestRefusals:
     def test_options_that_exclude_each_other(self, arguments: tuple[str, ...]) -> None:
         assert invoke("run", *arguments).exit_code == 2
 
-    def test_report_of_what_is_no_run(self, capsys: pytest.CaptureFixture[str]) -> None:
+    def test_report_of_a_directory_without_a_run(self, capsys: pytest.CaptureFixture[str]) -> None:
         assert "not the directory of a run" in said(capsys, "report", ".")
 
 
@@ -176,7 +176,7 @@ def test_a_free_port_is_fine() -> None:
     preflight.check_port(0)
 
 
-def test_a_port_below_1024_for_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_privileged_port_without_permission(monkeypatch: pytest.MonkeyPatch) -> None:
     def refused(self: socket.socket, address: object) -> None:
         raise PermissionError(13, "Permission denied")
 

@@ -39,7 +39,7 @@ def test_a_directory_with_something_in_it_is_refused(tmp_path: Path, manifest: P
         RunDirectory.create(manifest.parent, manifest, {})
 
 
-def test_a_directory_that_is_no_run_is_refused(tmp_path: Path) -> None:
+def test_a_directory_without_a_run_is_refused(tmp_path: Path) -> None:
     with pytest.raises(CliError, match="not the directory of a run"):
         RunDirectory.open(tmp_path)
 
@@ -53,7 +53,7 @@ def test_one_process_at_a_time_holds_a_run(tmp_path: Path, manifest: Path) -> No
         pass
 
 
-def test_runs_of_one_second_do_not_meet(tmp_path: Path) -> None:
+def test_runs_started_in_the_same_second_get_different_directories(tmp_path: Path) -> None:
     made = [fresh_path("digits", tmp_path) for _ in range(5)]
     assert len(set(made)) == 5
     assert all(path.is_dir() and path.name.startswith("digits-") for path in made)

@@ -171,7 +171,7 @@ async def test_ctrl_c_ends_everybody_with_term(run: RunDirectory, monkeypatch: p
     assert {p.returncode for p in stage.processes} == {-signal.SIGTERM}
 
 
-async def test_who_ignores_term_is_killed(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_process_that_ignores_term_is_killed(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "STOP_SECONDS", 0.0)
     deaf = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN);" + WAIT
     stage = Stage(run, monkeypatch, server=deaf, client=deaf)

@@ -25,7 +25,7 @@ def test_a_rate_is_read_as_people_write_it(written: str, rate: float) -> None:
 
 
 @pytest.mark.parametrize("written", ["10", "10MB", "fast", "0Mbit", "-1Mbit"])
-def test_what_is_no_rate_says_how_to_write_one(written: str) -> None:
+def test_an_invalid_rate_is_refused_with_examples(written: str) -> None:
     with pytest.raises(click.BadParameter, match="write 500kbit, 10Mbit or 1Gbit"):
         Rate().convert(written, None, None)
 

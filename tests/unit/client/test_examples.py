@@ -46,11 +46,11 @@ def module_of(path: Path):
 def test_the_digits_are_dealt_once_and_unequally():
     data = module_of(EXAMPLES / "digits" / "data.py")
     _, labels = data.load()
-    hands = data.deal(labels, 10)
-    assert sorted(np.concatenate(hands).tolist()) == list(range(1797))
-    assert [hand.tolist() for hand in data.deal(labels, 10)] == [hand.tolist() for hand in hands]
-    assert min(map(len, hands)) >= 20
-    shares = np.array([np.bincount(labels[hand], minlength=10) / len(hand) for hand in hands])
+    parts = data.deal(labels, 10)
+    assert sorted(np.concatenate(parts).tolist()) == list(range(1797))
+    assert [part.tolist() for part in data.deal(labels, 10)] == [part.tolist() for part in parts]
+    assert min(map(len, parts)) >= 20
+    shares = np.array([np.bincount(labels[part], minlength=10) / len(part) for part in parts])
     assert shares.max(axis=1).mean() > 0.2  # equal parts would have 0.1 of each digit
 
 

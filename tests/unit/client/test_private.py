@@ -19,7 +19,7 @@ from .fakes import Adding, FakeServer, member
 SECRET = np.array([123.456, -654.321], np.float32)
 
 
-class Headed(Adding):
+class WithHead(Adding):
     """Each training adds 1 to the head. ``seen`` has the heads that it started from."""
 
     def __init__(self):
@@ -57,14 +57,14 @@ async def train(server, session, round_, attempt=1):
 
 
 async def test_at_the_first_start_they_come_from_initial(server, tmp_path):
-    app = Headed()
+    app = WithHead()
     async with process(app, server, tmp_path) as (session, _):
         await train(server, session, 1)
     assert app.seen == [SECRET.tolist()]
 
 
 async def test_no_byte_of_them_is_sent(server, tmp_path):
-    async with process(Headed(), server, tmp_path) as (session, _):
+    async with process(WithHead(), server, tmp_path) as (session, _):
         for round_ in (1, 2):
             header, update = await train(server, session, round_)
             assert set(update) == {"w"}
@@ -75,7 +75,7 @@ async def test_no_byte_of_them_is_sent(server, tmp_path):
 
 
 async def test_they_are_kept_from_round_to_round_and_over_a_restart(server, tmp_path):
-    app = Headed()
+    app = WithHead()
     async with process(app, server, tmp_path) as (session, _):
         await train(server, session, 1)
     async with process(app, server, tmp_path) as (session, _):
@@ -84,7 +84,7 @@ async def test_they_are_kept_from_round_to_round_and_over_a_restart(server, tmp_
 
 
 async def test_a_repeated_attempt_starts_where_the_first_one_did(server, tmp_path):
-    app = Headed()
+    app = WithHead()
     async with process(app, server, tmp_path) as (session, _):
         await train(server, session, 1)
         await train(server, session, 2)
@@ -97,7 +97,7 @@ async def test_a_repeated_attempt_starts_where_the_first_one_did(server, tmp_pat
 
 
 async def test_evaluation_uses_those_of_the_same_rounds_training(server, tmp_path):
-    async with process(Headed(), server, tmp_path) as (session, _):
+    async with process(WithHead(), server, tmp_path) as (session, _):
         await train(server, session, 1)
         session.say(server.task(1, phase=pb.EVALUATE))
         report = await server.evaluations.get()
@@ -105,7 +105,7 @@ async def test_evaluation_uses_those_of_the_same_rounds_training(server, tmp_pat
 
 
 async def test_the_final_model_contains_them(server, tmp_path):
-    async with process(Headed(), server, tmp_path) as (session, task):
+    async with process(WithHead(), server, tmp_path) as (session, task):
         await train(server, session, 1)
         session.say(server.finished())
         while (await session.heard()).WhichOneof("kind") != "stored":

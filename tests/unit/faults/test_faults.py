@@ -62,7 +62,7 @@ def test_the_same_seed_gives_the_same_course() -> None:
     assert simulate(JOB, seed=11) != simulate(JOB, seed=12)
 
 
-def test_the_seeds_meet_what_they_are_meant_to_meet() -> None:
+def test_the_seeds_cover_crashes_refusals_and_both_outcomes() -> None:
     """The seeds must cover crashes, refusals, and completed and failed jobs, or the other tests prove little."""
     outcomes = [simulate(JOB, seed=seed) for seed in range(40)]
     phases = Counter(outcome.phase for outcome in outcomes)

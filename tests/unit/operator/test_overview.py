@@ -24,7 +24,7 @@ def item(name: str, *conditions: dict[str, str]) -> dict[str, Any]:
     return {"metadata": {"name": name, "namespace": "default"}, "status": {"conditions": list(conditions)}}
 
 
-WELL = HubState(
+HEALTHY = HubState(
     now=NOW,
     heartbeat=NOW - 5,
     keys=KEYS,
@@ -41,7 +41,7 @@ WELL = HubState(
 
 
 def said(**changes: Any) -> str:
-    return "\n".join(overview.lines(dataclasses.replace(WELL, **changes)))
+    return "\n".join(overview.lines(dataclasses.replace(HEALTHY, **changes)))
 
 
 def test_a_healthy_hub_has_no_warnings() -> None:

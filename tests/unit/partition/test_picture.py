@@ -36,7 +36,7 @@ def test_labels_axis_and_title_are_named():
     assert found == ["Rows by label in 2 parts", "<dog>", "cat", "0", "5", "10", "15", "20", "0", "1", "part"]
 
 
-def test_of_many_parts_the_first_are_shown():
+def test_only_the_first_hundred_parts_are_shown():
     drawn = partition.iid(range(3000), 1500).svg(np.arange(3000) % 47)
     assert len(bars(drawn)) == 100
     assert texts(drawn)[:2] == [

@@ -29,7 +29,7 @@ def opened(**spec: object) -> Play:
     return play
 
 
-def test_those_who_still_train_go_on_and_only_the_others_get_a_task(play: Play) -> None:
+def test_training_members_continue_and_only_idle_ones_get_a_task(play: Play) -> None:
     closing = play.updates("s0", "s1", "s2")
     assert kinds(closing) == ["Fold", "Fold", "Fold", "Commit"]
     following = play.committed()
@@ -104,7 +104,7 @@ def test_the_earlier_models_in_use_are_known(play: Play) -> None:
     assert play.engine.earlier_models() == {0, 1}
 
 
-def test_those_who_train_do_not_evaluate() -> None:
+def test_training_members_do_not_evaluate() -> None:
     play = opened()
     play.updates("s0", "s1", "s2")
     assert only(play.committed(), do.OpenEvaluation).cohort == {"s0", "s1", "s2"}
@@ -130,7 +130,7 @@ def attempts_in_memory() -> int:
     return sum(isinstance(it, Attempt) for it in gc.get_objects())
 
 
-def test_nobody_goes_on_after_the_last_round(play: Play) -> None:
+def test_training_is_cancelled_after_the_last_round(play: Play) -> None:
     for _ in range(3):
         play.updates("s0", "s1", "s2")
         play.committed()
@@ -140,7 +140,7 @@ def test_nobody_goes_on_after_the_last_round(play: Play) -> None:
 
 
 @pytest.mark.parametrize("event", [ev.Suspended(), ev.TermsChanged({"total": 1})])
-def test_nobody_goes_on_while_no_round_follows(play: Play, event: ev.Event) -> None:
+def test_training_is_cancelled_if_no_round_follows(play: Play, event: ev.Event) -> None:
     play.updates("s0", "s1", "s2")
     play.tell(event)
     cancelled = of(play.committed(), do.SendCancel)
@@ -148,7 +148,7 @@ def test_nobody_goes_on_while_no_round_follows(play: Play, event: ev.Event) -> N
     assert play.engine.check_upload("s3", 1, 1, 1) == ("ROUND_CLOSED", "")
 
 
-def test_a_checkpoint_that_fails_costs_those_who_still_train_nothing(play: Play) -> None:
+def test_a_failed_checkpoint_does_not_make_running_work_stale(play: Play) -> None:
     play.updates("s0", "s1", "s2")
     play.commit_failed("CheckpointFailed")
     assert only(play.update("s3", round=1, attempt=1), do.Fold).rescale == 1.0

@@ -26,7 +26,7 @@ def chosen(of: Population, count: int, round: int) -> set[int]:
     return {int(name) for name in of.select_cohort(count, by_examples=False, seed=1, round=round, attempt=1)}
 
 
-def test_as_many_are_there_as_the_hour_says() -> None:
+def test_the_number_of_present_clients_follows_the_hour() -> None:
     clock = Clock()
     presence = Presence(NIGHTS, 0.0, seed=1, clock=clock)
     there = {client for client in range(5000) if presence.is_there(client)}
@@ -39,7 +39,7 @@ def test_as_many_are_there_as_the_hour_says() -> None:
     assert (presence.count(5000), presence.is_there(min(there))) == (0, False)
 
 
-def test_only_those_who_are_there_are_selected() -> None:
+def test_only_present_clients_are_selected() -> None:
     clock = Clock()
     members = population(15_000_000, clock, NIGHTS)
     presence = Presence(NIGHTS, 0.0, seed=1, clock=clock)

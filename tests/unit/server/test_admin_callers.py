@@ -75,9 +75,7 @@ async def hub(tmp_path: Path) -> AsyncIterator[Hub]:
     await endpoint.stop()
 
 
-async def test_who_is_turned_away_leaves_no_name_or_address_in_a_log(
-    hub: Hub, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_refused_caller_leaves_no_name_or_address_in_a_log(hub: Hub, caplog: pytest.LogCaptureFixture) -> None:
     stranger = pki.Authority.create(hub.folder / "other").issue(hub.folder / "stranger", OPERATOR)
     silo = hub.authority.issue(hub.folder / "silo", SILO)
     with caplog.at_level(logging.INFO):

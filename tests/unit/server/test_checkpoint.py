@@ -98,7 +98,7 @@ def test_rounds_are_ordered_by_number(tmp_path: Path) -> None:
     assert disk.load(tmp_path).info.round == 1_000_000
 
 
-def test_what_else_lies_in_the_directory_is_left_alone(tmp_path: Path) -> None:
+def test_other_files_in_the_directory_are_left_alone(tmp_path: Path) -> None:
     disk.save(disk.store(tmp_path), 1)
     (tmp_path / "checkpoint-backup").mkdir()
     (tmp_path / "notes.txt").write_text("mine")
@@ -378,7 +378,7 @@ def test_an_older_server_cannot_write_once_a_later_one_has(tmp_path: Path) -> No
     assert disk.load(tmp_path).info.round == 2
 
 
-def test_a_lost_epoch_file_is_said(tmp_path: Path) -> None:
+def test_a_lost_epoch_file_is_an_error(tmp_path: Path) -> None:
     disk.save(disk.store(tmp_path, epoch=9), 1)
     with pytest.raises(CheckpointError, match="epoch"):
         disk.store(tmp_path, epoch=1).load()

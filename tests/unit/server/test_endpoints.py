@@ -165,7 +165,7 @@ REQUESTS = [
 
 
 @pytest.mark.parametrize(("method", "path", "more", "operator", "observer"), REQUESTS)
-async def test_the_operator_may_everything_the_observer_reads_others_nothing(
+async def test_the_operator_has_full_access_the_observer_reads_and_others_are_refused(
     admin: Admin, method: str, path: str, more: dict[str, Any], operator: int, observer: int
 ) -> None:
     assert await admin.code(admin.caller(OBSERVER), method, path, **more) == observer
@@ -178,7 +178,7 @@ async def test_the_operator_may_everything_the_observer_reads_others_nothing(
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT"])
-async def test_a_certificate_with_another_set_of_names_is_nobody(admin: Admin, method: str) -> None:
+async def test_a_certificate_with_another_set_of_names_is_refused(admin: Admin, method: str) -> None:
     uri, dns = x509.UniformResourceIdentifier, x509.DNSName
     path, more = ("/status", {}) if method == "GET" else ("/members", MEMBERS)
     for names in (
@@ -231,7 +231,7 @@ async def test_every_request_proves_its_identity_anew(admin: Admin) -> None:
         assert response.headers["Server"] == "umbel"
 
 
-async def test_no_session_can_be_resumed_past_the_look_at_the_certificate(admin: Admin) -> None:
+async def test_no_tls_session_ticket_is_issued(admin: Admin) -> None:
     host, port = admin.endpoint.address.split(":")
     reader, writer = await asyncio.open_connection(host, int(port), ssl=admin.caller(OPERATOR), server_hostname=NAME)
     writer.write(b"GET /status HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -305,7 +305,7 @@ async def test_orders_reach_the_control(admin: Admin) -> None:
         ("/spec", b'{"total": 5, "activeDeadlineSeconds": NaN}'),
     ],
 )
-async def test_what_is_not_an_order_changes_nothing(admin: Admin, path: str, body: bytes) -> None:
+async def test_an_invalid_body_changes_nothing(admin: Admin, path: str, body: bytes) -> None:
     code, text = await admin.ask(admin.caller(OPERATOR), "PUT", path, data=body)
     assert code == 400
     assert text.count("\n") == 1
@@ -377,7 +377,7 @@ async def test_an_authority_is_rotated_without_a_gap_and_the_old_one_loses_its_s
 # ---- addresses
 
 
-async def test_a_busy_port_and_what_is_no_address_are_errors(admin: Admin) -> None:
+async def test_a_busy_port_and_an_invalid_address_are_errors(admin: Admin) -> None:
     with pytest.raises(OSError, match="in use"):
         await endpoints.serve_plain(admin.endpoint.address, bytes)
     for address in ("127.0.0.1", "127.0.0.1:", "127.0.0.1:http", ""):
@@ -424,7 +424,7 @@ async def test_metrics_are_served_as_the_text_format(plain: Endpoint) -> None:
 
 
 @pytest.mark.parametrize("passes", range(5))
-async def test_a_connection_of_the_moment_of_closing_ends_with_its_caller(tmp_path: Path, passes: int) -> None:
+async def test_a_connection_made_during_shutdown_ends_when_the_caller_closes_it(tmp_path: Path, passes: int) -> None:
     """``passes``: turns of the event loop between the connection and the server's shutdown."""
     async with serving(tmp_path) as admin:
         host, _, port = admin.endpoint.address.rpartition(":")

@@ -31,7 +31,7 @@ def test_a_server_whose_disk_is_full_or_away_does_not_say_that_its_settings_are_
     assert served(job, state, monkeypatch) == exit_codes.UNUSABLE_DISK
 
 
-def test_a_server_that_finds_the_one_before_at_work_does_not_say_that_its_settings_are_wrong(
+def test_state_locked_by_the_previous_server_is_not_a_configuration_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The kubelet of the old server's node is dead, and its process goes on. The operator has deleted the pod by force,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-LOOK = """
+PROBE = """
 import json, logging, os, resource, sys
 from pathlib import Path
 from umbel.server import hardening, memory
@@ -35,7 +35,7 @@ def hardened(folder: Path, **environment: str) -> tuple[dict[str, Any], str]:
     """Returns the findings of a hardened process, and its standard error."""
     base = {name: value for name, value in os.environ.items() if name != "UMBEL_TEST_DUMPABLE"}
     done = subprocess.run(
-        [sys.executable, "-c", LOOK, str(folder / "file")],
+        [sys.executable, "-c", PROBE, str(folder / "file")],
         env={**base, **environment},
         capture_output=True,
         text=True,
@@ -54,7 +54,7 @@ def test_no_core_no_dump_and_files_for_the_owner_only(tmp_path: Path) -> None:
 
 @pytest.mark.process
 @pytest.mark.parametrize(("value", "dumpable"), [("1", 1), ("", 0), ("0", 0), ("true", 0)])
-def test_only_the_tests_word_for_it_leaves_the_memory_readable(tmp_path: Path, value: str, dumpable: int) -> None:
+def test_only_the_test_setting_leaves_the_memory_readable(tmp_path: Path, value: str, dumpable: int) -> None:
     found, _ = hardened(tmp_path, UMBEL_TEST_DUMPABLE=value)
     assert found == {"core": [0, 0], "files": True, "dumpable": dumpable, "mode": 0o600}
 

@@ -32,7 +32,7 @@ def test_every_event_is_one_line_of_json(event: str) -> None:
     assert line["time"].endswith("Z")
 
 
-def test_no_event_has_a_field_for_who_it_was() -> None:
+def test_no_event_has_an_identifying_field() -> None:
     assert not FORBIDDEN & {name for fields in EVENTS.values() for name in fields}
 
 
@@ -97,7 +97,7 @@ def test_a_library_error_is_reduced_to_where_it_happened(redirected: io.StringIO
     assert "test_logs" in line["where"]
 
 
-def test_what_is_less_than_a_warning_is_not_written(redirected: io.StringIO) -> None:
+def test_messages_below_warning_level_are_not_written(redirected: io.StringIO) -> None:
     logging.getLogger("asyncio").info("hello")
     assert redirected.getvalue() == ""
 

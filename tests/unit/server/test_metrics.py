@@ -118,7 +118,7 @@ def value(metrics: ServerMetrics, name: str, **labels: str) -> float | None:
 # ---- P1: a closed set
 
 
-def test_the_page_is_complete_and_nothing_is_beside_it() -> None:
+def test_exactly_the_expected_metrics_are_declared() -> None:
     assert sorted(METRICS) == sorted(PAGE)
 
 
@@ -276,7 +276,7 @@ def test_traffic_is_published_in_one_step(metrics: ServerMetrics) -> None:
     assert value(metrics, "fl_server_update_buffer_bytes") == 77
 
 
-def test_the_evaluation_of_the_initial_model_is_no_round(metrics: ServerMetrics) -> None:
+def test_the_evaluation_of_the_initial_model_does_not_count_as_a_round(metrics: ServerMetrics) -> None:
     initial = record(0, counts=None, examples=None, update_norm=None, train={}, withheld={})
     metrics.publish_round(initial, [])
     assert value(metrics, "fl_rounds_total", outcome="committed") == 0

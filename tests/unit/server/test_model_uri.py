@@ -125,7 +125,7 @@ def test_the_local_copy_is_on_disk_before_it_has_its_name(
     assert order == ["file synced", "renamed", "folder synced"]
 
 
-def test_a_folder_is_no_target(tmp_path: Path, model: Path) -> None:
+def test_a_folder_is_refused_as_the_target(tmp_path: Path, model: Path) -> None:
     with pytest.raises(ModelUriError) as raised:
         model_uri.export(model, str(tmp_path))
     assert said(raised) == f"spec.model.output.uri: {tmp_path} is a folder; name a file in it"

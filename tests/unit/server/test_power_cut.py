@@ -17,7 +17,7 @@ from umbel.server.lock import StateLock
 from . import disk
 
 
-class Platter:
+class SyncedDisk:
     """Keeps only what fsync has made durable: a file's content, or the names in a folder."""
 
     def __init__(self, base: Path) -> None:
@@ -53,14 +53,14 @@ def base(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def platter(base: Path, monkeypatch: pytest.MonkeyPatch) -> Platter:
-    made = Platter(base)
+def synced_disk(base: Path, monkeypatch: pytest.MonkeyPatch) -> SyncedDisk:
+    made = SyncedDisk(base)
     monkeypatch.setattr(os, "fsync", made.fsync)
     return made
 
 
 @pytest.fixture
-def lock(base: Path, platter: Platter) -> Iterator[StateLock]:
+def lock(base: Path, synced_disk: SyncedDisk) -> Iterator[StateLock]:
     """A server's start on a new volume."""
     held = StateLock(base / "state")
     yield held
@@ -68,25 +68,25 @@ def lock(base: Path, platter: Platter) -> Iterator[StateLock]:
 
 
 def test_a_saved_checkpoint_is_there_after_a_power_cut(
-    base: Path, platter: Platter, lock: StateLock, tmp_path: Path
+    base: Path, synced_disk: SyncedDisk, lock: StateLock, tmp_path: Path
 ) -> None:
     store = disk.store(base / "state" / "checkpoints")
     for round in range(4):
         disk.save(store, round)
         left = tmp_path / f"left-{round}"
-        platter.restore(left)
+        synced_disk.restore(left)
         loaded = disk.load(left / "state" / "checkpoints")
         assert (loaded.info.round, loaded.skipped) == (round, ())
         assert disk.agrees(loaded)
 
 
 def test_a_state_that_was_replaced_is_there_after_a_power_cut(
-    base: Path, platter: Platter, lock: StateLock, tmp_path: Path
+    base: Path, synced_disk: SyncedDisk, lock: StateLock, tmp_path: Path
 ) -> None:
     store = disk.store(base / "state" / "checkpoints")
     disk.save(store, 1)
     store.update_state({"engine": {"round": 1}, "released": True})
-    platter.restore(tmp_path / "left")
+    synced_disk.restore(tmp_path / "left")
     loaded = disk.load(tmp_path / "left" / "state" / "checkpoints")
     assert disk.agrees(loaded)
     assert loaded.state["released"] is True
@@ -94,13 +94,13 @@ def test_a_state_that_was_replaced_is_there_after_a_power_cut(
 
 @pytest.mark.parametrize("what", ["save", "state"])
 def test_a_power_cut_at_any_step_leaves_the_old_or_the_new(
-    base: Path, platter: Platter, lock: StateLock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
+    base: Path, synced_disk: SyncedDisk, lock: StateLock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
 ) -> None:
     store = disk.store(base / "state" / "checkpoints")
     disk.save(store, 0)
     for n in range(1, 1000):
         left = tmp_path / f"left-{n}"
-        with disk.failing(monkeypatch, n, partial(platter.restore, left)) as counted:
+        with disk.failing(monkeypatch, n, partial(synced_disk.restore, left)) as counted:
             if what == "save":
                 disk.save(store, n)
             else:
@@ -119,20 +119,20 @@ def state(edit: int) -> dict[str, object]:
     return {"engine": {"round": 0}, "edit": edit}
 
 
-def test_an_epoch_is_never_given_twice(base: Path, platter: Platter, lock: StateLock, tmp_path: Path) -> None:
-    platter.restore(tmp_path / "left")
+def test_an_epoch_is_never_given_twice(base: Path, synced_disk: SyncedDisk, lock: StateLock, tmp_path: Path) -> None:
+    synced_disk.restore(tmp_path / "left")
     again = StateLock(tmp_path / "left" / "state")
     assert again.epoch == lock.epoch + 1
     again.release()
 
 
 def test_an_appended_round_is_in_the_history_after_a_power_cut(
-    base: Path, platter: Platter, lock: StateLock, tmp_path: Path
+    base: Path, synced_disk: SyncedDisk, lock: StateLock, tmp_path: Path
 ) -> None:
     history = History(base / "state" / "history.jsonl")
     records = [{"round": n, "attempt": 1, "outcome": "Committed", "started": float(n)} for n in range(3)]
     for record in records:
         history.append(record)
-    platter.restore(tmp_path / "left")
+    synced_disk.restore(tmp_path / "left")
     lines = (tmp_path / "left" / "state" / "history.jsonl").read_text().splitlines()
     assert [json.loads(line) for line in lines] == records

@@ -33,7 +33,7 @@ def visible(stage: Stage) -> tuple[dict[str, Any], str, str]:
 # ---- P3
 
 
-def test_a_record_taken_up_for_the_state_file_is_not_seen(stage: Stage) -> None:
+def test_an_unpublished_record_is_in_the_state_but_not_visible(stage: Stage) -> None:
     before = visible(stage)
     stage.publication.add(record(), traffic())
     assert visible(stage) == before
@@ -190,7 +190,7 @@ def test_no_silo_is_named_anywhere(stage: Stage) -> None:
     assert not [name for name in SILOS if name in everything]
 
 
-def test_the_model_is_told_by_round_digest_and_path(stage: Stage) -> None:
+def test_the_status_has_the_models_round_digest_and_path(stage: Stage) -> None:
     stage.publication.checkpointed(INFO)
     assert stage.publication.status(view())["model"] == {"round": 4, "digest": "sha256:ab12", "path": str(INFO.path)}
     assert stage.publication.model_path == INFO.path
@@ -201,7 +201,7 @@ def test_the_model_is_told_by_round_digest_and_path(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize(("phase", "read"), [("Training", False), ("Complete", True), ("Failed", True)])
-def test_the_end_counts_as_read_only_once_it_is_there(stage: Stage, phase: str, read: bool) -> None:
+def test_the_end_counts_as_read_only_after_a_final_status_is_read(stage: Stage, phase: str, read: bool) -> None:
     stage.publication.exposition(view(phase))
     assert not stage.publication.ended_was_read.is_set()
     stage.publication.status(view(phase))
@@ -276,7 +276,7 @@ def test_without_an_open_round_there_is_no_deadline(stage: Stage, phase: str) ->
         ("fl_server_certificate_expiry_timestamp_seconds", {"server_expires": 1.7e9}),
     ],
 )
-def test_a_certificates_end_is_told_while_it_is_known(stage: Stage, metric: str, told: dict[str, float]) -> None:
+def test_a_certificates_expiry_is_exported_while_it_is_known(stage: Stage, metric: str, told: dict[str, float]) -> None:
     sample = f'\n{metric}{{fl_job="trial",fl_namespace="oncology"}} '
     assert sample not in stage.publication.exposition(view()).decode()
     assert f"{sample}1.7e+09\n" in stage.publication.exposition(view(), **told).decode()

@@ -81,7 +81,7 @@ async def test_the_strategy_is_asked_once_about_an_update(tmp_path: Path, worker
     assert model.view(np.float32)[:2].tolist() == [3.0, 3.0]
 
 
-async def test_partial_work_is_refused_by_what_it_counts(tmp_path: Path, worker: WorkerThread) -> None:
+async def test_partial_work_is_checked_after_rescaling(tmp_path: Path, worker: WorkerThread) -> None:
     """Its norm is within the strategy's limit only before it is rescaled."""
     strategy = Asked()
     strategy.may_prepare.set()

@@ -29,7 +29,7 @@ def test_what_was_handed_out_does_not_change_with_the_record() -> None:
     assert json.dumps(handed) == before
 
 
-def test_a_record_of_an_open_round_has_counts_of_nobody() -> None:
+def test_a_record_of_an_open_round_has_zero_counts() -> None:
     data = RoundRecord(1, 1, 5.0).to_json()
     assert [data[name] for name in ("invited", "full", "partial", "declined", "timedOut", "lost")] == [0] * 6
     assert data["seconds"] == dict.fromkeys(PHASES, 0.0)

@@ -91,7 +91,7 @@ async def test_the_newest_common_version_is_spoken(
 
 
 @pytest.mark.parametrize(("server", "client"), [((2, 3), [1]), ((1,), [2, 3]), ((1,), []), ((1,), [0])])
-async def test_without_one_the_client_is_told_what_the_server_speaks(
+async def test_without_a_common_version_the_client_is_told_the_servers_versions(
     service: FederationService, monkeypatch: pytest.MonkeyPatch, server: tuple[int, ...], client: list[int]
 ) -> None:
     monkeypatch.setattr(messages, "PROTOCOL_VERSIONS", server)

@@ -19,7 +19,7 @@ MB = 2**20
 @pytest.mark.parametrize(
     ("seconds", "whole"), [(6, 10), (12, 10), (13, 8), (14, 8), (20, 6), (30, 4), (45, 2), (59, 2)]
 )
-def test_of_ten_equal_lines_as_many_as_fit_are_whole(seconds: float, whole: int) -> None:
+def test_as_many_equally_slow_uploads_finish_as_fit_into_the_round(seconds: float, whole: int) -> None:
     """There are two buffers, and the round lasts a minute."""
     assert len(play([Line(seconds)] * 10, slots=2, timeout=60)[0]) == whole
 
@@ -36,20 +36,20 @@ def test_equal_lines_are_served_in_turn(seconds: float, count: int, slots: int, 
 
 @settings(max_examples=30)
 @given(mbit=st.permutations([0.5, 1, 2, 4, 8, 10, 20, 50, 80, 100]))
-def test_ten_different_lines_of_which_each_can_deliver_all_do(mbit: list[float]) -> None:
+def test_ten_uploads_at_different_rates_all_finish(mbit: list[float]) -> None:
     """3 MB, with room for two: the slowest takes 48 s, all one after the other 98 s."""
     assert len(play([Line(24 / rate) for rate in mbit], slots=2, timeout=100)[0]) == 10
 
 
 @settings(max_examples=30)
 @given(line=SECONDS, timeout=SECONDS, slots=st.integers(1, 5))
-def test_who_is_alone_may_take_all_the_time(line: float, timeout: float, slots: int) -> None:
+def test_an_upload_may_take_the_whole_round_if_no_other_waits(line: float, timeout: float, slots: int) -> None:
     assert play([Line(line)] * slots, slots, timeout) == (set(range(slots)) if line <= timeout else set(), 0)
 
 
 @settings(max_examples=30)
 @given(trickling=st.integers(1, 6), honest=st.integers(1, 8), slots=st.integers(1, 3))
-def test_those_who_trickle_do_not_keep_the_others_from_the_round(trickling: int, honest: int, slots: int) -> None:
+def test_trickling_uploads_do_not_block_the_others(trickling: int, honest: int, slots: int) -> None:
     lines = [Line(1e9)] * trickling + [Line(4, ready=1)] * honest
     whole, _ = play(lines, slots, timeout=120)
     assert whole == set(range(trickling, trickling + honest))
@@ -60,7 +60,7 @@ def test_a_line_that_starts_slowly_is_not_taken_for_a_slow_one() -> None:
     assert play(lines, slots=2, timeout=60) == (set(range(8)), 0)
 
 
-def test_what_earlier_rounds_told_lets_the_fast_ones_pass() -> None:
+def test_times_from_earlier_rounds_let_fast_uploads_go_first() -> None:
     lines = [Line(50), *[Line(5)] * 10]
     known: dict[int, float] = {}
     play(lines, slots=1, timeout=60, known=known)
@@ -71,20 +71,20 @@ def running(megabytes: float, elapsed: float, silent: float = 0.0) -> RunningUpl
     return RunningUpload(int(megabytes * MB), 100 * MB, elapsed, left=600, silent=silent)
 
 
-def test_who_falls_silent_goes_when_somebody_waits() -> None:
+def test_a_silent_upload_is_ended_when_another_waits() -> None:
     uploads = [running(50, elapsed=20, silent=1), running(50, elapsed=20, silent=11)]
     assert upload_to_end(uploads, [None], []) == 1
     assert upload_to_end(uploads, [], []) is None
 
 
 @pytest.mark.parametrize("megabytes", [1 / MB, 1, 3])
-def test_who_stops_within_the_first_frames_goes_though_the_others_are_fast(megabytes: float) -> None:
+def test_an_upload_that_stalls_early_is_ended_even_if_the_others_are_fast(megabytes: float) -> None:
     """One place is enough for the others to arrive in time, but they need not wait for a silent upload."""
     uploads = [running(megabytes, elapsed=12, silent=11), running(50, elapsed=1)]
     assert upload_to_end(uploads, [2.0], [2.0]) == 0
 
 
-def test_a_first_frame_that_took_long_announces_a_second_that_does() -> None:
+def test_a_slow_first_frame_allows_more_time_for_the_second() -> None:
     """Older clients at 1 Mbit/s: nothing has come since the first 2 MiB, which took 17 s."""
     assert not running(2, elapsed=33, silent=16).has_stopped
 
@@ -94,6 +94,6 @@ def test_a_frame_on_a_slow_line_takes_its_time() -> None:
     assert upload_to_end([running(50, elapsed=425, silent=16)], [None], []) is None
 
 
-def test_who_has_not_sent_a_byte_is_given_five_seconds() -> None:
+def test_an_upload_has_five_seconds_for_its_first_byte() -> None:
     assert upload_to_end([running(0, elapsed=4.9)], [None], []) is None
     assert upload_to_end([running(0, elapsed=5.1)], [None], []) == 0

@@ -92,7 +92,7 @@ async def test_the_app_makes_the_model_and_marks_its_buffers(tmp_path: Path) -> 
 
 
 @pytest.mark.process
-async def test_local_parameters_are_no_part_of_it(tmp_path: Path) -> None:
+async def test_local_parameters_are_left_out_of_the_model(tmp_path: Path) -> None:
     write_app(tmp_path, MODEL)
     found = await begin(tmp_path, local_parameters=["head.*", "body.mean"])
     assert {t.name for t in found.down.tensors} == {"body.weight", "steps"}
@@ -157,7 +157,7 @@ async def of_file(folder: Path, uri: str, **spec: Any) -> StartingState:
 
 
 @pytest.mark.parametrize("scheme", ["", "file://"])
-async def test_a_model_of_ours_begins_a_job_as_it_was(tmp_path: Path, scheme: str) -> None:
+async def test_a_model_saved_by_umbel_is_loaded_unchanged(tmp_path: Path, scheme: str) -> None:
     write_checkpoint(tmp_path / "m.safetensors")
     found = await of_file(tmp_path, f"{scheme}{tmp_path / 'm.safetensors'}")
     assert found.down == disk.LAYOUT
@@ -210,7 +210,7 @@ async def test_local_parameters_of_a_file_stay_out(tmp_path: Path) -> None:
     assert {t.name for t in found.down.tensors} == {t.name for t in disk.LAYOUT.tensors} - {"precise", "mean"}
 
 
-async def test_local_parameters_that_leave_nothing_are_said(tmp_path: Path) -> None:
+async def test_local_parameters_that_match_every_tensor_are_refused(tmp_path: Path) -> None:
     write_checkpoint(tmp_path / "m")
     with pytest.raises(InitialModelError, match=r"^spec\.model\.localParameters matches every tensor; leave something"):
         await of_file(tmp_path, str(tmp_path / "m"), local_parameters=["*"])

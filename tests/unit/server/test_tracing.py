@@ -76,7 +76,7 @@ def test_each_round_has_a_trace_of_its_own(made: RoundTraces, exporter: InMemory
     assert len({span.context.trace_id for span in exporter.get_finished_spans()}) == 3
 
 
-def test_the_round_is_told_and_nothing_else(made: RoundTraces, exporter: InMemorySpanExporter) -> None:
+def test_spans_describe_only_the_job_and_the_round(made: RoundTraces, exporter: InMemorySpanExporter) -> None:
     made.released(closed(round=7, attempt=2))
     for span in exporter.get_finished_spans():
         if span.name == "round":
@@ -105,20 +105,20 @@ def test_the_initial_model_has_no_training(made: RoundTraces, exporter: InMemory
     assert by_name(exporter).keys() == {"round", "evaluate", "release"}
 
 
-def test_without_an_endpoint_there_are_none(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_an_endpoint_there_are_no_traces(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in tracing.ENDPOINTS:
         monkeypatch.delenv(name, raising=False)
     assert isinstance(traces("oncology", "trial", "1", fail), NoTraces)
 
 
-def test_asked_for_and_not_installed_is_one_clear_line(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_tracing_package_is_a_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:4318")
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
     with pytest.raises(TracingMissing, match=r"install umbel\[tracing\]"):
         traces("oncology", "trial", "1", fail)
 
 
-def test_wished_for_by_the_hub_and_not_installed_is_told_and_done_without(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_tracing_package_is_only_logged_if_traces_are_optional(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:4318")
     monkeypatch.setenv("UMBEL_TRACES", "IfInstalled")
     installed = traces("oncology", "trial", "1", fail)

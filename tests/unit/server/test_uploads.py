@@ -38,7 +38,7 @@ class Room:
         return await self.uploads.admit(upload, asyncio.create_task(take()))
 
 
-async def test_what_came_stays_for_the_same_attempt() -> None:
+async def test_received_bytes_are_kept_for_the_same_attempt() -> None:
     room = Room()
     await room.send("a", 100)
     assert await room.uploads.held("a", FIRST) == 100
@@ -69,7 +69,7 @@ async def test_how_long_the_upload_of_a_device_took_is_not_kept(forgets: bool) -
     assert ("phones/1" in repr(vars(uploads))) != forgets
 
 
-async def test_what_broke_off_makes_room_when_its_silo_does_not_come_back() -> None:
+async def test_an_interrupted_upload_is_evicted_if_its_silo_does_not_come_back() -> None:
     room = Room()
     await room.send("a", 100)
     await room.send("b", 100)

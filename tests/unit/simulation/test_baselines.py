@@ -65,7 +65,7 @@ def test_the_local_baseline_trains_each_client_alone(tmp_path: Path) -> None:
     assert [(record["invited"], record["full"], record["bytesUp"]) for record in records] == [(4, 4, 0)] * 3
 
 
-def test_what_a_baseline_cannot_work_with_is_said() -> None:
+def test_settings_that_a_baseline_cannot_use_are_refused() -> None:
     plan = prepare(example(), {}, {**GIVEN, "central": None})
     with pytest.raises(JobError, match=r"simulation\.yaml: central: is missing, and the baseline central needs it"):
         baseline_of(plan, "central")

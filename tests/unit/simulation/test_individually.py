@@ -121,7 +121,7 @@ def test_hostile_clients_spoil_only_a_mean(tmp_path: Path, name: str, parameters
         ),
     ],
 )
-def test_what_a_rule_cannot_work_with_is_said_before_anything_runs(strategy: dict[str, Any], said: str) -> None:
+def test_settings_that_a_rule_cannot_use_are_refused_before_anything_runs(strategy: dict[str, Any], said: str) -> None:
     with pytest.raises(JobError) as raised:
         plan(example(strategy=Strategy(**strategy)))
     assert str(raised.value).startswith(said)

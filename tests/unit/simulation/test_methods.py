@@ -179,7 +179,7 @@ def test_a_client_that_ignores_the_correction_is_named(tmp_path: Path) -> None:
         ({"name": "Ditto"}, {"model": Model(localParameters=("w",))}, "spec.model.localParameters: Ditto keeps "),
     ],
 )
-def test_what_an_algorithm_cannot_work_with_is_said_before_anything_runs(
+def test_settings_that_an_algorithm_cannot_use_are_refused_before_anything_runs(
     strategy: dict[str, Any], spec: dict[str, Any], said: str
 ) -> None:
     with pytest.raises(JobError) as raised:

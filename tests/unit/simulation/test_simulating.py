@@ -139,7 +139,7 @@ def test_clients_that_raise_are_left_out_and_named_once(tmp_path: Path) -> None:
     assert load_file(made.model)["w"].tolist() == [3, 3, 3]
 
 
-def test_metrics_that_are_no_numbers_are_left_out_and_named_once(tmp_path: Path) -> None:
+def test_non_numeric_metrics_are_left_out_and_named_once(tmp_path: Path) -> None:
     odd = """{"accuracy": [0.5], "loss": None, "acuracy": 1}"""
     steady = SOMETIMES.replace("% 4 == 0", "< 0").replace('{"accuracy": 1.0}', odd)
     notes = Notes()

@@ -225,14 +225,14 @@ def test_an_invalid_status_is_ignored(status: Any) -> None:
 
 # ---- agreement with the hub's definition
 
-SAID = ("pattern", "maxLength", "minimum", "maximum", "maxProperties")
+KEYWORDS = ("pattern", "maxLength", "minimum", "maximum", "maxProperties")
 DEFINED = dict(crd_nodes(schema("federatedclients")["properties"]["spec"], "spec"))
 
 
 def described(node: Object, path: str, definitions: Object) -> Iterator[tuple[str, Object]]:
     (one,) = [option for option in node.get("anyOf", [node]) if option.get("type") != "null"]
     found = {**one, **definitions.get(one.get("$ref", "").rpartition("/")[2], {})}
-    yield path, {key: found[key] for key in SAID if key in found}
+    yield path, {key: found[key] for key in KEYWORDS if key in found}
     for name, inner in found.get("properties", {}).items():
         yield from described(inner, f"{path}.{name}", definitions)
     for inner in found.get("patternProperties", {}).values():
@@ -244,7 +244,7 @@ def test_the_schema_equals_the_custom_resource_definition() -> None:
     expected = dict(described(whole, "spec", whole["$defs"]))
     assert expected.keys() == DEFINED.keys()
     for path, node in DEFINED.items():
-        said = {key: node[key] for key in SAID if key in node}
+        said = {key: node[key] for key in KEYWORDS if key in node}
         if path == "spec.server.url":
             assert said.pop("pattern") == client_schema.SERVER
         if "x-kubernetes-int-or-string" in node:

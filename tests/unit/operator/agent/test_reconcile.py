@@ -241,7 +241,7 @@ def test_a_job_that_has_ended_starts_nothing(world: World) -> None:
     assert world.said("Finished") == ("False", "NoModel")
 
 
-def test_messages_of_other_jobs_and_crashes_are_no_final_model(running: World) -> None:
+def test_messages_of_other_jobs_and_crashes_do_not_count_as_a_final_model(running: World) -> None:
     running.change(desiredState="Finished")
     for other in (
         pod(uid="another", last=ended(0, FINAL)),

@@ -193,7 +193,7 @@ class Capitals:
                 await writer.wait_closed()
 
 
-class Bed:
+class RelaySetup:
     def __init__(self, server: Capitals, table: Routes, through: relay.Relay, port: int) -> None:
         self.server, self.table, self.relay, self.port = server, table, through, port
 
@@ -204,7 +204,7 @@ class Bed:
 
 
 @contextlib.asynccontextmanager
-async def bed(folder: Path, limit: int = 8) -> AsyncIterator[Bed]:
+async def relay_setup(folder: Path, limit: int = 8) -> AsyncIterator[RelaySetup]:
     server, table = Capitals(folder), Routes()
     table[NAME] = await server.start()
 
@@ -214,7 +214,7 @@ async def bed(folder: Path, limit: int = 8) -> AsyncIterator[Bed]:
     through = relay.Relay(look, limit)
     port = await through.start(LOCAL, [0])
     try:
-        yield Bed(server, table, through, port)
+        yield RelaySetup(server, table, through, port)
     finally:
         await through.close()
         await server.close()
@@ -222,7 +222,7 @@ async def bed(folder: Path, limit: int = 8) -> AsyncIterator[Bed]:
 
 async def test_tls_is_between_client_and_server(tmp_path: Path) -> None:
     """The client checks the server's certificate; the relay has none."""
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         streams = await made.server.dial(made.port)
         assert await made.says(streams, b"one\n") == b"ONE\n"
         line = b"x" * 50_000 + b"\n"
@@ -232,7 +232,7 @@ async def test_tls_is_between_client_and_server(tmp_path: Path) -> None:
 
 
 async def test_no_other_server_is_reached(tmp_path: Path) -> None:
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         for name in ("other.default.umbel.internal", "localhost"):
             with pytest.raises((OSError, ssl.SSLError)):
                 await made.server.dial(made.port, name)
@@ -243,7 +243,7 @@ async def test_no_other_server_is_reached(tmp_path: Path) -> None:
 
 
 async def test_a_connection_ends_with_its_client(tmp_path: Path) -> None:
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         streams = await made.server.dial(made.port)
         assert await made.says(streams, b"one\n") == b"ONE\n"
         await made.relay.look()
@@ -257,7 +257,7 @@ async def test_a_connection_ends_with_its_client(tmp_path: Path) -> None:
 
 
 async def test_there_are_no_more_connections_than_allowed(tmp_path: Path) -> None:
-    async with bed(tmp_path, limit=2) as made:
+    async with relay_setup(tmp_path, limit=2) as made:
         first, second = await made.server.dial(made.port), await made.server.dial(made.port)
         with pytest.raises((OSError, ssl.SSLError)):
             await made.server.dial(made.port)
@@ -269,7 +269,7 @@ async def test_there_are_no_more_connections_than_allowed(tmp_path: Path) -> Non
 
 async def test_a_silent_connection_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relay, "HELLO_SECONDS", 0.1)
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         reader, _ = await made.server.plainly(made.port)
         with contextlib.suppress(ConnectionError):
             assert await asyncio.wait_for(reader.read(), PATIENCE) == b""
@@ -287,7 +287,7 @@ async def test_the_relay_buffers_only_little(tmp_path: Path) -> None:
 
     listening = await asyncio.start_server(deaf, LOCAL, 0)
     port = listening.sockets[0].getsockname()[1]
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         made.table[NAME] = RouteAddress(LOCAL, port)
         await made.relay.look()
         _reader, writer = await made.server.plainly(made.port)
@@ -347,7 +347,7 @@ async def test_client_and_server_by_ipv6(tmp_path: Path) -> None:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:
         pytest.skip("this machine has no IPv6")
-    async with bed(tmp_path) as made:
+    async with relay_setup(tmp_path) as made:
         server = await asyncio.start_server(made.server.answer, "::1", 0, ssl=made.server.server_side)
         port = server.sockets[0].getsockname()[1]
         where = address(ServerAddress(f"grpcs://[::1]:{port}", NAME))

@@ -17,7 +17,7 @@ from umbel_operator.hub.observed import ServerTerms
 
 DOMAIN = "umbel.local"
 OWN = {"a": {"rate": 0.1}}
-TOLD = ServerTerms(1, frozenset({"a", "b"}), 7, 600, 2, 2, "", frozenset({"b"}), OWN)
+TERMS = ServerTerms(1, frozenset({"a", "b"}), 7, 600, 2, 2, "", frozenset({"b"}), OWN)
 
 
 class Listener:
@@ -58,7 +58,7 @@ SETTINGS, QUEUED = ("set_settings", OWN), ("set_queued", frozenset({"b"}))
 
 async def test_all_terms_arrive(tmp_path: Path) -> None:
     async with server(tmp_path) as (admin, address, listener):
-        await admin.send(address, "digits", "default", TOLD)
+        await admin.send(address, "digits", "default", TERMS)
         # A member may come in at once, so that its settings have to be there.
         assert listener.heard == [*EARLIER[:-1], SETTINGS, EARLIER[-1], QUEUED]
 
@@ -69,7 +69,7 @@ async def test_a_server_of_an_earlier_version_gets_what_it_knows(
     whole, later = endpoints._routes, ("/settings", "/queued")
     monkeypatch.setattr(endpoints, "_routes", lambda control: [r for r in whole(control) if r.path not in later])
     async with server(tmp_path) as (admin, address, listener):
-        await admin.send(address, "digits", "default", TOLD)
+        await admin.send(address, "digits", "default", TERMS)
         assert listener.heard == EARLIER
 
 
@@ -77,4 +77,4 @@ async def test_a_missing_path_is_an_error(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(endpoints, "_routes", lambda control: [])
     async with server(tmp_path) as (admin, address, _):
         with pytest.raises(Unreachable, match="/spec"):
-            await admin.send(address, "digits", "default", TOLD)
+            await admin.send(address, "digits", "default", TERMS)

@@ -20,7 +20,7 @@ HOUR = 3600.0
 DOMAIN = "umbel.local"
 RIGHT, WRONG = "a" * 22, "b" * 22
 SILO = {"metadata": {"name": "hospital-a"}}
-LIVES = JoinInvitation(joining.hashed(RIGHT), NOW + HOUR)
+VALID = JoinInvitation(joining.hashed(RIGHT), NOW + HOUR)
 
 
 def reason(answer: JoinGranted | JoinRefused) -> str:
@@ -28,12 +28,12 @@ def reason(answer: JoinGranted | JoinRefused) -> str:
 
 
 def test_an_invitation_survives_a_round_trip() -> None:
-    data = {name: b64encode(text.encode()).decode() for name, text in LIVES.data().items()}
-    assert decisions.invitation({"data": data}) == LIVES
+    data = {name: b64encode(text.encode()).decode() for name, text in VALID.data().items()}
+    assert decisions.invitation({"data": data}) == VALID
 
 
 @pytest.mark.parametrize("data", [None, {}, {decisions.TOKEN: "YQ=="}, {decisions.TOKEN: "YQ==", "expires": "YQ=="}])
-def test_an_incomplete_secret_is_no_invitation(data: Any) -> None:
+def test_an_incomplete_secret_is_not_an_invitation(data: Any) -> None:
     assert decisions.invitation({"data": data}) is None
     assert reason(decisions.join(decisions.invitation({"data": data}), RIGHT, "one", NOW)) == joining.TOKEN_NOT_VALID
 
@@ -45,7 +45,7 @@ def test_an_incomplete_secret_is_no_invitation(data: Any) -> None:
     )
 )
 def test_a_token_registers_exactly_one_key(tries: list[Any]) -> None:
-    found, winner = LIVES, ""
+    found, winner = VALID, ""
     for key, token, passed in sorted(tries, key=lambda t: t[2]):
         answer = decisions.join(found, token, key, NOW + passed)
         if isinstance(answer, JoinGranted):

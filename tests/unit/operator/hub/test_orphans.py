@@ -21,17 +21,17 @@ class Hub(Api):
     def __init__(self) -> None:
         super().__init__()
         self.put("FederatedJob", "alive", "default", meta={"uid": "alive-uid"})
-        self.book = ClientIndex(None, lambda *told: None)  # type: ignore[arg-type]
+        self.client_index = ClientIndex(None, lambda *told: None)  # type: ignore[arg-type]
         for job in ("alive", "gone"):
             for silo in ("a", "b"):
-                self.book.update("ADDED", self.client(f"{job}-{silo}", f"umbel-silo-{silo}", f"{job}-uid"))
+                self.client_index.update("ADDED", self.client(f"{job}-{silo}", f"umbel-silo-{silo}", f"{job}-uid"))
 
     def client(self, name: str, namespace: str, uid: str) -> Any:
         labels = {names.JOB_UID: uid}
         return self.put("FederatedClient", name, namespace, labels=labels, meta={"uid": f"{name} of {uid}"})
 
     def sweep(self, living: Collection[str] = ()) -> list[str]:
-        asyncio.run(orphans.sweep(self, self.book, living))  # type: ignore[arg-type]
+        asyncio.run(orphans.sweep(self, self.client_index, living))  # type: ignore[arg-type]
         return sorted(self.names("FederatedClient"))
 
 

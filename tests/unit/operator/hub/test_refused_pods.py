@@ -15,7 +15,7 @@ from umbel_operator.hub.reader import ApiReader
 from umbel_operator.kube import ApiError
 
 FORBIDDEN = 'pods "digits-server-0" is forbidden: exceeded quota: small'
-SAID = f"create Pod digits-server-0 in StatefulSet digits-server failed error: {FORBIDDEN}"
+MESSAGE = f"create Pod digits-server-0 in StatefulSet digits-server failed error: {FORBIDDEN}"
 
 
 def event(at: float, message: str) -> dict[str, Any]:
@@ -42,8 +42,8 @@ class Api:
 @pytest.mark.parametrize(
     ("told", "refused"),
     [
-        ([event(NOW + 1, "another error: earlier"), event(NOW + 9, SAID)], FORBIDDEN),
-        ([event(NOW - 60, SAID)], ""),  # the Event is about an earlier job of that name
+        ([event(NOW + 1, "another error: earlier"), event(NOW + 9, MESSAGE)], FORBIDDEN),
+        ([event(NOW - 60, MESSAGE)], ""),  # the Event is about an earlier job of that name
         ([], ""),
         (ApiError(403, "Forbidden", "events"), ""),  # the chart's role is of an earlier version
     ],

@@ -92,10 +92,10 @@ def test_an_agent_whose_clock_is_off_is_alive_as_long_as_its_lease_changes(off: 
 
 
 def test_an_invalid_silo_does_not_affect_the_others() -> None:
-    book = SiloRegistry(None, lambda _: None)  # type: ignore[arg-type]
-    book._silos = {"hospital-a": silo(), "hospital-b": {"metadata": {}}}
-    book._update(NOW)
-    assert set(book.silos) == {"hospital-a"}
+    registry = SiloRegistry(None, lambda _: None)  # type: ignore[arg-type]
+    registry._silos = {"hospital-a": silo(), "hospital-b": {"metadata": {}}}
+    registry._update(NOW)
+    assert set(registry.silos) == {"hospital-a"}
 
 
 def test_nothing_is_written_while_nothing_changes() -> None:
@@ -120,22 +120,22 @@ def test_a_silent_agent_is_reported_once() -> None:
 
 def test_the_registry_reports_only_changes_that_matter_to_jobs() -> None:
     woken: list[set[str]] = []
-    book = SiloRegistry(None, woken.append)  # type: ignore[arg-type]
-    book._silos = {"hospital-a": silo(), "hospital-b": {**silo(), "metadata": {"name": "hospital-b"}}}
-    book._update(NOW)
-    book._update(NOW)
+    registry = SiloRegistry(None, woken.append)  # type: ignore[arg-type]
+    registry._silos = {"hospital-a": silo(), "hospital-b": {**silo(), "metadata": {"name": "hospital-b"}}}
+    registry._update(NOW)
+    registry._update(NOW)
     assert woken == [{"hospital-a", "hospital-b"}]
-    book._leases = {"umbel-silo-hospital-a": lease()}
-    book._update(NOW + 1)
-    book._leases = {"umbel-silo-hospital-a": lease(NOW + 10)}
-    book._update(NOW + 11)
+    registry._leases = {"umbel-silo-hospital-a": lease()}
+    registry._update(NOW + 1)
+    registry._leases = {"umbel-silo-hospital-a": lease(NOW + 10)}
+    registry._update(NOW + 11)
     assert woken[1:] == [{"hospital-a"}]
-    assert book.silos["hospital-a"].alive is True
-    book._update(NOW + 51)
+    assert registry.silos["hospital-a"].alive is True
+    registry._update(NOW + 51)
     assert woken[2:] == [{"hospital-a"}]
-    assert book.silos["hospital-a"].alive is False
-    del book._silos["hospital-b"]
-    book._update(NOW + 52)
+    assert registry.silos["hospital-a"].alive is False
+    del registry._silos["hospital-b"]
+    registry._update(NOW + 52)
     assert woken[3:] == [{"hospital-b"}]
 
 

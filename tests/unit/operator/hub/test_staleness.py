@@ -101,7 +101,7 @@ class Hub:
         self.there: dict[ClientName, int] = {}
         self.events: list[tuple[ClientName, int | None]] = []
         self.staleness = Staleness()
-        self.book: set[ClientName] = set()
+        self.index: set[ClientName] = set()
         self.cache: dict[ClientName, int] = {}
         self.woken = True
 
@@ -118,7 +118,7 @@ class Hub:
     def deliver(self) -> None:
         if self.events:
             name, version = self.events.pop(0)
-            (self.book.discard if version is None else self.book.add)(name)
+            (self.index.discard if version is None else self.index.add)(name)
             if version is None:
                 self.staleness.client_deleted(name)
                 self.woken = True
@@ -139,7 +139,7 @@ class Hub:
         stale = took(self.staleness)
         if stale.clients is None:
             self.cache.clear()
-        answers = {name: self.there.get(name) for name in (self.book if stale.clients is None else stale.clients)}
+        answers = {name: self.there.get(name) for name in (self.index if stale.clients is None else stale.clients)}
         for act in meanwhile:
             self.act(act)
         for name, version in answers.items():

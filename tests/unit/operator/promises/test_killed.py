@@ -20,7 +20,7 @@ from .virtual import run
 
 NAME = "digits"
 PATIENCE = 200  # virtual seconds
-NOT_THE_JOBS = ("FederatedJob", "Silo", "Namespace", "Lease", "Event", "Pod")
+UNOWNED_KINDS = ("FederatedJob", "Silo", "Namespace", "Lease", "Event", "Pod")
 WRITTEN = {
     *("FederatedJob", "Silo", "Event", "StatefulSet", "FederatedClient", "Service", "NetworkPolicy"),
     *("ServiceAccount", "ConfigMap", "Secret", "PersistentVolumeClaim"),
@@ -109,7 +109,7 @@ class Life(Story):
     async def play(self) -> None:
         self.submit(NAME, None)
         await self.comes(lambda: self.reason() == "Training" and self.round() == 1, "a round")
-        height = {_plain(key): _asked(obj) for key, obj in self.api.objects.items() if key[0] not in NOT_THE_JOBS}
+        height = {_plain(key): _asked(obj) for key, obj in self.api.objects.items() if key[0] not in UNOWNED_KINDS}
         self.edit(NAME, suspend=True)
         await self.comes(lambda: self.reason() == "Suspended" and not self.cluster.processes, "suspended")
         self.edit(NAME, suspend=False)
@@ -122,7 +122,7 @@ class Life(Story):
         self.api.delete_now(("FederatedJob", "default", NAME))
         await self.comes(lambda: self.job(NAME) is None, "deleted")
         await self.passes(5)
-        left = sorted(_plain(key) for key in self.api.objects if key[0] not in NOT_THE_JOBS)
+        left = sorted(_plain(key) for key in self.api.objects if key[0] not in UNOWNED_KINDS)
         await self.check_models()
         await self.hub.kill()
         self.end = {"height": height, "conditions": conditions, **told, "left": left}
