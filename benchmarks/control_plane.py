@@ -1,11 +1,13 @@
-"""What the hub's operator costs: calls a job, and CPU and memory of many jobs at rest.
+"""Measures the API calls that the hub's operator makes per job, and its CPU and memory use with many idle jobs.
 
     python benchmarks/control_plane.py [--jobs N] [--silos N] [--rest SECONDS]
 
-A real API server with its controllers and no node; the operator is the shipped process with the shipped role. Silos'
-agents are played: each FederatedClient gets a certificate request and a Ready condition. ``made`` is from the apply of
-all jobs to the last one's clients being certified, and ``CPU s`` what the operator used until then and until it wrote
-nothing any more. Calls are counted in the API server's audit log: by these a change is judged on a busy machine too.
+The shipped operator runs with its shipped role against a real API server that has controllers but no node. The agents
+are simulated: each FederatedClient gets a certificate request and a Ready condition.
+
+``made`` is the time from applying the jobs until all their clients have certificates. ``CPU s`` is the operator's CPU
+time from applying the jobs until it stops writing. Calls are counted in the API server's audit log. Unlike the times,
+these counts can be used to judge a change even on a busy machine.
 """
 
 from __future__ import annotations

@@ -1,14 +1,16 @@
-"""How long a job on real clusters takes to start, and to go on after each kill; and what a round costs the hub's API.
+"""Measures how long a job on real clusters takes to start and to recover from kills, and its API writes per round.
 
     python benchmarks/recovery.py [--only server,client,operator,agent,apiserver,kubelet,writes] [--again N]
 
-Two clusters of one node each, as the tests of the cluster have them: a hub with two silos, and a second with two more.
-Images are there already. ``start`` is from the apply to the first round's opening and to its commit, as the job's
-status tells them. For a kill: from the kill until the next round commits that was opened after it, beside what a round
-of the same job takes undisturbed. A round that goes on through a kill counts as well: for pieces that no round needs it
-is the next one that commits. ``writes`` are all that the hub's API server was asked to change of Umbel's kinds, and all
-that was applied of any kind, by the operator and the silos' agents together, in rounds of some seconds: in shorter ones
-several are told of at once. Heartbeats (Leases) are not among them.
+The benchmark uses the same two single-node clusters as the cluster tests. One runs the hub and two silos, and the other
+runs two more silos. The images are already loaded.
+
+- ``start`` is the time from applying the job until its first round opens, according to the job's status.
+- The recovery time runs from a kill to the commit of the first round that opened after it. It is also shown as a
+  multiple of an undisturbed round of the same job.
+- ``writes`` counts the requests to the hub's API server that change one of Umbel's kinds or apply an object of any
+  kind. It covers the operator and the agents, but not their heartbeats (Leases). These rounds last several seconds,
+  because one write would report several shorter rounds at once.
 """
 
 from __future__ import annotations

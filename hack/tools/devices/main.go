@@ -27,12 +27,12 @@ import (
 
 // Fields of the messages in umbel.proto.
 const (
-	welcome, task, finished = 1, 2, 5 // of ServerMessage
-	refused                 = 6       // of ServerMessage
-	secondsOfRefused        = 4       // of Refused
-	jobOfWelcome            = 4       // of Welcome
-	round, attempt, epoch   = 2, 3, 4 // of Task
-	version                 = 5       // of Task
+	welcome, task, finished = 1, 2, 5 // ServerMessage fields
+	refused                 = 6       // ServerMessage field
+	secondsOfRefused        = 4       // Refused field
+	jobOfWelcome            = 4       // Welcome field
+	round, attempt, epoch   = 2, 3, 4 // Task fields
+	version                 = 5       // Task field
 	longestPause            = 30 * time.Second
 )
 
