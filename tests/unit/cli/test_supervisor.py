@@ -136,6 +136,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 async def test_a_server_that_dies_six_times_fails_the_job(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restarts, "PAUSES", (0.0,) * 5)
+    monkeypatch.setattr("umbel.cli.running.supervisor.STORE_SECONDS", None)  # waiting for the clients would never end
     stage = Stage(run, monkeypatch, server="sys.exit(3)", client=WAIT)
     result = await stage.play()
     assert result.outcome == "Failed"

@@ -70,6 +70,7 @@ class Supervisor:
         self._running: dict[str, asyncio.subprocess.Process] = {}
         self._failed: dict[str, str] = {}
         self._address = ""
+        self._server_finished = False  # it has ended the job, and so has told the clients
         self._ready = asyncio.Event()
         self._stopping = asyncio.Event()
         self._end: asyncio.Future[tuple[str, str]] = asyncio.get_running_loop().create_future()
@@ -95,7 +96,7 @@ class Supervisor:
         clients = [asyncio.create_task(self._keep_client(name)) for name in self._silos]
         try:
             await self._until_ended([*watchers, server, *clients])
-            if self._end.result()[0] in ("Complete", "Failed") and server.done() and self._ready.is_set():
+            if self._end.result()[0] in TERMINAL and self._server_finished and self._ready.is_set():
                 await asyncio.wait(clients, timeout=STORE_SECONDS)
         finally:
             await self._stop([server, *clients])
@@ -130,6 +131,7 @@ class Supervisor:
         code, ended = await self._keep(
             "server", restarts, lambda: self._commands.server(self._port), self._run.server_log
         )
+        self._server_finished = isinstance(ended, Done)
         status = self._status
         last = processes.last_line(self._run.server_log).removeprefix("umbel: ")
         if isinstance(ended, Done) and code == 0:
