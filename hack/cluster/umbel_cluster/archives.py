@@ -48,7 +48,7 @@ def pack(path: Path, reference: str, folder: Path) -> Path:
     manifest = (folder / "manifest.json").read_bytes()
     parts = json.loads(manifest)
     unfinished = path.with_suffix(".part")
-    with tarfile.open(unfinished, "w", copybufsize=2**20) as archive:
+    with tarfile.TarFile(unfinished, "w", copybufsize=2**20) as archive:
         _add_manifest(archive, manifest, reference)
         for digest in sorted({part["digest"] for part in (parts["config"], *parts["layers"])}):
             archive.add(folder / digest.partition(":")[2], _blob(digest))
