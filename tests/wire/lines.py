@@ -25,12 +25,12 @@ class Shape:
 
 
 class Shaped:
-    """Relays to ``target``. ``broken`` counts the breaks."""
+    """Relays to ``target``. ``broken`` counts the breaks. The rate in ``shape`` may be changed at any time."""
 
     def __init__(self, target: str, shape: Shape) -> None:
         self.broken = 0
         self._target = target
-        self._shape = shape
+        self.shape = shape
         self._cuts: Iterator[int] = iter(shape.cuts)
         self._next_cut = next(self._cuts, None)
         self._since_cut = 0
@@ -55,8 +55,8 @@ class Shaped:
         return connections
 
     async def _drop(self) -> None:
-        while self._shape.drops_every:
-            await asyncio.sleep(self._shape.drops_every)
+        while self.shape.drops_every:
+            await asyncio.sleep(self.shape.drops_every)
             self.broken += 1
             self._break()
 
@@ -82,12 +82,12 @@ class Shaped:
     async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, up: bool) -> None:
         """Relays until the connection ends or breaks."""
         loop = asyncio.get_running_loop()
-        rate = self._shape.mbit * 1e6 / 8
-        piece = max(1024, int(rate * PIECE_SECONDS))
         on_its_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
         delivering = asyncio.create_task(self._deliver(on_its_way, writer))
         try:
             while True:
+                rate = self.shape.mbit * 1e6 / 8
+                piece = max(1024, int(rate * PIECE_SECONDS))
                 asked = loop.time()
                 if not (data := await reader.read(piece)):
                     return
@@ -95,7 +95,7 @@ class Shaped:
                 began = came - (0.0 if came - asked > IDLE_SECONDS else LATE_SECONDS)
                 self._free_at[up] = max(self._free_at[up], began) + len(data) / rate
                 await asyncio.sleep(self._free_at[up] - loop.time())
-                await on_its_way.put((loop.time() + self._shape.delay, data))
+                await on_its_way.put((loop.time() + self.shape.delay, data))
                 if delivering.done():
                     return
         finally:

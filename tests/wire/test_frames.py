@@ -88,3 +88,11 @@ def test_frames_grow_with_what_was_sent_up_to_what_the_line_carries_in_two_secon
     sent: int, seconds: float, length: int
 ) -> None:
     assert frames.next_length(sent, seconds) == length
+
+
+@pytest.mark.parametrize(
+    ("sent", "seconds", "length"),
+    [(10**6, 16.0, frames.FIRST_FRAME_BYTES), (10**6, 0.2, 500_000), (10**6, 0.0, 10**6), (10**8, 1.0, 2**21)],
+)
+def test_the_first_frame_follows_the_last_upload(sent: int, seconds: float, length: int) -> None:
+    assert frames.first_length(sent, seconds) == length

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from itertools import repeat
 from pathlib import Path
 
 import pytest
 
+from umbel.wire import frames
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.registry import transport_for
-from umbel.wire.transport import TransportError
+from umbel.wire.transport import Connection, TransportError
 
 from .cohort import MALLORY, SILOS, Cohort, gathered
 from .deployment import SERVER_NAME, UID, Deployment, deployed, manifest
@@ -69,6 +71,43 @@ async def test_an_upload_that_broke_off_continues(four: Cohort) -> None:
     assert line.broken == 2
     assert 0 == first < second <= third < NBYTES
     await four.settle()
+
+
+@pytest.mark.usefixtures("only_grpc")
+async def test_an_update_arrives_over_a_line_that_was_fast_a_round_ago(
+    four: Cohort, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its large first frame is too late. The next try begins with small ones."""
+    monkeypatch.setattr(frames, "first_length", lambda *_: NBYTES)  # however fast this machine is
+    line = Shaped(four.server.address, Shape(mbit=100))
+
+    async def send(connection: Connection) -> int:
+        """Returns the number of tries."""
+        header, update = four.mallory.header(four.task), four.update(MALLORY)
+
+        async def data() -> AsyncIterator[memoryview]:
+            yield update.data
+
+        for tries in range(1, 10):
+            with suppress(TransportError):
+                ack = await connection.put_update(header, data)
+                if ack.code != pb.TRY_AGAIN:
+                    assert ack.code == pb.ACCEPTED, ack
+                    four.accepted[MALLORY] = update
+                    await four.settle()
+                    return tries
+        raise AssertionError("the update never arrived")
+
+    async with line.listening() as address:
+        url = f"grpcs://{address}"
+        connection = await transport_for(url).connect(url, four.server.credentials(MALLORY), SERVER_NAME)
+        try:
+            assert await send(connection) == 1
+            await four.begin()
+            line.shape = Shape(mbit=2)
+            assert await send(connection) > 1
+        finally:
+            await connection.close()
 
 
 async def test_the_updates_of_ten_silos_arrive_over_different_lines(tmp_path: Path) -> None:

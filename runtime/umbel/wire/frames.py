@@ -47,6 +47,15 @@ def data_frame(data: Bytes) -> bytes:
     return b"".join((bytes([_DATA_TAG]), varint(len(data)), data))
 
 
+def first_length(sent: int, seconds: float) -> int:
+    """Returns the length of an upload's first data frame, if the last upload delivered ``sent`` bytes in ``seconds``.
+
+    The frame takes a tenth of a second at that speed, so it is in time even if the line has become much slower. It is
+    no longer than the last upload, which may have fitted into a burst.
+    """
+    return min(FRAME_BYTES, max(FIRST_FRAME_BYTES, int(sent / max(1.0, 10 * seconds))))
+
+
 def next_length(sent: int, seconds: float) -> int:
     """Returns the longest allowed length of an upload's next data frame, after ``sent`` bytes in ``seconds``.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any
@@ -97,6 +98,7 @@ class GrpcConnection:
         control = self._channel(where, credentials, server_name, grpc_keepalive.OPTIONS)
         transfers = self._channel(where, credentials, server_name, TRANSFER_OPTIONS)
         self._control, self._transfers = control, transfers
+        self._first_frame = frames.FIRST_FRAME_BYTES  # longer only after an upload that was accepted at its first try
         device = ((DEVICE, credentials.device),) if credentials.device else None
 
         def call(method: Any, name: str, encode: Any, decode: Any) -> Any:
@@ -160,10 +162,15 @@ class GrpcConnection:
                 await self._get_held_beside_transfer(pb.UpdateHeader(job_uid=job_uid), timeout=CALL_SECONDS)
 
     async def put_update(self, header: pb.UpdateHeader, data: Callable[[], AsyncIterator[Bytes]]) -> pb.Ack:
-        header.offset = await self._held(header) if header.HasField("offset") else 0
-        call = self._put_update(_upload_frames(header, data()))
+        repeated = header.HasField("offset")
+        first, self._first_frame = self._first_frame, frames.FIRST_FRAME_BYTES
+        header.offset = await self._held(header) if repeated else 0
+        began = time.monotonic()
+        call = self._put_update(_upload_frames(header, data(), first))
         try:
             ack: pb.Ack = await call
+            if ack.code == pb.ACCEPTED and not repeated:
+                self._first_frame = frames.first_length(header.length, time.monotonic() - began)
             return ack
         except grpc.aio.AioRpcError as error:
             raise translate(error) from None
@@ -202,8 +209,11 @@ def _proxy_option(where: str) -> tuple[str, int | str]:
     return ("grpc.http_proxy", proxy) if proxy else ("grpc.enable_http_proxy", 0)
 
 
-async def _upload_frames(header: pb.UpdateHeader, data: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
-    """Yields the frames of an upload. The digest covers all data, including what the server already has."""
+async def _upload_frames(header: pb.UpdateHeader, data: AsyncIterator[Bytes], first: int) -> AsyncIterator[bytes]:
+    """Yields the frames of an upload. The digest covers all data, including what the server already has.
+
+    ``first``: the length of the first data frame.
+    """
     yield pb.UpdateFrame(header=header).SerializeToString()
     digest = xxhash.xxh3_128()
     passed = sent = 0
@@ -214,7 +224,7 @@ async def _upload_frames(header: pb.UpdateHeader, data: AsyncIterator[Bytes]) ->
         view = memoryview(piece)[max(0, header.offset - passed) :]
         passed += len(piece)
         while view:
-            frame = view[: frames.next_length(sent, clock() - began)]
+            frame = view[: frames.next_length(sent, clock() - began) if sent else first]
             yield frames.data_frame(frame)
             sent += len(frame)
             view = view[len(frame) :]
