@@ -56,9 +56,8 @@ class Accumulator:
         self._rests = [np.zeros(0 if region.trained else region.count, dtype=np.int64) for region in layout.regions]
         self._block = np.empty(BLOCK)
         self._rounded = np.empty(BLOCK)
-        self._used = min(
-            BLOCK, max((region.count for region in layout.regions), default=0)
-        )  # values that an update uses
+        longest = max((region.count for region in layout.regions), default=0)
+        self._used = min(BLOCK, longest)  # how many of their values an update uses
         self.members = 0
         self._weight = Fraction()
         self._weight_bound = 1.0
