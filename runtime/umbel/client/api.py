@@ -16,6 +16,10 @@ if TYPE_CHECKING:
 Parameters = Mapping[str, Any]  # by name; anything that numpy can read as an array
 
 
+class ReturnError(UmbelError, ValueError):
+    """The user's code returned something that cannot be sent. The text is one line for the silo's log."""
+
+
 class Unsupported(UmbelError):
     """Raised by a client that cannot do what a task asks for. The round goes on without it."""
 

@@ -17,7 +17,7 @@ from typing import TypeVar
 import numpy as np
 
 from umbel.client import initial, notices, reported_metrics, seeding
-from umbel.client.api import Client, Evaluation, Unsupported, Update
+from umbel.client.api import Client, Evaluation, ReturnError, Unsupported, Update
 from umbel.client.context import Context, Dataset
 from umbel.client.notices import Notices
 from umbel.client.ranks.place import ALONE, Place
@@ -26,7 +26,7 @@ from umbel.client.steps import Progress
 from umbel.client.usercode import breakpoints
 from umbel.client.usercode.private_parameters import ReceivedState
 from umbel.client.usercode.requests import Assignment, DeclinedReply, EvaluationReply, JoinedJob, Result, TrainingReply
-from umbel.client.working_copy import ReturnError, WorkingCopy
+from umbel.client.working_copy import WorkingCopy
 from umbel.errors import UmbelError
 from umbel.wire.frozen import difference
 from umbel.wire.layout import Array, matches

@@ -14,18 +14,13 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.client.api import Update
+from umbel.client.api import ReturnError, Update
 from umbel.client.arrays import as_array
-from umbel.errors import UmbelError
 from umbel.wire.layout import FLOATS, Array, Layout, LayoutError, Region, is_float, matches
 
 Flat = NDArray[np.uint8]
 
 BLOCK = 64 * 1024  # values that are checked at once; they fit into the cache
-
-
-class ReturnError(UmbelError, ValueError):
-    """The user's code returned something that cannot be sent. The text is one line for the silo's log."""
 
 
 class WorkingCopy:

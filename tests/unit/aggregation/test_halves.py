@@ -11,8 +11,9 @@ from umbel.aggregation.checks import examine, examine_rows
 from umbel.aggregation.next_model import next_model
 from umbel.aggregation.strategies import create
 from umbel.aggregation.strategy import Aggregate
+from umbel.client.api import ReturnError
 from umbel.client.transfer import Transfer
-from umbel.client.working_copy import ReturnError, WorkingCopy
+from umbel.client.working_copy import WorkingCopy
 from umbel.wire.layout import Layout
 
 every = pytest.mark.parametrize("dtype", ["float16", "bfloat16"])

@@ -8,8 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from umbel import Update
+from umbel.client.api import ReturnError
 from umbel.client.transfer import Transfer
-from umbel.client.working_copy import ReturnError, WorkingCopy
+from umbel.client.working_copy import WorkingCopy
 from umbel.wire.frames import FRAME_BYTES
 from umbel.wire.layout import Layout, LayoutError, matches
 

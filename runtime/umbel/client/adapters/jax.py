@@ -12,10 +12,9 @@ from umbel.client.adapters.arguments import takes_positional
 from umbel.client.adapters.common import Adapter, Evaluate, Train, epochs, refuse_proximal
 from umbel.client.adapters.examples import ExamplesOf, Loader
 from umbel.client.adapters.returned import split
-from umbel.client.api import Buffer, Client, Update
+from umbel.client.api import Buffer, Client, ReturnError, Update
 from umbel.client.context import Context
 from umbel.client.seeding import seed_globals, sequence
-from umbel.client.working_copy import ReturnError
 
 COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
 ARRAYS = (jax.Array, np.ndarray, np.generic)

@@ -14,9 +14,8 @@ from umbel.client.adapters.arguments import build
 from umbel.client.adapters.common import Adapter, Evaluate, Train, epochs, refuse_proximal
 from umbel.client.adapters.examples import ExamplesOf, Loader
 from umbel.client.adapters.returned import split
-from umbel.client.api import Buffer, Client, Update
+from umbel.client.api import Buffer, Client, ReturnError, Update
 from umbel.client.context import Context
-from umbel.client.working_copy import ReturnError
 
 
 def federate(

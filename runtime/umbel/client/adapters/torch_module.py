@@ -18,7 +18,7 @@ import torch
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
-from umbel.client.working_copy import ReturnError
+from umbel.client.api import ReturnError
 
 CONTAINERS = (dict, list, set, deque)
 CHANGED = {  # the key: whether the tensor is a parameter
