@@ -85,7 +85,7 @@ class WorkingCopy:
 
 def returned_arrays(update: Update) -> dict[str, Array]:
     """Returns the parameters of an update as arrays of NumPy. Raises ReturnError."""
-    if not isinstance(update.parameters, (dict, Mapping)):
+    if not isinstance(update.parameters, Mapping):
         kind = type(update.parameters).__name__
         raise ReturnError(f"umbel.Update got a {kind}; give it the parameters by name, as a dict")
     return {name: _array(name, value) for name, value in dict(update.parameters).items()}

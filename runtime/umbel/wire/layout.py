@@ -10,7 +10,7 @@ from __future__ import annotations
 import fnmatch
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -167,7 +167,7 @@ class Layout:
 
     def views(self, buffer: NDArray[np.uint8]) -> dict[str, Array]:
         """Returns the tensors of a flat buffer by name, as views."""
-        return {name: buffer[place].view(dtype).reshape(shape) for name, (place, dtype, shape) in self._places.items()}
+        return dict(zip(self._places, self._iterate(buffer), strict=True))
 
     def pack(self, arrays: Mapping[str, Array], into: NDArray[np.uint8]) -> None:
         """Copies ``arrays`` into a flat buffer. An array that already is the buffer's own view is not copied.
@@ -181,9 +181,8 @@ class Layout:
                 beside = f"; {surplus[0]!r} is there, which is not in the model" if surplus else ""
                 raise LayoutError(f"tensor {missing[0]!r} is missing{beside}")
             raise LayoutError(f"tensor {min(arrays.keys() - self._places.keys())!r} is not in the model")
-        for t in self.tensors:
-            place, dtype, shape = self._places[t.name]
-            array, view = np.asarray(arrays[t.name]), into[place].view(dtype).reshape(shape)
+        for t, view in zip(self.tensors, self._iterate(into), strict=True):
+            array = np.asarray(arrays[t.name])
             if array.shape != t.shape:
                 raise LayoutError(f"tensor {t.name!r} has shape {array.shape}; the model's is {t.shape}")
             if array.dtype != view.dtype:
@@ -192,6 +191,10 @@ class Layout:
                 view[...] = array.astype(view.dtype, copy=False)
             elif array.nbytes <= SMALL or array.ctypes.data != view.ctypes.data or not array.flags.c_contiguous:
                 view[...] = array
+
+    def _iterate(self, buffer: NDArray[np.uint8]) -> Iterator[Array]:
+        for place, dtype, shape in self._places.values():
+            yield buffer[place].view(dtype).reshape(shape)
 
     @cached_property
     def _places(self) -> dict[str, tuple[slice, np.dtype[np.generic], tuple[int, ...]]]:
