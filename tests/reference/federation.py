@@ -148,7 +148,7 @@ class Federation:
         if self.name == "FedDyn":
             silo.control = self.wide(silo.control - mu * update * (self.eta if self.case.gradients else 1.0))
         if self.name in ("Ditto", "APFL"):
-            self.personalize(name, x, model, 0 if answer.cut else steps)
+            self.personalize(name, x, model, 0 if answer.cut else steps, start)
         if self.case.private:
             silo.head, silo.trainings = problem.next_head(name, silo.head, silo.trainings), silo.trainings + 1
         priority = (1 + silo.age) * np.abs(update + silo.residual)
@@ -158,13 +158,18 @@ class Federation:
             silo.residual = self.wide(update + silo.residual - arrived)
         return arrived, steps, *losses
 
-    def personalize(self, name, x, model, steps):
+    def personalize(self, name, x, model, steps, common_start):
         silo = self.silos[name]
-        start, variance = self.personal(name, x, model)
-        own = x if silo.own is None else silo.own
-        _, change = self.descend(name, start, steps, mu=self.p.get("lambda", 0.0), anchor=x)
-        silo.own = self.wide(own + change * (silo.alpha if self.name == "APFL" else 1.0))
-        silo.alpha = self.wide(np.clip(silo.alpha + change @ (own - x) / max(steps, 1), 0, 1))
+        mixed, variance = self.personal(name, x, model)
+        own, alpha, common = x if silo.own is None else silo.own, silo.alpha, x
+        if self.name == "Ditto":
+            own = own + self.descend(name, mixed, steps, mu=self.p["lambda"], anchor=x)[1]
+        for step in range(steps if self.name == "APFL" else 0):
+            _, change = self.descend(name, mixed, 1)
+            own, alpha = own + alpha * change, np.clip(alpha + change @ (own - common), 0, 1)
+            common = common_start + self.descend(name, common_start, step + 1)[1]
+            mixed = self.stored(alpha * own + (1 - alpha) * common)
+        silo.own, silo.alpha = self.wide(own), self.wide(alpha)
         silo.own_variance = problem.next_variance(name, variance) if steps and self.case.buffers else variance
 
     def personal(self, name, x, model):

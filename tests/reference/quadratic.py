@@ -41,6 +41,7 @@ class Quadratic(umbel.Client):
             weights = problem.gradient(ctx.silo, weights, head)
         else:
             terms = umbel.Proximal(parameters, ctx)
+            parameters["w"] = weights
             for _ in ctx.steps(range(problem.STEPS[ctx.silo])):
                 weights -= problem.RATE * (problem.gradient(ctx.silo, weights, head) + terms.gradient("w", weights))
                 self.steps_done += 1

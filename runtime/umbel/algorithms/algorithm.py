@@ -6,7 +6,7 @@ arrays have one row for each client: a real silo has one row, and a simulation m
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
@@ -16,16 +16,20 @@ from numpy.typing import NDArray
 from umbel.aggregation.strategy import Aggregate, Floats, StrategyError
 from umbel.algorithms.fedavg import FedAvg
 
+AfterStep = Callable[[int, Floats], Floats | None]
+
 
 @dataclass(frozen=True, slots=True)
 class Fit:
     """One call of the client's `fit`. ``change``: the trained weights minus those at the start. ``steps``: a column
     with the steps that were done; 0 if the client does not count them. ``gradients``: a column that says whether it
-    returned a gradient, which counts as one step of ``serverLearningRate``."""
+    returned a gradient, which counts as one step of ``serverLearningRate``. ``paths``: if they were recorded,
+    each client's weights after each step; none for a client whose steps are hidden or too many."""
 
     change: Floats
     steps: Floats
     gradients: NDArray[np.bool_]
+    paths: Sequence[Sequence[Floats]] = ()
 
 
 class Silo(Protocol):
@@ -45,13 +49,14 @@ class Silo(Protocol):
     def keep(self, name: str, value: Floats) -> None:
         """Keeps a value. It counts once the server has committed a round with this update."""
 
-    def fit(self, *, correction: Floats | None = None, mu: float | None = None) -> Fit:
+    def fit(self, *, correction: Floats | None = None, mu: float | None = None, record: bool = False) -> Fit:
         """Trains the global model; the result is the silo's update. Each gradient gets ``correction`` added, and
-        ``mu`` times the difference to the model with which the training began."""
+        ``mu`` times the difference to the model with which the training began. ``record``: gives `Fit.paths`."""
 
-    def fit_personal(self, start: Floats, *, mu: float = 0.0) -> Fit:
+    def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
         """Trains a model that stays in the silo, in the time that `fit` has left. ``mu`` pulls towards the global
-        model."""
+        model. ``after_step`` gets a client's row and the change of its weights, and may return those from which it goes
+        on. That change and `Fit.change` count from the weights that were set last."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,12 @@
 """APFL (Deng 2020, arXiv 2003.13461) mixes a model of each client's own with the common one.
 
-A client uses v̄ = α·v + (1 − α)·x, where x is the common model, v its own, and α its own share. The common model is
-trained as by FedAvg. In the same round, the client makes its K steps from v̄ too. If they change v̄ by d, then
+A client uses v̄ = α·v + (1 − α)·w, where w is its copy of the common model, v its own model, and α its own share. w is
+trained as by FedAvg. For each step of w, the client makes a step from v̄ too. If that changes v̄ by d, then
 
-    v ← v + α·d,    α ← α + ⟨d, v − x⟩ / K, kept between 0 and 1.
+    v ← v + α·d,    α ← α + ⟨d, v − w⟩, kept between 0 and 1.
 
-With K = 1 these are the steps of the paper. There, v̄ moves less from one step to the next.
+The steps of w come first, and are recorded. If they cannot be, the K steps from v̄ count as one, and α changes by a
+K-th of the above.
 """
 
 from __future__ import annotations
@@ -23,12 +24,28 @@ class Apfl(Algorithm):
     needs_steps = True
 
     def train(self, silo: Silo) -> None:
-        silo.fit()
+        paths = silo.fit(record=True).paths
         own, alpha = silo.get("own", silo.model), silo.get("alpha", self.parameters["alpha"])
-        fit = silo.fit_personal(self.personal(silo))
-        slope = (fit.change * (own - silo.model)).sum(axis=1, keepdims=True)
-        silo.keep("own", own + alpha * fit.change)
-        silo.keep("alpha", np.clip(alpha + slope / np.maximum(fit.steps, 1), 0.0, 1.0))
+        common, followed = np.broadcast_to(silo.model, own.shape).copy(), [0] * len(own)
+
+        def adapt(row: int, change: Floats, steps: float = 1.0) -> None:
+            slope = (change * (own[row] - common[row])).sum()
+            own[row] += alpha[row] * change
+            alpha[row] = np.clip(alpha[row] + slope / steps, 0.0, 1.0)
+
+        def after_step(row: int, change: Floats) -> Floats | None:
+            if followed[row] == len(paths[row]):
+                return None
+            adapt(row, change)
+            common[row] = paths[row][followed[row]]
+            followed[row] += 1
+            return np.asarray(alpha[row] * own[row] + (1 - alpha[row]) * common[row])
+
+        rest = silo.fit_personal(self.personal(silo), after_step=after_step if any(paths) else None)
+        for row, change in enumerate(rest.change):
+            adapt(row, change, max(rest.steps[row, 0] - followed[row], 1.0))
+        silo.keep("own", own)
+        silo.keep("alpha", alpha)
 
     def personal(self, silo: Silo) -> Floats:
         alpha = silo.get("alpha", self.parameters["alpha"])

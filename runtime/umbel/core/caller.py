@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -100,6 +101,9 @@ class Caller(ABC):
             raise Unfinished(NOTHING)
         terms = GradientTerms(self._views(work.anchor, place), self._views(work.correction, place), work.plain_rate)
         parameters, context = self.arguments(work, place, progress, terms)
+        if work.after_step is not None:
+            terms.after_step = partial(work.after_step, place)
+            progress.after_step = partial(terms.after_step, parameters)
         seed_each(*seeds)
         try:
             update = app.fit(parameters, context)

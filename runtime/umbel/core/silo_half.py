@@ -10,9 +10,10 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
-from umbel.algorithms.algorithm import Algorithm, Fit
+from umbel.algorithms.algorithm import AfterStep, Algorithm, Fit
 from umbel.core import residual
-from umbel.core.caller import Caller, Unsuitable
+from umbel.core.between_steps import Recorder, Steering
+from umbel.core.caller import MODEL, Caller, Unsuitable
 from umbel.core.silo_state import ALGORITHM, PERSONAL
 from umbel.core.work import Bytes, Trained, Work, copies
 from umbel.tensors import codecs
@@ -83,7 +84,7 @@ class SiloHalf:
         rows = np.atleast_2d(value)
         self._kept[ALGORITHM + name] = np.broadcast_to(rows, (self._count, rows.shape[1])).astype(self._query.dtype)
 
-    def fit(self, *, correction: Floats | None = None, mu: float | None = None) -> Fit:
+    def fit(self, *, correction: Floats | None = None, mu: float | None = None, record: bool = False) -> Fit:
         if self._trained is not None or self._replies is None:
             raise Unsuitable(f"{self._job.algorithm}: only `train` may call `silo.fit`, and only once")
         work, sparse = self._work, self._job.codec == codecs.TOPK
@@ -95,7 +96,8 @@ class SiloHalf:
             work = replace(work, correction=rows)
         if mu is not None:
             work = replace(work, parameters={**work.parameters, "mu": mu}, anchor=work.model if mu else None)
-        self._trained = trained = self._call(work)
+        recorder = Recorder(self._query, work.model, self._count) if record else None
+        self._trained = trained = self._call(replace(work, after_step=recorder))
         updates = self._query.update_in(self._replies)
         self._difference.rows(trained.models, work.model, trained.gradients, updates, buffer_values=work.buffer_values)
         fit = self._outcome(trained, vector_of(self._query.up, updates))
@@ -104,16 +106,25 @@ class SiloHalf:
             raise Unsuitable(f"{self._job.algorithm} needs the number of steps of each training; {remedy}")
         if sparse:
             residual.carry(self._job, updates, trained)
-        return fit
+        return fit if recorder is None else replace(fit, paths=self._paths(recorder, trained, fit))
 
-    def fit_personal(self, start: Floats, *, mu: float = 0.0) -> Fit:
+    def _paths(self, recorder: Recorder, trained: Trained, fit: Fit) -> list[list[Floats]]:
+        for place, silo in enumerate(() if self._caller.follows else self._work.silos):
+            if gap := recorder.gap(place, int(fit.steps[place, 0]), vector_of(self._down, trained.models[place])):
+                self._caller.remark(silo, MODEL, f"{self._job.algorithm} {gap}", gap)
+        return [recorder.path(place) for place in range(self._count)]
+
+    def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
         starts, work = self._personal_models(start), self._work
         parameters, anchor = {**work.parameters, "mu": mu}, work.model if mu else None
-        trained = self._call(replace(work, model=starts, parameters=parameters, anchor=anchor, personal=True))
+        steering = Steering(self._query, starts, self._count, after_step) if after_step else None
+        work = replace(work, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
+        trained = self._call(work)
         tensors = tensors_of(self._down, trained.models)
         self._kept |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
         ends, gradients = vector_of(self._down, trained.models), np.array(trained.gradients)[:, np.newaxis]
-        return self._outcome(trained, np.where(gradients, -ends, ends - vector_of(self._down, starts)))
+        begun = steering.weights if steering else vector_of(self._down, starts)
+        return self._outcome(trained, np.where(gradients, -ends, ends - begun))
 
     def _call(self, work: Work) -> Trained:
         """The trainings of a virtual client take equally long, and come one after the other."""

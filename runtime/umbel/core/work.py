@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -70,7 +70,8 @@ class Work:
     no client keeps anything. ``training_loss``: measure the received model first. ``buffer_values``: see `Difference`.
 
     The participant sets the rest for one call of `fit`: the fields of `GradientTerms` in the model's layout, and
-    whether the trained model is a ``personal`` one, for which the time may be up already.
+    whether the trained model is a ``personal`` one, for which the time may be up already. ``after_step`` gets a
+    client's row and its tensors, and returns whether it has written to them.
     """
 
     model: Bytes
@@ -86,6 +87,7 @@ class Work:
     correction: Bytes | None = None
     plain_rate: float | None = None
     personal: bool = False
+    after_step: Callable[[int, Mapping[str, Any]], bool] | None = None
 
     def state(self, place: int) -> State:
         return self.states[place] if self.states else {}

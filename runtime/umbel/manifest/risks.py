@@ -30,7 +30,7 @@ class Risk:
 
 def risks(job: FederatedJob) -> list[Risk]:
     """Returns the risks of a resolved job, in the order of the manifest."""
-    finders = (_app, _model, _apfl, _trim, _compression, _keep, _rounds, _evaluation, _plateau, _privacy, _deadline)
+    finders = (_app, _model, _trim, _compression, _keep, _rounds, _evaluation, _plateau, _privacy, _deadline)
     if job.spec.app.program:
         return [risk for find in (_app, _model, _privacy) for risk in find(job.spec)]
     return [risk for find in finders for risk in find(job.spec)]
@@ -38,7 +38,7 @@ def risks(job: FederatedJob) -> list[Risk]:
 
 def ineffective(job: FederatedJob) -> list[Risk]:
     """Returns the risks of settings that do not do what they seem to. Every run shows these at its start."""
-    return [risk for find in (_apfl, _trim, _compression, _keep) for risk in find(job.spec)]
+    return [risk for find in (_trim, _compression, _keep) for risk in find(job.spec)]
 
 
 def _app(spec: Spec) -> Iterator[Risk]:
@@ -51,12 +51,6 @@ def _model(spec: Spec) -> Iterator[Risk]:
         yield Risk(
             "spec.model.retain", "false, and spec.model.output.uri is empty: the final model is deleted with the job"
         )
-
-
-def _apfl(spec: Spec) -> Iterator[Risk]:
-    if spec.strategy.name == "APFL":
-        reason = "APFL adapts its mixture once a round, and the published algorithm after each local step"
-        yield Risk("spec.strategy.name", f"{reason}; for the same result, take one step a round")
 
 
 def _trim(spec: Spec) -> Iterator[Risk]:

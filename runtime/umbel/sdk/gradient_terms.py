@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,12 +14,14 @@ from typing import Any
 class GradientTerms:
     """``anchor``: the model towards which the proximal term pulls; None: the received one. ``correction``: what is
     added to each gradient. Both are arrays by name. ``plain_rate``: the learning rate, if the algorithm is right only
-    for plain SGD. ``used``: whether the client's code has read the terms."""
+    for plain SGD. ``used``: whether the client's code has read the terms. ``after_step``: gets the
+    tensors after each step, and returns whether it has written to them."""
 
     anchor: Mapping[str, Any] | None = None
     correction: Mapping[str, Any] | None = None
     plain_rate: float | None = None
     used: bool = False
+    after_step: Callable[[Mapping[str, Any]], bool] | None = None
 
     @property
     def needed(self) -> bool:

@@ -6,7 +6,7 @@ without ``_many`` does for one. The first axis of every array is the client.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, runtime_checkable
@@ -37,6 +37,7 @@ class Cohort:
     _steps: list[NDArray[np.int64]] = field(default_factory=list, repr=False)
     _terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
     paths: Sequence[Path | None] = ()
+    _after_step: Callable[[int], object] | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "config", copied(self.config))
@@ -69,6 +70,9 @@ class Cohort:
             active = there[step % len(batches)] & (left > 0)
             left -= active
             yield batches[step % len(batches)], active.astype(np.float32)
+            if self._after_step is not None:
+                for place in np.flatnonzero(active).tolist():
+                    self._after_step(place)
 
     @property
     def steps_done(self) -> tuple[list[int], list[int]]:

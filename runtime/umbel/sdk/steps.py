@@ -63,6 +63,7 @@ class Progress:
     remarks: tuple[Remark, ...] = ()  # for the silo's own people
     before_epoch: int = 0  # the steps that were done when the current epoch began
     epochs_left: int = 1  # with the current one
+    after_step: Callable[[], object] | None = None  # an algorithm looks at the weights
     _reports: int = 0
     _reports_by_epoch: bool = False
     _empty_passes: int = 0
@@ -152,6 +153,8 @@ class Progress:
             finally:
                 self._running -= 1
                 self.done += reports == self._reports and not (self._closed or self.delegated)
+            if self.after_step is not None:
+                self.after_step()
 
     def steps(self, passes: Sequence[Iterable[Batch]]) -> Iterator[Batch]:
         """Yields the batches of all passes, which are planned at once."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -46,9 +47,11 @@ class Batched(OneByOne):
         terms = GradientTerms(
             _views(self.job.model, work.anchor), _views(self.job.model, work.correction), work.plain_rate
         )
-        cohort = self._cohort(work, work.parameters, terms)
+        given = dict(parameters)
+        after_step = partial(_show_row, work.after_step, given) if work.after_step else None
+        cohort = self._cohort(work, work.parameters, terms, after_step)
         seed_globals(self.job.seed, work.round, work.silos[0])
-        returned = self._call("fit_many", dict(parameters), cohort)
+        returned = self._call("fit_many", given, cohort)
         if not isinstance(returned, Updates):
             raise ClientError(f"`fit_many` returned {type(returned).__name__}; return umbel.Updates(parameters)")
         self.require_used(terms, "fit_many")
@@ -94,7 +97,13 @@ class Batched(OneByOne):
         except (Exception, SystemExit) as error:
             raise ClientError(fault_of(method, error)) from error
 
-    def _cohort(self, work: Work, parameters: Mapping[str, float], terms: GradientTerms | None = None) -> Cohort:
+    def _cohort(
+        self,
+        work: Work,
+        parameters: Mapping[str, float],
+        terms: GradientTerms | None = None,
+        after_step: Callable[[int], object] | None = None,
+    ) -> Cohort:
         return Cohort(
             silos=work.silos,
             datasets=self.plan.datasets_of(work.silos),
@@ -106,7 +115,12 @@ class Batched(OneByOne):
             strategy=self.plan.job.spec.strategy.name,
             strategy_parameters=parameters,
             _terms=terms or GradientTerms(),
+            _after_step=after_step,
         )
+
+
+def _show_row(to: Callable[[int, Mapping[str, Any]], bool], parameters: Mapping[str, Any], place: int) -> None:
+    to(place, {name: rows[place, ...] for name, rows in parameters.items() if isinstance(rows, np.ndarray)})
 
 
 def _private(work: Work) -> dict[str, Any]:

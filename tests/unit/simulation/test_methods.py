@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from umbel.core import between_steps
 from umbel.errors import CliError
 from umbel.job import FederatedJob, JobError, Model, Silo, Strategy
 from umbel.simulation.settings import prepare
@@ -103,30 +104,99 @@ def test_ditto_is_its_formula(tmp_path: Path, client: str) -> None:
     assert history(made)[-1]["evaluate"]["loss"] == pytest.approx(loss)
 
 
-@pytest.mark.parametrize("client", STEPS, ids=["one by one", "together"])
-def test_apfl_is_its_formula(tmp_path: Path, client: str) -> None:
-    x, own, alpha, steps = 0.0, [0.0] * 4, [0.4] * 4, STEPS[client]
+TORCH = f"""
+import torch
+import umbel.torch
+
+def train(module, batches, ctx):
+    curvature, centre, _ = WHAT[ctx.silo]
+    optimizer = torch.optim.SGD(module.parameters(), {RATE})
+    for _ in batches:
+        optimizer.zero_grad()
+        (curvature / 2 * (module["w"] - centre) ** 2).sum().backward()
+        optimizer.step()
+
+def evaluate(module, batches, ctx):
+    return Quadratic().evaluate({{"w": module["w"].numpy(force=True)}}, ctx).metrics
+
+def examples(ctx):
+    return list(torch.zeros(60).chunk(WHAT[ctx.silo][2])), [torch.zeros(10)]
+
+app = umbel.torch.federate(lambda: torch.nn.ParameterDict({{"w": torch.zeros(2).double()}}), train, evaluate, examples)
+"""
+LEFT_EARLY = f"""
+class Breaks(Quadratic):
+    def fit(self, parameters, ctx):
+        curvature, centre, steps = WHAT[ctx.silo]
+        for step in ctx.steps(range(1, 10)):
+            parameters["w"] = parameters["w"] - {RATE} * curvature * (parameters["w"] - centre)
+            if step == steps:
+                return umbel.Update(parameters)
+
+app = Breaks()
+"""
+HIDDEN = """
+class Copies(Quadratic):
+    def fit(self, parameters, ctx):
+        return super().fit({"w": parameters["w"].copy()}, ctx)
+
+app = Copies()
+"""
+
+
+def apfl(tmp_path: Path, client: str) -> tuple[float, list[str]]:
+    """Returns the last loss, and the notices that name APFL."""
+    notes, job = Notes(), silos(Strategy(name="APFL", parameters={"alpha": 0.4}))
+    made, _ = run(tmp_path, prepare(job, {}, {}), QUADRATIC + client, notes)
+    return history(made)[-1]["evaluate"]["loss"], [note for note in notes.notes if ": APFL " in note]
+
+
+def mixed_loss(alpha: list[float], own: list[float], x: float) -> Any:
+    assert len({round(share, 6) for share in alpha}) > 2
+    mixed = [alpha[k] * own[k] + (1 - alpha[k]) * x for k in range(4)]
+    return pytest.approx(np.mean([2 * CURVATURES[k] * (mixed[k] - CENTRES[k]) ** 2 for k in range(4)]))
+
+
+@pytest.mark.parametrize(
+    "client",
+    [*STEPS, LEFT_EARLY, pytest.param(TORCH, marks=pytest.mark.frameworks)],
+    ids=["one by one", "together", "left early", "torch"],
+)
+def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str) -> None:
+    x, own, alpha, steps = 0.0, [0.0] * 4, [0.4] * 4, STEPS.get(client, [1, 5, 3, 4])
+    for _ in range(ROUNDS):
+        w = [x] * 4
+        for k in range(4):
+            for _ in range(steps[k]):
+                gradient = CURVATURES[k] * (alpha[k] * own[k] + (1 - alpha[k]) * w[k] - CENTRES[k])
+                slope = 2 * (own[k] - w[k]) * gradient  # the model has two equal components
+                own[k] -= RATE * alpha[k] * gradient
+                alpha[k], w[k] = min(1.0, max(0.0, alpha[k] - RATE * slope)), descended(w[k], k, 1)
+        x = float(np.mean(w))
+    assert apfl(tmp_path, client) == (mixed_loss(alpha, own, x), [])
+
+
+@pytest.mark.parametrize(
+    ("client", "most", "said"),
+    [(HIDDEN, 512, "cannot see the weights after each local step"), ("app = Many()", 2, "at most 2 local steps")],
+    ids=["hidden", "too many"],
+)
+def test_apfl_says_when_it_adapts_only_once_a_round(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, most: int, said: str
+) -> None:
+    monkeypatch.setattr(between_steps, "PATH_STEPS", most)
+    x, own, alpha, steps = 0.0, [0.0] * 4, [0.4] * 4, STEPS.get(client, [1, 5, 3, 4])
     for _ in range(ROUNDS):
         for k in range(4):
             mixed = alpha[k] * own[k] + (1 - alpha[k]) * x
             change = descended(mixed, k, steps[k]) - mixed
-            slope = 2 * change * (own[k] - x)  # the model has two equal components
+            slope = 2 * change * (own[k] - x)
             own[k] += alpha[k] * change
             alpha[k] = min(1.0, max(0.0, alpha[k] + slope / steps[k]))
         x = float(np.mean([descended(x, k, steps[k]) for k in range(4)]))
-    mixed = [alpha[k] * own[k] + (1 - alpha[k]) * x for k in range(4)]
-    loss = np.mean([2 * CURVATURES[k] * (mixed[k] - CENTRES[k]) ** 2 for k in range(4)])
-    assert len({round(share, 6) for share in alpha}) > 2
-    job = silos(Strategy(name="APFL", parameters={"alpha": 0.4}))
-    made, _ = run(tmp_path, prepare(job, {}, {}), QUADRATIC + client)
-    np.testing.assert_allclose(load_file(made.model)["w"], [x, x], rtol=1e-7)
-    assert history(made)[-1]["evaluate"]["loss"] == pytest.approx(loss)
-
-
-def test_apfl_says_once_how_it_differs_from_the_paper(tmp_path: Path) -> None:
-    notes = Notes()
-    run(tmp_path, prepare(silos(Strategy(name="APFL")), {}, {}), QUADRATIC + "app = Quadratic()", notes)
-    assert sum("APFL adapts its mixture once a round" in note for note in notes.notes) == 1
+    loss, (notice,) = apfl(tmp_path, client)
+    assert loss == mixed_loss(alpha, own, x)
+    assert said in notice
 
 
 COUNTING = """

@@ -7,6 +7,7 @@ import importlib.util
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy, deepcopy
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 import numpy as np
@@ -137,7 +138,9 @@ class TorchClient(Adapter):
         mu, terms = float(ctx.strategy_parameters.get("mu", 0.0)), ctx._terms
         terms.used = True
         anchor, correction = (made.by_tensor(arrays or {}) for arrays in (terms.anchor, terms.correction))
-        with OptimizerSteps(module, mu, anchor, correction, terms.plain_rate) as steps:
+        ctx._progress.after_step = None  # the weights are in the module, and change with each optimiser step
+        after_step = partial(made.show, terms.after_step) if terms.after_step else None
+        with OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps:
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
             for number, epoch in enumerate(epochs):
                 if number:  # the epoch before may have changed more than the weights

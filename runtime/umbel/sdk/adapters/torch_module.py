@@ -6,7 +6,7 @@ same objects. So an optimiser, a closure or a compiled graph that the script kee
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
@@ -153,6 +153,14 @@ class Module:
         """Returns arrays that are named like the received ones by the module's tensors."""
         keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
         return {t: _as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
+
+    def show(self, to: Callable[[Mapping[str, Any]], bool]) -> None:
+        """Passes on the values that `load` has set, and takes them back if they were written to."""
+        tensors = {key: self._tensors[name] for name, key in self._keys.items() if key is not None}
+        arrays = {key: as_sent(tensor) for key, tensor in tensors.items()}
+        if to(arrays):
+            for key, tensor in tensors.items():
+                tensor.data.copy_(_as_received(arrays[key], tensor))
 
     def initial(self) -> Tensors:
         """Returns all values by name. Frozen weights are not copied, as they may be most of the model."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import inspect
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import torch
-from torch.optim.optimizer import register_optimizer_step_pre_hook
+from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from umbel.sdk.api import Unsupported
 
@@ -38,6 +38,7 @@ class OptimizerSteps:
     The proximal term is μ·(w − x), where x are the parameters' values at the beginning (Li et al. 2020, arXiv
     1812.06127), or those of ``anchor``. ``correction``: what is added as it is. ``foreign``: the parameters that were
     stepped but are not the module's. ``plain_rate``: the learning rate, if the strategy assumes plain SGD.
+    ``after_step``: is called after each step on the module.
     """
 
     def __init__(
@@ -47,7 +48,10 @@ class OptimizerSteps:
         anchor: Mapping[torch.Tensor, torch.Tensor] | None = None,
         correction: Mapping[torch.Tensor, torch.Tensor] | None = None,
         plain_rate: float | None = None,
+        after_step: Callable[[], None] | None = None,
     ) -> None:
+        self._after_step = after_step
+        self._shown = 0  # the steps that were done at its last call
         self._plain_rate = plain_rate
         self.done = 0
         self._by_first: Counter[int] = Counter()
@@ -64,11 +68,20 @@ class OptimizerSteps:
         return max(self._by_first.values(), default=0)
 
     def __enter__(self) -> OptimizerSteps:
-        self._handle = register_optimizer_step_pre_hook(self._before_step)
+        self._handles = [register_optimizer_step_pre_hook(self._before_step)]
+        if self._after_step is not None:
+            self._handles.append(register_optimizer_step_post_hook(self._stepped))
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._handle.remove()
+        for handle in self._handles:
+            handle.remove()
+
+    def _stepped(self, *_: object) -> None:
+        """An optimiser that wraps another one gives two calls for one step."""
+        if self._after_step is not None and self._shown < self.done:
+            self._shown = self.done
+            self._after_step()
 
     def _before_step(self, optimizer: torch.optim.Optimizer, arguments: Any, named: Any) -> Any:
         """Called by torch before each optimiser step. If the step gets a closure, it computes the gradients within the
