@@ -164,7 +164,8 @@ def _while_training(state: State) -> bool:
         _end_overdue_tasks(state, attempt)
     if attempt.standby:
         replace_finished(state, attempt)
-    verdict = attempt.verdict(state.terms, state.now, state.membership.all_gone_at(attempt.training))
+    awaited = reversed(attempt.training)  # from its start, a dict walks over the places of all that have answered
+    verdict = attempt.verdict(state.terms, state.now, state.membership.all_gone_at(awaited))
     if verdict is not None:
         _close_attempt(state, attempt, verdict)
         return True

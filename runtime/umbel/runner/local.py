@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -88,6 +89,7 @@ def run_job(
             port=port,
             presenter=advising,
             awaited=() if "gather_seconds" in job.spec.rounds.model_fields_set else list(silos),
+            deadline=math.inf if debugged else job.spec.active_deadline_seconds,
         )
 
     try:

@@ -1,14 +1,15 @@
 """Keeps the server and the clients of a run alive until the job has ended.
 
 `restarts` decides whether a process that has ended is started again. The outcome of the job comes from the server's
-exit code and last status. There is one exception: if too many clients have failed to reach the quorum, the supervisor
-ends the job.
+exit code and last status. The supervisor itself ends a job in which too many clients have failed to reach the quorum,
+and one whose server hangs beyond the job's deadline.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import signal
 import threading
@@ -19,7 +20,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from umbel import exit_codes, files
-from umbel.rounds.reasons import TOO_FEW_EXAMPLES
+from umbel.rounds.reasons import DEADLINE_EXCEEDED, TOO_FEW_EXAMPLES
 from umbel.runner import port as ports
 from umbel.runner import processes
 from umbel.runner.identities import Identities
@@ -32,6 +33,7 @@ POLL_SECONDS = 0.2
 START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then
 STORE_SECONDS = 30.0  # for the clients to store the final model after the server has ended
 STOP_SECONDS = 15.0  # between TERM and KILL
+OVERDUE_SECONDS = 120.0  # after the job's deadline, for the server to store the round that it is closing
 SERVER_DONE = frozenset({exit_codes.DONE, exit_codes.FAILED})
 CLIENT_DONE = frozenset({exit_codes.DONE})
 TERMINAL = ("Complete", "Failed")  # phases
@@ -49,7 +51,8 @@ class RunResult:
 
 class Supervisor:
     """``silos``: the dataset of each silo. ``port``: the server's port for clients; 0 for any free one.
-    ``awaited``: the silos that the server waits for while their first process lives."""
+    ``awaited``: the silos that the server waits for while their first process lives. ``deadline``: the job's
+    ``activeDeadlineSeconds``."""
 
     def __init__(
         self,
@@ -61,7 +64,10 @@ class Supervisor:
         port: int,
         presenter: Presenter,
         awaited: Collection[str] = (),
+        deadline: float = math.inf,
     ) -> None:
+        self._deadline = deadline
+        self._listens_since = math.inf  # of the newest server process
         self._commands = commands
         self._identities = identities
         self._silos = silos
@@ -213,6 +219,7 @@ class Supervisor:
                         self._status = status
                         self._end_without_enough_examples(status)
                         self._presenter.show(status)
+                    self._end_if_overdue()
                 await asyncio.sleep(POLL_SECONDS if admin else START_POLL_SECONDS)
         finally:
             await reader.close()
@@ -226,9 +233,16 @@ class Supervisor:
         if too_few and status.connected == status.members == len(self._silos) and not self._run.facts.eligibility:
             self._settle("Failed", f"{TOO_FEW_EXAMPLES}: {status.message}")
 
+    def _end_if_overdue(self) -> None:
+        """A server ends the job at its deadline by itself, unless a user's strategy does not return."""
+        ended = self._status is not None and self._status.phase in TERMINAL
+        if not ended and time.monotonic() - self._listens_since > self._deadline + OVERDUE_SECONDS:
+            hint = f"check that the strategy's methods return (see {self._run.server_log})"
+            self._settle("Failed", f"{DEADLINE_EXCEEDED}: the server still runs after {self._deadline:g} s; {hint}")
+
     def _server_is_ready(self, address: str) -> None:
         """Note the address for the clients. A server that is started again gets the same port."""
-        self._address = address
+        self._address, self._listens_since = address, time.monotonic()
         self._port = urlsplit(address).port or 0
         self._ready.set()
 

@@ -65,11 +65,11 @@ class Stage:
         self.on_start(self.started[-1])
         return process
 
-    def supervisor(self, silos: int = 3, quorum: int = 2) -> Supervisor:
+    def supervisor(self, silos: int = 3, quorum: int = 2, deadline: float = 3600) -> Supervisor:
         names = {f"s{n}": "ct" for n in range(silos)}
         identities = Identities(self.run, "default", "digits", list(names))
         commands = CommandLines(self.run, identities, "client:app")
-        return Supervisor(commands, identities, names, quorum=quorum, port=0, presenter=Quiet())
+        return Supervisor(commands, identities, names, quorum=quorum, port=0, presenter=Quiet(), deadline=deadline)
 
     async def play(self, silos: int = 3, quorum: int = 2) -> RunResult:
         result = await self.supervisor(silos, quorum).run()
@@ -229,3 +229,11 @@ def test_the_last_line_of_a_log_is_the_last_that_says_something(tmp_path: Path) 
     assert processes.last_line(log) == ""
     log.write_text("one\ntwo\n\n")
     assert processes.last_line(log) == "two"
+
+
+async def test_a_server_that_outlives_the_deadline_is_ended(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("umbel.runner.supervisor.OVERDUE_SECONDS", 0.0)
+    stage = Stage(run, monkeypatch, server=WAIT, client=WAIT)
+    result = await stage.supervisor(deadline=0.01).run()
+    assert (result.outcome, result.reason.partition(":")[0]) == ("Failed", "DeadlineExceeded")
+    assert all(process.returncode is not None for process in stage.processes)
