@@ -28,7 +28,7 @@ Dial = Callable[[], Awaitable[Connection]]
 
 
 @asynccontextmanager
-async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Dial, Mock]]:
+async def behind(folder: Path, shape: Shape, sent: Broadcast = SENT) -> AsyncIterator[tuple[Shaped, Dial, Mock]]:
     """Yields a shaped line, a function that dials through it, and the mock service at its other end."""
     authority = pki.Authority.create(folder / "ca")
     certified = authority.issue(folder / "server", pki.server_id("umbel.local", "default", "tiny"), [SERVER_NAME])
@@ -36,7 +36,7 @@ async def behind(folder: Path, shape: Shape) -> AsyncIterator[tuple[Shaped, Dial
     service = Mock(spec=Service)
 
     async def get_model(silo: str, request: pb.GetModelRequest) -> Broadcast:
-        return SENT
+        return sent
 
     service.get_model = get_model
     service.get_held = AsyncMock(return_value=0)
@@ -66,6 +66,28 @@ async def test_a_download_that_broke_off_continues(tmp_path: Path) -> None:
         assert await (await dial()).get_model(request, into) == SENT.digest
     assert 0 == offsets[0] < offsets[1] <= offsets[2] < len(MODEL)
     assert np.array_equal(into, MODEL)
+
+
+async def test_a_model_arrives_over_a_link_that_never_lasts_for_one_of_its_frames(tmp_path: Path) -> None:
+    model = MODEL[:960_000]
+    sent, request, into = frames.broadcast(3, model), pb.GetModelRequest(model_version=3), np.zeros_like(model)
+    assert len(sent.frames) == 1
+    async with behind(tmp_path, Shape(mbit=20, cuts=(400_000, 400_000)), sent) as (line, dial, _):
+        while line.broken < 2:
+            with pytest.raises(TransportError):
+                await (await dial()).get_model(request, into)
+        assert request.offset > 0
+        assert await (await dial()).get_model(request, into) == sent.digest
+    assert np.array_equal(into, model)
+
+
+@pytest.mark.parametrize(("asked", "begins", "most"), [(0, 0, 960_000), (80_000, 7, 80_000), (1, 7, 65_536)])
+def test_a_client_gets_the_shorter_frames_that_it_asks_for(asked: int, begins: int, most: int) -> None:
+    model = MODEL[:960_000]
+    offset, following = frames.frames_for(frames.broadcast(3, model), pb.GetModelRequest(offset=7, frame_bytes=asked))
+    data = [frames.payload(frame) or b"" for frame in following]
+    assert (offset, max(map(len, data))) == (begins, most)
+    assert b"".join(data) == model[begins:].tobytes()
 
 
 async def test_a_client_calls_the_server_regularly_during_a_download(

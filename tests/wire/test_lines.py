@@ -79,6 +79,7 @@ async def test_an_update_arrives_over_a_line_that_was_fast_a_round_ago(
 ) -> None:
     """Its large first frame is too late. The next try begins with small ones."""
     monkeypatch.setattr(frames, "first_length", lambda *_: NBYTES)  # however fast this machine is
+    monkeypatch.setattr(frames, "longest", lambda *_, quick: NBYTES)  # as for a larger model
     line = Shaped(four.server.address, Shape(mbit=100))
 
     async def send(connection: Connection) -> int:

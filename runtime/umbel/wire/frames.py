@@ -22,7 +22,9 @@ from umbel.wire.transport import Broadcast, Bytes
 
 FIRST_FRAME_BYTES = 64 * 1024  # takes a second on a line of 0.5 Mbit/s
 FRAME_SECONDS = 2.0  # longest time for one frame of an upload, estimated from its speed so far
-SHORT_BYTES = 1024 * 1024  # a transfer up to this length costs little to repeat
+SHORTEST_FRAME_BYTES = 16 * 1024  # one TLS record
+SHORT_BYTES = 1024 * 1024  # a transfer up to this length is one frame, if the last one was quick
+QUICK_SECONDS = 0.5
 MAX_FRAME_BYTES = 4 * 1024 * 1024  # longest frame that is accepted
 MAX_CONTROL_BYTES = 64 * 1024
 WINDOW_BYTES = 16 * 1024 * 1024  # twice what 100 Mbit/s carry in 600 ms: a busy machine reads late
@@ -69,10 +71,19 @@ def next_length(sent: int, seconds: float) -> int:
     return min(FRAME_BYTES, max(FIRST_FRAME_BYTES, int(sent / max(2.0, seconds / FRAME_SECONDS))))
 
 
-def longest(length: int) -> int:
+def longest(length: int, *, quick: bool) -> int:
     """Returns the most data in one frame of a transfer of ``length`` bytes. A frame that breaks off is sent again, so
-    it is a small part of the whole. A short transfer is not divided, which would make its round a third slower."""
-    return SHORT_BYTES if length <= SHORT_BYTES else length // 12
+    it is a small part of the whole.
+
+    ``quick``: the last transfer took less than `QUICK_SECONDS`. Then a short one is not divided, which would make its
+    round a third slower.
+    """
+    return SHORT_BYTES if quick and length <= SHORT_BYTES else max(SHORTEST_FRAME_BYTES, length // 12)
+
+
+def shortest(length: int) -> int:
+    """Returns the length of the frames of a download after one that broke off. A client cannot ask for less."""
+    return min(FIRST_FRAME_BYTES, longest(length, quick=False))
 
 
 def payload(frame: bytes) -> memoryview | None:
@@ -138,7 +149,7 @@ def broadcast(
 ) -> Broadcast:
     """Serialises a model for all members, as encoded `ModelFrame`s of equal length and the digest of their data."""
     view = model.data
-    frame_bytes = min(frame_bytes, longest(len(view)))
+    frame_bytes = min(frame_bytes, longest(len(view), quick=True))
     pieces = [view[start : start + frame_bytes] for start in range(0, len(view), frame_bytes)]
     frames = FramesOnDemand(pieces) if on_demand else tuple(map(data_frame, pieces))
     return Broadcast(version, model.nbytes, frames, xxhash.xxh3_128(view).digest())
@@ -154,3 +165,25 @@ def frames_after(model: Broadcast, offset: int) -> tuple[int, Iterator[bytes]]:
         return model.length, iter(())
     length = len(payload(frames[0]) or b"")
     return offset - offset % length, (frames[number] for number in range(offset // length, len(frames)))
+
+
+def pieces(model: Broadcast, start: int, stop: int, most: int) -> Iterator[memoryview]:
+    """Yields the model's bytes from ``start`` up to but not including ``stop``, in pieces of at most ``most``."""
+    before, following = frames_after(model, start)
+    for frame in following:
+        if before >= stop:
+            return
+        data = payload(frame)
+        assert data is not None, "a broadcast has data frames only"
+        part = data[max(0, start - before) : max(0, stop - before)]
+        before += len(data)
+        for at in range(0, len(part), most):
+            yield part[at : at + most]
+
+
+def frames_for(model: Broadcast, request: pb.GetModelRequest) -> tuple[int, Iterator[bytes]]:
+    """Like `frames_after`, but makes new frames if the request asks for shorter ones."""
+    most = max(request.frame_bytes, shortest(model.length))
+    if not request.frame_bytes or request.offset >= model.length or most >= len(payload(model.frames[0]) or b""):
+        return frames_after(model, request.offset)
+    return request.offset, map(data_frame, pieces(model, request.offset, model.length, most))

@@ -125,7 +125,8 @@ class Connection(Protocol):
         TransportError, also if length or digest are wrong.
 
         If a download breaks off, a transport may store the number of received bytes in ``request.offset``. A call with
-        that offset and the same content of ``into`` continues the download.
+        that offset and the same content of ``into`` continues the download. Keep the request for the next model too,
+        since a transport may note in ``frame_bytes`` how the link did.
         """
         ...
 

@@ -410,16 +410,18 @@ class Answer(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., number: _Optional[int] = ..., attempt: _Optional[int] = ..., body: _Optional[bytes] = ..., reason: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class GetModelRequest(_message.Message):
-    __slots__ = ("job_uid", "model_version", "offset", "codec")
+    __slots__ = ("job_uid", "model_version", "offset", "codec", "frame_bytes")
     JOB_UID_FIELD_NUMBER: _ClassVar[int]
     MODEL_VERSION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CODEC_FIELD_NUMBER: _ClassVar[int]
+    FRAME_BYTES_FIELD_NUMBER: _ClassVar[int]
     job_uid: str
     model_version: int
     offset: int
     codec: str
-    def __init__(self, job_uid: _Optional[str] = ..., model_version: _Optional[int] = ..., offset: _Optional[int] = ..., codec: _Optional[str] = ...) -> None: ...
+    frame_bytes: int
+    def __init__(self, job_uid: _Optional[str] = ..., model_version: _Optional[int] = ..., offset: _Optional[int] = ..., codec: _Optional[str] = ..., frame_bytes: _Optional[int] = ...) -> None: ...
 
 class ModelFrame(_message.Message):
     __slots__ = ("header", "data", "commit")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
@@ -101,6 +102,7 @@ class GrpcConnection:
         transfers = self._channel(where, credentials, server_name, TRANSFER_OPTIONS)
         self._control, self._transfers = control, transfers
         self._first_frame = frames.FIRST_FRAME_BYTES  # longer only after an upload that was accepted at its first try
+        self._quick = False  # that upload was quick too
         device = ((DEVICE, credentials.device),) if credentials.device else None
 
         def call(method: Any, name: str, encode: Any, decode: Any) -> Any:
@@ -134,7 +136,10 @@ class GrpcConnection:
         return GrpcSession(self._session())
 
     async def get_model(self, request: pb.GetModelRequest, into: NDArray[np.uint8]) -> bytes:
-        call = self._get_model(request)
+        if not request.HasField("frame_bytes"):
+            request.frame_bytes = frames.longest(len(into), quick=False)
+        call, began = self._get_model(copy.copy(request)), time.monotonic()
+        request.frame_bytes = frames.shortest(len(into))  # for the next try, if this one breaks off
         calling = asyncio.create_task(self._call_regularly(request.job_uid))
         download = Download(into, request.offset)
         try:
@@ -150,6 +155,7 @@ class GrpcConnection:
             call.cancel()
             calling.cancel()
         request.offset = 0
+        request.frame_bytes = frames.longest(len(into), quick=time.monotonic() - began < frames.QUICK_SECONDS)
         return download.verified_digest()
 
     async def _call_regularly(self, job_uid: str) -> None:
@@ -166,13 +172,16 @@ class GrpcConnection:
     async def put_update(self, header: pb.UpdateHeader, data: Callable[[], AsyncIterator[Bytes]]) -> pb.Ack:
         repeated = header.HasField("offset")
         first, self._first_frame = self._first_frame, frames.FIRST_FRAME_BYTES
+        longest, self._quick = frames.longest(header.length, quick=self._quick), False
         header.offset = await self._held(header) if repeated else 0
         began = time.monotonic()
-        call = self._put_update(_upload_frames(header, data(), first))
+        call = self._put_update(_upload_frames(header, data(), min(first, longest), longest))
         try:
             ack: pb.Ack = await call
             if ack.code == pb.ACCEPTED and not repeated:
-                self._first_frame = frames.first_length(header.length, time.monotonic() - began)
+                seconds = time.monotonic() - began
+                self._first_frame = frames.first_length(header.length, seconds)
+                self._quick = seconds < frames.QUICK_SECONDS
             return ack
         except grpc.aio.AioRpcError as error:
             raise translate(error) from None
@@ -211,10 +220,12 @@ def _proxy_option(where: str) -> tuple[str, int | str]:
     return ("grpc.http_proxy", proxy) if proxy else ("grpc.enable_http_proxy", 0)
 
 
-async def _upload_frames(header: pb.UpdateHeader, data: AsyncIterator[Bytes], first: int) -> AsyncIterator[bytes]:
+async def _upload_frames(
+    header: pb.UpdateHeader, data: AsyncIterator[Bytes], first: int, longest: int
+) -> AsyncIterator[bytes]:
     """Yields the frames of an upload. The digest covers all data, including what the server already has.
 
-    ``first``: the length of the first data frame.
+    ``first``, ``longest``: the length of the first data frame, and the limit for all others.
     """
     yield pb.UpdateFrame(header=header).SerializeToString()
     digest = xxhash.xxh3_128()
@@ -226,7 +237,7 @@ async def _upload_frames(header: pb.UpdateHeader, data: AsyncIterator[Bytes], fi
         view = memoryview(piece)[max(0, header.offset - passed) :]
         passed += len(piece)
         while view:
-            later = min(frames.next_length(sent, clock() - began), frames.longest(header.length))
+            later = min(frames.next_length(sent, clock() - began), longest)
             frame = view[: later if sent else first]
             yield frames.data_frame(frame)
             sent += len(frame)

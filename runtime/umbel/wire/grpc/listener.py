@@ -131,7 +131,7 @@ class GrpcListener:
         except Refusal as refusal:
             await context.abort(grpc.StatusCode[refusal.code], str(refusal))
             return
-        offset, remaining = frames.frames_after(model, request.offset)
+        offset, remaining = frames.frames_for(model, request)
         header = pb.ModelHeader(model_version=model.version, length=model.length, offset=offset)
         yield pb.ModelFrame(header=header).SerializeToString()
         for frame in remaining:

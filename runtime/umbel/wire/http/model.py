@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 
 from aiohttp import web
 
@@ -12,20 +11,6 @@ from umbel.wire.http.upload import PIECE_BYTES
 from umbel.wire.transport import Broadcast, Refusal
 
 STALL_SECONDS = 60.0  # the client has to read each piece within this time
-
-
-def pieces(model: Broadcast, start: int, stop: int) -> Iterator[memoryview]:
-    """Yields the model's bytes from ``start`` up to but not including ``stop``, in pieces of at most `PIECE_BYTES`."""
-    before, following = frames.frames_after(model, start)
-    for frame in following:
-        if before >= stop:
-            return
-        data = frames.payload(frame)
-        assert data is not None, "a broadcast has data frames only"
-        part = data[max(0, start - before) : max(0, stop - before)]
-        before += len(data)
-        for at in range(0, len(part), PIECE_BYTES):
-            yield part[at : at + PIECE_BYTES]
 
 
 def requested_range(request: web.BaseRequest, tag: str, length: int) -> tuple[int, int] | None:
@@ -57,7 +42,7 @@ async def answer(request: web.BaseRequest, model: Broadcast) -> web.StreamRespon
     response.content_length = stop - start
     await response.prepare(request)
     try:
-        for piece in pieces(model, start, stop):
+        for piece in frames.pieces(model, start, stop, PIECE_BYTES):
             async with asyncio.timeout(STALL_SECONDS):
                 await response.write(piece)
     except TimeoutError:  # its head is sent, so no other answer may follow
