@@ -227,68 +227,97 @@ spec:
               fieldPath: .model.keep.metric
             - rule: >-
                 !(self.strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] &&
-                (!self.privacy.allowIndividualRelease))
+                (!self.privacy.allowIndividualRelease)) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] && (!oldSelf.value().privacy.allowIndividualRelease)
               messageExpression: >-
                 '%s looks at single updates; set spec.privacy.allowIndividualRelease: true, or use `umbel
                 simulate`'.format([self.strategy.name])
               fieldPath: .strategy.name
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['FedAsync'] && (has(self.rounds.mode) && self.rounds.mode ==
-                'Synchronous'))
+                'Synchronous')) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['FedAsync']
+                && (has(oldSelf.value().rounds.mode) && oldSelf.value().rounds.mode == 'Synchronous')
               messageExpression: >-
                 'Synchronous does not go with strategy %s; use Buffered'.format([self.strategy.name])
               fieldPath: .rounds.mode
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['FedAsync'] && (!has(self.rounds.updates) || self.rounds.updates
-                != 1))
+                != 1)) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['FedAsync'] && (!has(oldSelf.value().rounds.updates)
+                || oldSelf.value().rounds.updates != 1)
               messageExpression: >-
                 'is not 1, and strategy %s changes the model after every update; use 1'.format([self.strategy.name])
               fieldPath: .rounds.updates
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['Median', 'TrimmedMean'] && (has(self.compression.updates) &&
                 self.compression.updates == 'TopK' && (self.strategy.name != 'TrimmedMean' || ('trim'
                 in self.strategy.parameters ? self.strategy.parameters['trim'] : 0.1) * double(has(self.rounds.updates)
-                ? self.rounds.updates : size(self.silos) > 0 ? size(self.silos) : 1000) >= 1.0)))
+                ? self.rounds.updates : size(self.silos) > 0 ? size(self.silos) : 1000) >= 1.0))) || oldSelf.hasValue()
+                && oldSelf.value().strategy.name in ['Median', 'TrimmedMean'] && (has(oldSelf.value().compression.updates)
+                && oldSelf.value().compression.updates == 'TopK' && (oldSelf.value().strategy.name !=
+                'TrimmedMean' || ('trim' in oldSelf.value().strategy.parameters ? oldSelf.value().strategy.parameters['trim']
+                : 0.1) * double(has(oldSelf.value().rounds.updates) ? oldSelf.value().rounds.updates :
+                size(oldSelf.value().silos) > 0 ? size(oldSelf.value().silos) : 1000) >= 1.0))
               messageExpression: >-
                 'TopK does not go with strategy %s, which would drop the few values that are sent as outliers;
                 use Int8 or BFloat16, or change spec.strategy.name'.format([self.strategy.name])
               fieldPath: .compression.updates
+              optionalOldSelf: true
             - rule: >-
-                !(self.strategy.name in ['Ditto', 'APFL'] && (size(self.model.localParameters) > 0))
+                !(self.strategy.name in ['Ditto', 'APFL'] && (size(self.model.localParameters) > 0)) ||
+                oldSelf.hasValue() && oldSelf.value().strategy.name in ['Ditto', 'APFL'] && (size(oldSelf.value().model.localParameters)
+                > 0)
               messageExpression: >-
                 '%s keeps a whole model for each client, which has no private part; leave it out, or use
                 another strategy'.format([self.strategy.name])
               fieldPath: .model.localParameters
+              optionalOldSelf: true
             - rule: >-
-                !(self.strategy.name in ['SCAFFOLD'] && (has(self.pool)))
+                !(self.strategy.name in ['SCAFFOLD'] && (has(self.pool))) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['SCAFFOLD'] && (has(oldSelf.value().pool))
               messageExpression: >-
                 'does not go with strategy %s, which needs the number of all members; use spec.silos,
                 another strategy, or `umbel simulate`'.format([self.strategy.name])
               fieldPath: .pool
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['FedNova', 'SCAFFOLD'] && (has(self.rounds.partialUpdates) &&
-                self.rounds.partialUpdates == 'Rescale'))
+                self.rounds.partialUpdates == 'Rescale')) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
+                == 'Rescale')
               messageExpression: >-
                 'Rescale does not go with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.partialUpdates
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['FedNova', 'SCAFFOLD'] && (has(self.rounds.partialUpdates) &&
-                self.rounds.partialUpdates == 'Refuse'))
+                self.rounds.partialUpdates == 'Refuse')) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
+                == 'Refuse')
               messageExpression: >-
                 'Refuse does not go with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.partialUpdates
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['q-FedAvg'] && (has(self.rounds.selection) && self.rounds.selection
-                == 'Uniform'))
+                == 'Uniform')) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['q-FedAvg']
+                && (has(oldSelf.value().rounds.selection) && oldSelf.value().rounds.selection == 'Uniform')
               messageExpression: >-
                 'Uniform does not go with strategy %s; use ByExamples, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.selection
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                 'SCAFFOLD'] && (has(self.strategy.weighting) && self.strategy.weighting == 'Examples'))
+                || oldSelf.hasValue() && oldSelf.value().strategy.name in ['q-FedAvg', 'Median', 'TrimmedMean',
+                'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD'] && (has(oldSelf.value().strategy.weighting)
+                && oldSelf.value().strategy.weighting == 'Examples')
               messageExpression: >-
                 'Examples does not go with strategy %s; use Uniform, or leave it out'.format([self.strategy.name])
               fieldPath: .strategy.weighting
+              optionalOldSelf: true
             - rule: >-
                 !(self.strategy.name in ['Krum', 'MultiKrum']) || !has(self.strategy.parameters.faulty)
                 || (has(self.rounds.quorum) ? self.rounds.quorum : has(self.rounds.updates) ? self.rounds.updates
@@ -633,6 +662,193 @@ spec:
                   code.
                 type: object
                 required: [columns, steps]
+                x-kubernetes-validations:
+                - rule: 'oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && (has(self.steps[n].describe) ? 1 : 0) + (has(self.steps[n].glm) ? 1 : 0) + (has(self.steps[n].survival)
+                    ? 1 : 0) + (has(self.steps[n].trees) ? 1 : 0) != 1)'
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && (has(self.steps[n].describe)
+                    ? 1 : 0) + (has(self.steps[n].glm) ? 1 : 0) + (has(self.steps[n].survival) ? 1 : 0)
+                    + (has(self.steps[n].trees) ? 1 : 0) != 1, 'spec.analysis.steps[%d]: has %s; give
+                    each step one of describe, glm, survival, trees, like describe: {}'.format([n, (has(self.steps[n].describe)
+                    ? 1 : 0) + (has(self.steps[n].glm) ? 1 : 0) + (has(self.steps[n].survival) ? 1 : 0)
+                    + (has(self.steps[n].trees) ? 1 : 0) == 0 ? 'nothing to compute' : ((has(self.steps[n].describe)
+                    ? ' and describe' : '') + (has(self.steps[n].glm) ? ' and glm' : '') + (has(self.steps[n].survival)
+                    ? ' and survival' : '') + (has(self.steps[n].trees) ? ' and trees' : '')).substring(5)]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].describe) && has(self.steps[n].describe.by) && !(self.steps[n].describe.by
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].describe)
+                    && has(self.steps[n].describe.by) && !(self.steps[n].describe.by in self.columns),
+                    "spec.analysis.steps[%d].describe.by: '%s' is not in spec.analysis.columns; add it
+                    there, or correct the name".format([n, self.steps[n].describe.by]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].glm) && has(self.steps[n].glm.weights) && !(self.steps[n].glm.weights
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].glm)
+                    && has(self.steps[n].glm.weights) && !(self.steps[n].glm.weights in self.columns),
+                    "spec.analysis.steps[%d].glm.weights: '%s' is not in spec.analysis.columns; add it
+                    there, or correct the name".format([n, self.steps[n].glm.weights]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].survival) && has(self.steps[n].survival.time) && !(self.steps[n].survival.time
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].survival)
+                    && has(self.steps[n].survival.time) && !(self.steps[n].survival.time in self.columns),
+                    "spec.analysis.steps[%d].survival.time: '%s' is not in spec.analysis.columns; add
+                    it there, or correct the name".format([n, self.steps[n].survival.time]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].survival) && has(self.steps[n].survival.event) && !(self.steps[n].survival.event
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].survival)
+                    && has(self.steps[n].survival.event) && !(self.steps[n].survival.event in self.columns),
+                    "spec.analysis.steps[%d].survival.event: '%s' is not in spec.analysis.columns; add
+                    it there, or correct the name".format([n, self.steps[n].survival.event]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].survival) && has(self.steps[n].survival.by) && !(self.steps[n].survival.by
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].survival)
+                    && has(self.steps[n].survival.by) && !(self.steps[n].survival.by in self.columns),
+                    "spec.analysis.steps[%d].survival.by: '%s' is not in spec.analysis.columns; add it
+                    there, or correct the name".format([n, self.steps[n].survival.by]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].trees) && has(self.steps[n].trees.target) && !(self.steps[n].trees.target
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].trees)
+                    && has(self.steps[n].trees.target) && !(self.steps[n].trees.target in self.columns),
+                    "spec.analysis.steps[%d].trees.target: '%s' is not in spec.analysis.columns; add it
+                    there, or correct the name".format([n, self.steps[n].trees.target]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].describe) && self.steps[n].describe.columns.exists(name, !(name
+                    in self.columns)))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].describe)
+                    && self.steps[n].describe.columns.exists(name, !(name in self.columns)), "spec.analysis.steps[%d].describe.columns:
+                    '%s' is not in spec.analysis.columns; add it there, or correct the name".format([n,
+                    self.steps[n].describe.columns.filter(name, !(name in self.columns))[0]]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].trees) && self.steps[n].trees.features.exists(name, !(name in
+                    self.columns)))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].trees)
+                    && self.steps[n].trees.features.exists(name, !(name in self.columns)), "spec.analysis.steps[%d].trees.features:
+                    '%s' is not in spec.analysis.columns; add it there, or correct the name".format([n,
+                    self.steps[n].trees.features.filter(name, !(name in self.columns))[0]]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].describe) && self.steps[n].describe.crosstabs.exists(it, !(it.rows
+                    in self.columns)))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].describe)
+                    && self.steps[n].describe.crosstabs.exists(it, !(it.rows in self.columns)), "spec.analysis.steps[%d].describe.crosstabs[%d].rows:
+                    '%s' is not in spec.analysis.columns; add it there, or correct the name".format([n,
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].filter(i, i < size(self.steps[n].describe.crosstabs)
+                    && !(self.steps[n].describe.crosstabs[i].rows in self.columns))[0], self.steps[n].describe.crosstabs.filter(it,
+                    !(it.rows in self.columns))[0].rows]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].describe) && self.steps[n].describe.crosstabs.exists(it, !(it.columns
+                    in self.columns)))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].describe)
+                    && self.steps[n].describe.crosstabs.exists(it, !(it.columns in self.columns)), "spec.analysis.steps[%d].describe.crosstabs[%d].columns:
+                    '%s' is not in spec.analysis.columns; add it there, or correct the name".format([n,
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].filter(i, i < size(self.steps[n].describe.crosstabs)
+                    && !(self.steps[n].describe.crosstabs[i].columns in self.columns))[0], self.steps[n].describe.crosstabs.filter(it,
+                    !(it.columns in self.columns))[0].columns]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].describe) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
+                    15].exists(i, i < size(self.steps[n].describe.columns) && [0, 1, 2, 3, 4, 5, 6, 7,
+                    8, 9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].describe.columns[j]
+                    == self.steps[n].describe.columns[i])))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].describe)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(i, i < size(self.steps[n].describe.columns)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].describe.columns[j]
+                    == self.steps[n].describe.columns[i])), "spec.analysis.steps[%d].describe.columns:
+                    has '%s' twice; list each column once".format([n, self.steps[n].describe.columns[[0,
+                    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].filter(i, i < size(self.steps[n].describe.columns)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].describe.columns[j]
+                    == self.steps[n].describe.columns[i]))[0]]]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].trees) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
+                    15].exists(i, i < size(self.steps[n].trees.features) && [0, 1, 2, 3, 4, 5, 6, 7, 8,
+                    9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].trees.features[j] == self.steps[n].trees.features[i])))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].trees)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(i, i < size(self.steps[n].trees.features)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].trees.features[j]
+                    == self.steps[n].trees.features[i])), "spec.analysis.steps[%d].trees.features: has
+                    '%s' twice; list each column once".format([n, self.steps[n].trees.features[[0, 1,
+                    2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].filter(i, i < size(self.steps[n].trees.features)
+                    && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15].exists(j, j < i && self.steps[n].trees.features[j]
+                    == self.steps[n].trees.features[i]))[0]]]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].trees) && self.steps[n].trees.target in self.steps[n].trees.features)
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].trees)
+                    && self.steps[n].trees.target in self.steps[n].trees.features, "spec.analysis.steps[%d].trees.features:
+                    has the target '%s'; remove it".format([n, self.steps[n].trees.target]))[0]
+                - rule: 'oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].trees) && size(self.steps[n].trees.features) == 0 && self.steps[n].trees.target
+                    in self.columns && self.columns.all(name, (has(self.columns[name].from) ? self.columns[name].from
+                    : name) == (has(self.columns[self.steps[n].trees.target].from) ? self.columns[self.steps[n].trees.target].from
+                    : self.steps[n].trees.target)))'
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].trees)
+                    && size(self.steps[n].trees.features) == 0 && self.steps[n].trees.target in self.columns
+                    && self.columns.all(name, (has(self.columns[name].from) ? self.columns[name].from
+                    : name) == (has(self.columns[self.steps[n].trees.target].from) ? self.columns[self.steps[n].trees.target].from
+                    : self.steps[n].trees.target)), 'spec.analysis.steps[%d].trees.features: there is
+                    no column besides the target; add one to spec.analysis.columns'.format([n]))[0]
                 properties:
                   columns:
                     description: The columns that the steps may use, by name.
@@ -1033,6 +1249,28 @@ spec:
                         !('*' in self)
                       message: >-
                         '*' keeps every parameter in its silo; leave some to be averaged
+                    - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
+                        15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34,
+                        35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54,
+                        55, 56, 57, 58, 59, 60, 61, 62, 63].exists(i, i < size(self) && [0, 1, 2, 3, 4,
+                        5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25,
+                        26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45,
+                        46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j,
+                        j < i && self[j] == self[i]))
+                      optionalOldSelf: true
+                      messageExpression: >-
+                        [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21,
+                        22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41,
+                        42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61,
+                        62, 63].map(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                        14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
+                        34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
+                        54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j, j < i && self[j] == self[i]),
+                        "spec.model.localParameters[%d]: '%s' is already spec.model.localParameters[%d];
+                        keep one of them".format([i, self[i], [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12,
+                        13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32,
+                        33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52,
+                        53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                     - rule: self == oldSelf
                       message: cannot change once the job exists; delete the job and apply it anew
                       reason: FieldValueForbidden
@@ -1241,56 +1479,83 @@ spec:
                     'does not go with strategy %s; leave it out, or use APFL'.format([self.name])
                   fieldPath: .parameters.alpha
                 - rule: >-
-                    self.name != 'FedAvg' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedAvg; use one of serverLearningRate
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'FedAvgM' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedAvgM; use one of serverLearningRate, momentum
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'FedAdagrad' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'FedAvg' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedAdagrad; use one of serverLearningRate, beta1, tau,
-                    biasCorrection
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedAvg; use one of serverLearningRate'.format([self.parameters.filter(key,
+                    !(key in ['serverLearningRate', 'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2',
+                    'mu', 'clientLearningRate', 'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
-                    self.name != 'FedYogi' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedYogi; use one of serverLearningRate, beta1, beta2,
-                    tau, biasCorrection
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'FedAdam' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedAdam; use one of serverLearningRate, beta1, beta2,
-                    tau, biasCorrection
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'FedProx' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedProx; use one of serverLearningRate, mu
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'FedNova' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedNova; use one of serverLearningRate, momentum, mu,
-                    clientLearningRate, cap
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'q-FedAvg' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'FedAvgM' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of q-FedAvg; use one of serverLearningRate, q, clientLearningRate
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedAvgM; use one of serverLearningRate,
+                    momentum'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
+                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'FedAdagrad' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedAdagrad; use one of serverLearningRate,
+                    beta1, tau, biasCorrection'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'FedYogi' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedYogi; use one of serverLearningRate,
+                    beta1, beta2, tau, biasCorrection'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'FedAdam' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedAdam; use one of serverLearningRate,
+                    beta1, beta2, tau, biasCorrection'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'FedProx' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedProx; use one of serverLearningRate,
+                    mu'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
+                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'FedNova' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedNova; use one of serverLearningRate,
+                    momentum, mu, clientLearningRate, cap'.format([self.parameters.filter(key, !(key in
+                    ['serverLearningRate', 'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu',
+                    'clientLearningRate', 'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'q-FedAvg' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of q-FedAvg; use one of serverLearningRate,
+                    q, clientLearningRate'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
                     self.name != 'q-FedAvg' || has(self.parameters.clientLearningRate)
@@ -1298,22 +1563,33 @@ spec:
                   fieldPath: .parameters.clientLearningRate
                   reason: FieldValueRequired
                 - rule: >-
-                    self.name != 'Median' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
-                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of Median; use one of serverLearningRate
-                  fieldPath: .parameters
-                - rule: >-
-                    self.name != 'TrimmedMean' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'Median' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of TrimmedMean; use one of serverLearningRate, trim
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of Median; use one of serverLearningRate'.format([self.parameters.filter(key,
+                    !(key in ['serverLearningRate', 'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2',
+                    'mu', 'clientLearningRate', 'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
-                    self.name != 'Krum' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
+                    self.name != 'TrimmedMean' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of TrimmedMean; use one of serverLearningRate,
+                    trim'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
                     'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of Krum; use one of serverLearningRate, faulty
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'Krum' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of Krum; use one of serverLearningRate,
+                    faulty'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
+                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
                     self.name != 'Krum' || has(self.parameters.faulty)
@@ -1321,10 +1597,14 @@ spec:
                   fieldPath: .parameters.faulty
                   reason: FieldValueRequired
                 - rule: >-
-                    self.name != 'MultiKrum' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'MultiKrum' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of MultiKrum; use one of serverLearningRate, faulty, kept
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of MultiKrum; use one of serverLearningRate,
+                    faulty, kept'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
                     self.name != 'MultiKrum' || has(self.parameters.faulty)
@@ -1337,16 +1617,24 @@ spec:
                   fieldPath: .parameters.kept
                   reason: FieldValueRequired
                 - rule: >-
-                    self.name != 'FedAsync' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'FedAsync' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of FedAsync; use one of serverLearningRate, a
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of FedAsync; use one of serverLearningRate,
+                    a'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
+                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
-                    self.name != 'SCAFFOLD' || self.parameters.all(key, key in ['serverLearningRate',
+                    self.name != 'SCAFFOLD' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
                     'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
-                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of SCAFFOLD; use one of serverLearningRate, clientLearningRate
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of SCAFFOLD; use one of serverLearningRate,
+                    clientLearningRate'.format([self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
                     self.name != 'SCAFFOLD' || has(self.parameters.clientLearningRate)
@@ -1354,16 +1642,24 @@ spec:
                   fieldPath: .parameters.clientLearningRate
                   reason: FieldValueRequired
                 - rule: >-
-                    self.name != 'Ditto' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
+                    self.name != 'Ditto' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of Ditto; use one of serverLearningRate,
+                    lambda'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
                     'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of Ditto; use one of serverLearningRate, lambda
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
-                    self.name != 'APFL' || self.parameters.all(key, key in ['serverLearningRate', 'momentum',
+                    self.name != 'APFL' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of APFL; use one of serverLearningRate,
+                    alpha'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
                     'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
-                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha'])
-                  message: unknown parameter of APFL; use one of serverLearningRate, alpha
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
                     !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx',
@@ -1860,6 +2156,28 @@ spec:
                     self.filter(m, m.name != 'loss').size() <= 16
                   messageExpression: >-
                     'has %d entries besides loss; keep at most 16'.format([self.filter(m, m.name != 'loss').size()])
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36,
+                    37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57,
+                    58, 59, 60, 61, 62, 63].exists(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9,
+                    10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30,
+                    31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51,
+                    52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j, j < i && self[j].name ==
+                    self[i].name))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43,
+                    44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].map(i,
+                    i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
+                    19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                    40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60,
+                    61, 62, 63].exists(j, j < i && self[j].name == self[i].name), "spec.metrics[%d]: '%s'
+                    is already spec.metrics[%d]; keep one of them".format([i, self[i].name, [0, 1, 2,
+                    3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25,
+                    26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46,
+                    47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j <
+                    i && self[j].name == self[i].name)[0]]))[0]
                 - rule: self == oldSelf
                   message: cannot change once the job exists; delete the job and apply it anew
                   reason: FieldValueForbidden
@@ -2042,6 +2360,10 @@ spec:
               tracking:
                 description: 'Experiment trackers: MLflow and TensorBoard.'
                 type: object
+                x-kubernetes-validations:
+                - rule: oldSelf.hasValue() || has(self.mlflow) || has(self.tensorboard)
+                  optionalOldSelf: true
+                  message: names no tracker; give mlflow or tensorboard
                 properties:
                   mlflow:
                     description: URL of an MLflow tracking server.
@@ -2063,6 +2385,29 @@ spec:
                 type: array
                 maxItems: 1000
                 default: []
+                x-kubernetes-validations:
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36,
+                    37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57,
+                    58, 59, 60, 61, 62, 63].exists(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9,
+                    10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30,
+                    31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51,
+                    52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j, j < i && self[j].name ==
+                    self[i].name))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43,
+                    44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].map(i,
+                    i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
+                    19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                    40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60,
+                    61, 62, 63].exists(j, j < i && self[j].name == self[i].name), "spec.silos[%d]: '%s'
+                    is already spec.silos[%d]; keep one of them".format([i, self[i].name, [0, 1, 2, 3,
+                    4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25,
+                    26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46,
+                    47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j <
+                    i && self[j].name == self[i].name)[0]]))[0]
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [name]
                 items:
@@ -2210,14 +2555,36 @@ spec:
                     minItems: 1
                     maxItems: 2
                     default: [grpc]
+                    x-kubernetes-validations:
+                    - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
+                        15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34,
+                        35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54,
+                        55, 56, 57, 58, 59, 60, 61, 62, 63].exists(i, i < size(self) && [0, 1, 2, 3, 4,
+                        5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25,
+                        26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45,
+                        46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j,
+                        j < i && self[j] == self[i]))
+                      optionalOldSelf: true
+                      messageExpression: >-
+                        [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21,
+                        22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41,
+                        42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61,
+                        62, 63].map(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                        14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
+                        34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
+                        54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j, j < i && self[j] == self[i]),
+                        "spec.server.transports[%d]: '%s' is already spec.server.transports[%d]; keep
+                        one of them".format([i, self[i], [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                        14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
+                        34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
+                        54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
+                    - rule: self == oldSelf
+                      message: cannot change once the job exists; delete the job and apply it anew
+                      reason: FieldValueForbidden
                     x-kubernetes-list-type: set
                     items:
                       type: string
                       enum: [grpc, http]
-                    x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
-                      reason: FieldValueForbidden
                   resources:
                     description: Resources of the server.
                     type: object
@@ -2267,6 +2634,33 @@ spec:
                     type: array
                     maxItems: 16
                     default: []
+                    x-kubernetes-validations:
+                    - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14,
+                        15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34,
+                        35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54,
+                        55, 56, 57, 58, 59, 60, 61, 62, 63].exists(i, i < size(self) && [0, 1, 2, 3, 4,
+                        5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25,
+                        26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45,
+                        46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j,
+                        j < i && self[j].name == self[i].name))
+                      optionalOldSelf: true
+                      messageExpression: >-
+                        [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21,
+                        22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41,
+                        42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61,
+                        62, 63].map(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                        14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
+                        34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
+                        54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j, j < i && self[j].name == self[i].name),
+                        "spec.server.imagePullSecrets[%d]: '%s' is already spec.server.imagePullSecrets[%d];
+                        keep one of them".format([i, self[i].name, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10,
+                        11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30,
+                        31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50,
+                        51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j].name
+                        == self[i].name)[0]]))[0]
+                    - rule: self == oldSelf
+                      message: cannot change once the job exists; delete the job and apply it anew
+                      reason: FieldValueForbidden
                     x-kubernetes-list-type: map
                     x-kubernetes-list-map-keys: [name]
                     items:
@@ -2279,10 +2673,6 @@ spec:
                           type: string
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
-                    x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
-                      reason: FieldValueForbidden
                   checkpoint:
                     description: The volume that holds the model and the server's state.
                     type: object
@@ -2309,14 +2699,37 @@ spec:
                         minItems: 1
                         maxItems: 3
                         default: [ReadWriteOnce]
+                        x-kubernetes-validations:
+                        - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                            14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32,
+                            33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51,
+                            52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(i, i < size(self) &&
+                            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20,
+                            21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                            40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58,
+                            59, 60, 61, 62, 63].exists(j, j < i && self[j] == self[i]))
+                          optionalOldSelf: true
+                          messageExpression: >-
+                            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20,
+                            21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                            40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58,
+                            59, 60, 61, 62, 63].map(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9,
+                            10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28,
+                            29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47,
+                            48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j,
+                            j < i && self[j] == self[i]), "spec.server.checkpoint.accessModes[%d]: '%s'
+                            is already spec.server.checkpoint.accessModes[%d]; keep one of them".format([i,
+                            self[i], [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
+                            19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37,
+                            38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56,
+                            57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
+                        - rule: self == oldSelf
+                          message: cannot change once the job exists; delete the job and apply it anew
+                          reason: FieldValueForbidden
                         x-kubernetes-list-type: set
                         items:
                           type: string
                           enum: [ReadWriteOnce, ReadWriteOncePod, ReadWriteMany]
-                        x-kubernetes-validations:
-                        - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
-                          reason: FieldValueForbidden
                     default: {}
                     x-kubernetes-validations:
                     - rule: 'has(self.storageClassName) ? has(oldSelf.storageClassName) && self.storageClassName

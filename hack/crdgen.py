@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from crd import fields, strategies
+from crd import entries, fields, strategies
 
 from umbel.manifest.notation import Dumper
 
@@ -51,6 +51,8 @@ def text() -> str:
     definition, rules = by_hand("frame.yaml"), by_hand("rules.yaml")
     rules["spec"] += strategies.of_spec()
     rules.setdefault("spec.strategy", []).extend(strategies.of_strategy())
+    for path, rule in entries.rules():
+        rules.setdefault(path, []).append(rule)
     (version,) = definition["spec"]["versions"]
     version["schema"]["openAPIV3Schema"]["properties"]["spec"] = fields.spec(rules)
     return NOTICE + yaml.dump(definition, Dumper=Readable, sort_keys=False, allow_unicode=True, width=100)

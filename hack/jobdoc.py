@@ -51,6 +51,16 @@ Fields have to go together too:
 - Exactly one of `silos`, `siloSelector` and `pool`. The selector needs `rounds.quorum`, and a pool `rounds.updates`.
 - The strategy rules out some settings: see [Algorithms](algorithms.md#compatibility).
 - `analysis` and `app.program` rule out the settings of training: see [Programs](programs.md#the-manifest).
+- `tracking` names `mlflow`, `tensorboard` or both.
+
+`umbel run`, `umbel simulate` and `kubectl apply` refuse such a combination in the same words. `umbel simulate` accepts
+those that only real silos rule out, such as Median without `privacy.allowIndividualRelease`. The API server differs in
+two ways:
+
+- It has its own words for the fault of a single field: its type, range, pattern or allowed values, an unknown field,
+  and a duplicate in a list of more than 64 entries or under `--server-side`.
+- It cannot check formulas, filters, a column's `levels`, duplicates among more than 16 columns of a step, or the size
+  of settings. The operator does that before any pod starts: the job is Failed with `InvalidSpec` and the same words.
 
 `app.config` is for settings of your own: numbers, strings, booleans and null, and lists and mappings of these. The
 client reads them in `ctx.config`. `silos[].config` is merged into them for one silo: two mappings are merged key by

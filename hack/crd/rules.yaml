@@ -1,5 +1,8 @@
 # CEL rules that compare several fields, by the path of the field that has them. runtime/umbel/manifest/checks.py has the
 # same rules in the same words. After a change, run `hack/crdgen.py --write`.
+#
+# A rule that refuses what a release accepted has to let stored jobs pass, as that of spec.tracking does. Otherwise
+# they could not be suspended, and Kubernetes 1.30 would refuse every write of their status.
 
 spec:
 # A cluster has nothing to run without an image, unless the hub's stock image runs an analysis.
@@ -240,6 +243,11 @@ spec.privacy:
     '%d is less than 3; use at least 3, or set spec.privacy.allowSmallCohort:
     true'.format([self.minCohort])
   fieldPath: .minCohort
+
+spec.tracking:
+- rule: oldSelf.hasValue() || has(self.mlflow) || has(self.tensorboard)
+  optionalOldSelf: true
+  message: names no tracker; give mlflow or tensorboard
 
 spec.server.expose:
 - rule: self.type != 'Gateway' || has(self.gatewayRef)

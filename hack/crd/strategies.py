@@ -13,7 +13,7 @@ from umbel.manifest.fields.scalars import OBJECT
 from umbel.manifest.protection import EXCLUSIONS
 from umbel.manifest.traits import Trait
 
-Rule = dict[str, str]
+Rule = dict[str, str | bool]
 
 
 def _rule(valid: str, field: str, message: str, *arguments: str) -> Rule:
@@ -26,8 +26,10 @@ def _rule(valid: str, field: str, message: str, *arguments: str) -> Rule:
 def of_spec() -> Iterator[Rule]:
     """Yields the rules that compare the strategy with other fields."""
     for it in CONFLICTS:
-        valid = f"!(self.strategy.name in {list(it.strategies)} && ({it.setting.cel}))"
-        yield _rule(valid, it.field, f"{it.fault}; {it.remedy}", "self.strategy.name")
+        invalid = f"self.strategy.name in {list(it.strategies)} && ({it.setting.cel})"
+        stored = invalid.replace("self.", "oldSelf.value().")  # by a release that did not know the conflict
+        valid = f"!({invalid}) || oldSelf.hasValue() && {stored}"
+        yield _rule(valid, it.field, f"{it.fault}; {it.remedy}", "self.strategy.name") | {"optionalOldSelf": True}
     yield _enough_updates()
     for exclusion in (*EXCLUSIONS, *programs.EXCLUSIONS):
         said, valid = exclusion.refusal(), f"!({exclusion.protection.cel} && ({exclusion.setting.cel}))"
@@ -56,9 +58,10 @@ def of_strategy() -> Iterator[Rule]:
         (fault,) = rules.check_name(name)
         yield _rule(f"self.name != {name!r}", "name", f"{fault.fault}; {fault.remedy}")
     yield from _foreign_parameters()
-    for name, rule in rules.STRATEGIES.items():
-        valid = f"self.name != {name!r} || self.parameters.all(key, key in {list(rules.OWNERS)})"
-        yield _rule(valid, "parameters", f"unknown parameter of {name}; use one of {', '.join(rule.parameters)}")
+    unknown = f"self.parameters.filter(key, !(key in {list(rules.OWNERS)}))"
+    for name in rules.STRATEGIES:
+        said = rules.unknown_parameter("spec.strategy.parameters.%s", name)
+        yield _rule(f"self.name != {name!r} || size({unknown}) == 0", "parameters", str(said), f"{unknown}[0]")
         for fault in rules.check_parameters(name, {}):
             field = fault.field.removeprefix("spec.strategy.")
             missing = _rule(f"self.name != {name!r} || has(self.{field})", field, f"{fault.fault}; {fault.remedy}")

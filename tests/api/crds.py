@@ -57,6 +57,7 @@ def words(answer: Answer) -> list[str]:
     for sort in ERROR_KINDS:
         lines = [line.replace(f": {sort}: ", ": ", 1) for line in lines]
     lines = [re.sub(OLDER, "", line) for line in lines]
+    lines = [re.sub(r"^spec[\w.]*: (?=spec\.\S+: )", "", line) for line in lines]  # a message with an entry's path
     return sorted(re.sub(r"\[([a-z]\w*)\]", r".\1", line) for line in lines)
 
 

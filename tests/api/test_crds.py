@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from api.crds import CRDS, applied, empty_namespace, hold_same_words, job, refusals, words
+from api.crds import CRDS, applied, empty_namespace, job, words
 from api.resource_writer import ResourceWriter, resource_writer
 from api.specs import put
 from umbel_cluster.api import Api
@@ -51,85 +51,7 @@ def test_short_names_and_the_category(crds: Api) -> None:
     assert sorted(listed) == [f"{kind}.umbel.dev" for kind in ("federatedclients", "federatedjobs", "silos")]
 
 
-SILO = {"name": "a", "dataset": "d"}
-SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
-RULE = {"strategy__name": "FedAvgM"}
-SINGLE = {"privacy__allowIndividualRelease": True}
-SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
-
-SAME: list[dict[str, Any]] = [
-    {"silos": []},
-    {"siloSelector": SELECTOR, "rounds__quorum": 3},
-    {"silos": [], "siloSelector": SELECTOR},
-    {"rounds": {"quorum": 7, "updates": 5}},
-    {"rounds__quorum": 6},
-    {"rounds__updates": 6},
-    {"rounds__quorum": 2},
-    {"rounds__updates": 2},
-    {"silos": [SILO]},
-    {"silos": [{**SILO, "name": name} for name in "abcd"], "privacy__minCohort": 5},
-    {"privacy__minCohort": 2},
-    {"rounds__graceSeconds": 601},
-    {"rounds__graceSeconds": 600.5},
-    {"strategy__name": "FedNova", "rounds__partialUpdates": "Rescale"},
-    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}}, "rounds__selection": "Uniform"},
-    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}, "weighting": "Examples"}},
-    {"strategy__name": "q-FedAvg"},
-    {"strategy__name": "zzz"},
-    {"strategy__name": "FedBuff"},
-    {"strategy__name": "FedAsync"},
-    {**RULE, "strategy__parameters": {"momentum": 1}},
-    {"strategy__parameters": {"serverLearningRate": 0}},
-    {"strategy": {"name": "Ditto", "parameters": {"lambda": -0.5}}, "model__localParameters": ["head.*"]},
-    {"strategy": SCAFFOLD, "rounds__partialUpdates": "Refuse"},
-    {"strategy": SCAFFOLD, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
-    {**SINGLE, "strategy__name": "Median", "compression__updates": "TopK"},
-    {"strategy": {"name": "TrimmedMean", "parameters": {"trim": 0.2}}, "compression__updates": "TopK"},
-    {"strategy__name": "TrimmedMean", "compression__updates": "TopK"},
-    {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 2}}},
-    {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 0.5}}},
-    {**SINGLE, "strategy": {"name": "MultiKrum", "parameters": {"faulty": 0, "kept": 5}}, "rounds__quorum": 4},
-    {"metrics": [{"name": "x", "min": 1, "max": 1}]},
-    {"metrics": [{"name": f"m{n}", "min": 0.5, "max": 1} for n in range(17)]},
-    {"rounds__stopWhen": {"metric": "loss"}},
-    {"rounds__stopWhen": {"metric": "loss", "atMost": 1, "atLeast": 0}},
-    {"rounds__stopWhen": {"metric": "loss", "atMost": 1, "plateau": {"patience": 1}}},
-    {"rounds__stopWhen": {"atMost": 1}},
-    {"rounds__stopWhen": {"plateau": {"patience": 1}}},
-    {"rounds__stopWhen": {"metric": "loss", "atLeast": 101}, "metrics": [{"name": "loss", "max": 100}]},
-    {"rounds__stopWhen": {"metric": "x", "atMost": 0}, "metrics": [{"name": "x", "min": 1}]},
-    {"model__keep": {"metric": "x"}, "metrics": [{"name": "x"}]},
-    {"model__keep": {"metric": "x"}},
-    {"rounds__stopWhen": {"metric": "x", "atLeast": 0.9}, "metrics": [{"name": "accuracy"}]},
-    {"rounds__stopWhen": {"metric": "x", "atLeast": 0}, "metrics": [{"name": "x", "min": 1}]},
-    {"rounds__updates": 100, "privacy__minCohort": 100, "pool": {"name": "p"}, "silos": [], "siloSelector": SELECTOR},
-    {"silos": [], "pool": {"name": "p"}},
-    {"silos": [], "pool": {"name": "p", "waiting": 99}, "rounds__updates": 100, "privacy__minCohort": 100},
-    {"rounds__stopWhen": {"metric": "x", "atMost": 5.5}, "metrics": [{"name": "x", "min": 0.25, "max": 5}]},
-    {"server__expose__type": "Gateway"},
-    {"server__expose__gatewayRef": {"name": "g"}},
-    {"server__expose__loadBalancerClass": "a/b"},
-    {"model__initial": {"from": "Checkpoint"}},
-    {"model__initial": {"uri": "/m"}},
-    {"model__output__uri": "s3://key:secret@host/m"},
-    {"model__initial": {"from": "Checkpoint", "uri": "s3://key:secret@host/m"}},
-    {"model__localParameters": ["*"]},
-]
-
-
-@pytest.mark.parametrize("fields", SAME, ids=str)
-def test_errors_about_several_fields_equal_those_of_the_runtime(jobs: ResourceWriter, fields: dict[str, Any]) -> None:
-    data = job(**fields)
-    answer = jobs.create(data)
-    assert words(answer) == refusals(data) != []
-    hold_same_words(data, answer)
-
-
 OWN: list[tuple[dict[str, Any], str]] = [
-    (
-        {**RULE, "strategy__parameters": {"speed": 1}},
-        "spec.strategy.parameters: unknown parameter of FedAvgM; use one of serverLearningRate, momentum",
-    ),
     (
         {"strategy": {"name": "a:b", "parameters": {"x" * 64: 1}}},
         "spec.strategy.parameters: a key is empty or has more than 63 characters; use 1 to 63",
@@ -138,7 +60,10 @@ OWN: list[tuple[dict[str, Any], str]] = [
         {"server__resources__limits": {"x" * 318: 1}},
         "spec.server.resources.limits: a key has more than 317 characters; use at most 317",
     ),
-    ({"silos": [SILO] * 2}, 'spec.silos[1]: Duplicate value: {"name":"a"}'),
+    (
+        {"silos": [{"name": f"s{n % 99}", "dataset": "d"} for n in range(100)]},
+        'spec.silos[99]: Duplicate value: {"name":"s0"}',
+    ),
     ({"app": {"client": "a:b"}}, "spec.app.image: is missing; name the image with your code"),
 ]
 

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pytest
+from api.combinations import KINDS, SETTINGS
 from api.crds import applied, hold_same_words, job
 from api.resource_writer import Answer, ResourceWriter, resource_writer
-from api.specs import ANALYSIS, FIELDS, NOISE, ODD, right, with_one_thing_wrong
+from api.specs import ANALYSIS, FIELDS, ODD, right, with_one_thing_wrong
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
-from manifests import silo_entries
 from umbel_cluster.api import Api
 
 from umbel.job import JobError, parse, resolve
@@ -91,41 +91,6 @@ def test_api_server_and_runtime_agree_on_odd_values_in_a_field(jobs: ResourceWri
         data = job(**{"__".join(path): value})
         if not differs(data):
             hold_equal(data, jobs.create(data))
-
-
-KINDS: dict[str, dict[str, Any]] = {
-    "quorum": {"privacy__secureAggregation": "Quorum"},
-    "everyone": {"privacy__secureAggregation": "Everyone"},
-    "example": {"privacy__differentialPrivacy": NOISE},
-    "member": {"privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
-    "program": {"app__program": "a:c"},
-    "analysis": {"app": {"image": "a"}, "analysis": ANALYSIS},
-}
-RANGED = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
-SETTINGS: list[dict[str, Any]] = [
-    {},
-    *KINDS.values(),
-    *({"strategy__name": name, "privacy__allowIndividualRelease": True} for name in rules.STRATEGIES),
-    *({f"rounds__{field}": number} for field in ("quorum", "updates") for number in range(2, 6)),
-    *({"rounds__partialUpdates": how} for how in ("AsIs", "Rescale", "Refuse")),
-    *({"strategy__weighting": how} for how in ("Examples", "Uniform")),
-    *(
-        {"silos": silo_entries(map(str, range(size)), "d"), "privacy__minCohort": 2, "privacy__allowSmallCohort": True}
-        for size in (2, 3, 128, 129)
-    ),
-    {"metrics": [{"name": "loss", "min": 0, "max": 1}]},
-    *({"metrics": RANGED, "model__keep": {"metric": name}} for name in ("loss", "accuracy")),
-    *({"metrics": RANGED, "rounds__stopWhen": {"metric": name, "atLeast": 0.5}} for name in ("loss", "accuracy")),
-    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}}},
-    {"rounds__mode": "Buffered"},
-    {"rounds__total": 7},
-    {"compression__updates": "Int8"},
-    {"compression__model": "Int8"},
-    {"model__localParameters": ["head.*"]},
-    {"continueFrom": "before"},
-    {"silos": [], "siloSelector": {"matchLabels": {"a": "b"}, "dataset": "d"}, "rounds__quorum": 3},
-    {"silos": [], "pool": {"name": "phones"}, "rounds__updates": 100, "privacy__minCohort": 100},
-]
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -188,7 +188,7 @@ def test_bad_settings_are_named(history: Path, monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(JobError, match=r"spec\.tracking\.tensorboard: .*password"):
         job(tensorboard="s3://me:secret@bucket")
     with pytest.raises(JobError, match="names no tracker"):
-        Trackers(job(experiment="alone").manifest, "uid", history, print)
+        job(experiment="alone")
     monkeypatch.setitem(sys.modules, "mlflow", None)
     with pytest.raises(JobError, match="pip install mlflow-skinny"):
         Trackers(job(mlflow="http://127.0.0.1").manifest, "uid", history, print)

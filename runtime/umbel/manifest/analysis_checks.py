@@ -1,4 +1,8 @@
-"""Checks that the fields of ``spec.analysis`` fit together. The CRD has none of these rules: CEL parses no formula."""
+"""Checks that the fields of ``spec.analysis`` fit together.
+
+The CRD has those rules that need neither a formula, a filter nor a column's levels (hack/crd/entries.py): CEL has no
+parser, and cannot read a list of both numbers and text. On a cluster the operator checks the others.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,15 @@ MAX_PARAMETERS = 200
 MAX_CORRELATED = 64
 MAX_GROUPS = 16
 Need = Literal["any", "numbers", "levels", "binary"]
+PARSED = ("formula", "offset", "where")
+
+# The fault and the remedy of each rule that the CRD has too. ``%s`` is the same value in Python and in CEL.
+ONE_KIND = ("has %s", f"give each step one of {', '.join(Step.model_fields)}, like describe: {{}}")
+NO_KIND = "nothing to compute"
+UNDECLARED = ("'%s' is not in spec.analysis.columns", "add it there, or correct the name")
+LISTED_TWICE = ("has '%s' twice", "list each column once")
+TARGET_AS_FEATURE = ("has the target '%s'", "remove it")
+NO_FEATURES = ("there is no column besides the target", "add one to spec.analysis.columns")
 
 
 def faults(analysis: Analysis) -> Iterator[Fault]:
@@ -26,8 +39,8 @@ def faults(analysis: Analysis) -> Iterator[Fault]:
         if len(step.given) == 1:
             yield from dict.fromkeys(_StepChecks(analysis, f"{path}.{step.kind}").faults(step.settings))
         else:
-            remedy = f"give each step one of {', '.join(Step.model_fields)}, like describe: {{}}"
-            yield Fault(path, f"has {' and '.join(step.given) or 'nothing to compute'}", remedy)
+            fault, remedy = ONE_KIND
+            yield Fault(path, fault % (" and ".join(step.given) or NO_KIND), remedy)
 
 
 def _column(path: str, column: Column) -> Iterator[Fault]:
@@ -64,8 +77,8 @@ class _StepChecks:
             case Trees():
                 yield from self._trees(step)
 
-    def _fault(self, field: str, fault: str, remedy: str) -> Fault:
-        return Fault(f"{self.path}.{field}", fault, remedy)
+    def _fault(self, field: str, fault: str, remedy: str, *values: str) -> Fault:
+        return Fault(f"{self.path}.{field}", fault % values if values else fault, remedy)
 
     def _levels(self, name: str | None) -> tuple[float | str, ...]:
         return self.analysis.columns[name].categories if name and name in self.analysis.columns else ()
@@ -74,9 +87,11 @@ class _StepChecks:
         if name is None:
             return
         levels = self._levels(name)
-        if name not in self.analysis.columns:
+        if name not in self.analysis.columns and field in PARSED:
             remedy = nearest(name, list(self.analysis.columns))
             yield self._fault(field, f"{shown(name)} is not in spec.analysis.columns", remedy)
+        elif name not in self.analysis.columns:
+            yield self._fault(field, *UNDECLARED, name)
         elif need == "numbers" and levels:
             yield self._fault(field, f"{shown(name)} has levels", "use a column of numbers")
         elif need == "levels" and not levels:
@@ -88,7 +103,7 @@ class _StepChecks:
         for name in names:
             yield from self._named(field, name)
             if names.count(name) > 1:
-                yield self._fault(field, f"has {shown(name)} twice", "list each column once")
+                yield self._fault(field, *LISTED_TWICE, name)
 
     def _groups(self, name: str | None) -> Iterator[Fault]:
         yield from self._named("by", name, "levels")
@@ -189,6 +204,6 @@ class _StepChecks:
         if len(self._levels(step.target)) == 1:
             yield self._fault("target", f"{shown(step.target)} has one level", "list at least two")
         if step.target in step.features:
-            yield self._fault("features", f"has the target {shown(step.target)}", "remove it")
+            yield self._fault("features", *TARGET_AS_FEATURE, step.target)
         if not self.analysis.features(step):
-            yield self._fault("features", "there is no column besides the target", "add one to spec.analysis.columns")
+            yield self._fault("features", *NO_FEATURES)

@@ -1,6 +1,7 @@
 """Checks that the fields of a manifest fit together.
 
-The CustomResourceDefinition has the same rules in CEL (hack/crd), so each of them must be possible there.
+The CustomResourceDefinition has the same rules in CEL (hack/crd). tests/api/combinations.py needs a manifest for
+each of them.
 """
 
 from __future__ import annotations
@@ -147,7 +148,7 @@ def _metrics(spec: Spec) -> Iterator[Fault]:
 
 def _undeclared(path: str, name: str) -> Fault:
     """The remedy does not list the declared metrics, because the API server estimates that as too costly."""
-    return Fault(path, f"{shown(name)} is not in spec.metrics", f"declare it in spec.metrics, or use {LOSS}")
+    return Fault(path, f"{name!r} is not in spec.metrics", f"declare it in spec.metrics, or use {LOSS}")
 
 
 def _stop_when(spec: Spec) -> Iterator[Fault]:
@@ -216,11 +217,21 @@ def _server(spec: Spec) -> Iterator[Fault]:
     yield from _twice("spec.server.transports", spec.server.transports)
 
 
+def _tracking(spec: Spec) -> Iterator[Fault]:
+    if spec.tracking is not None and not (spec.tracking.mlflow or spec.tracking.tensorboard):
+        yield Fault("spec.tracking", "names no tracker", "give mlflow or tensorboard")
+
+
+def repeated(path: str, name: str, number: int | str, first: int | str) -> Fault:
+    """Returns the fault of an entry that a list has twice."""
+    return Fault(f"{path}[{number}]", f"{name!r} is already {path}[{first}]", "keep one of them")
+
+
 def _twice(path: str, names: Iterable[str]) -> Iterator[Fault]:
     first: dict[str, int] = {}
     for number, name in enumerate(names):
         if name in first:
-            yield Fault(f"{path}[{number}]", f"{shown(name)} is already {path}[{first[name]}]", "keep one of them")
+            yield repeated(path, name, number, first[name])
         first.setdefault(name, number)
 
 
@@ -234,6 +245,7 @@ RULES = (
     _stop_when,
     _model,
     _server,
+    _tracking,
     protection.refusals,
     programs.refusals,
 )

@@ -250,6 +250,11 @@ def foreign_parameter(key: str, name: str) -> Fault:
     return Fault(f"spec.strategy.parameters.{key}", f"does not go with strategy {name}", remedy)
 
 
+def unknown_parameter(path: str, name: str) -> Fault:
+    """Returns the fault of a parameter that no built-in strategy has."""
+    return Fault(path, f"unknown parameter of {name}", f"use one of {', '.join(STRATEGIES[name].parameters)}")
+
+
 def check_parameters(name: str, given: Mapping[str, float]) -> Iterator[Fault]:
     """Yields the faults of ``spec.strategy.parameters`` for a strategy of this file."""
     known = STRATEGIES[name].parameters
@@ -258,7 +263,7 @@ def check_parameters(name: str, given: Mapping[str, float]) -> Iterator[Fault]:
         if key not in known and key in OWNERS:
             yield foreign_parameter(key, name)
         elif key not in known:
-            yield Fault(path, f"unknown parameter of {name}", nearest(key, list(known)))
+            yield unknown_parameter(path, name)
         elif misfit := known[key].misfit(value):
             yield Fault(path, f"{shown(value)} {misfit[0]}", misfit[1])
     for key, parameter in known.items():

@@ -38,6 +38,8 @@ def _words(details: ErrorDetails, location: tuple[int | str, ...], model: type[B
     match details["type"]:
         case "umbel":
             return context["fault"], context["remedy"]
+        case "missing" if location == ("spec", "app", "client"):
+            return "is missing", "name your client as module:object, or give spec.analysis"
         case "missing":
             owner = _model_at(model, location[:-1])
             return "is missing", f"add it: {_described(owner, str(location[-1]))}"

@@ -74,8 +74,6 @@ def _chosen(job: FederatedJob, uid: str, more: Mapping[str, Any]) -> dict[str, C
         if "://" not in directory:  # a simulated client may change the working directory
             directory = str(Path(directory).expanduser().absolute())
         chosen["tensorboard"] = partial(tensorboard.TensorBoardTracker, directory, run)
-    if not chosen:
-        raise JobError([Fault("spec.tracking", "names no tracker", "give mlflow or tensorboard")])
     return chosen
 
 

@@ -108,7 +108,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"spec__silos": [{"name": "a"}]}, "spec.silos[0].dataset: is missing; add it"),
     ({"spec__app__client": "digits.client"}, "spec.app.client: 'digits.client' is not of the form module:object"),
     ({"spec__app__client": "a/b.py:app"}, "spec.app.client: 'a/b.py:app' is not of the form module:object"),
-    ({"spec__app": {}}, "spec.app.client: is missing; add it: The umbel.Client, as module:object"),
+    ({"spec__app": {}}, "spec.app.client: is missing; name your client as module:object, or give spec.analysis"),
     ({"spec__app__image": "x@sha256:12"}, "spec.app.image: 'x@sha256:12' is not an image reference"),
     ({"apiVersion": "umbel.dev/v1"}, "apiVersion: is 'umbel.dev/v1'; write umbel.dev/v1alpha1"),
     ({"kind": "Job"}, "kind: is 'Job'; write FederatedJob"),

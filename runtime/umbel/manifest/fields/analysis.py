@@ -19,6 +19,7 @@ MAX_COLUMNS = 256
 MAX_LEVELS = 64
 MAX_STEPS = 32
 MAX_BINS = 256
+MAX_CROSSTABS = 16
 MAX_TEXT = 128  # characters of a level, a label or a column's name in a file
 OTHER = "other"
 
@@ -89,7 +90,7 @@ class Describe(_Rows):
         default=(), max_length=16, description="Further percentiles besides 5, 25, 50, 75 and 95."
     )
     bins: Whole = Field(default=20, ge=2, le=MAX_BINS, description="The most bins of a histogram.")
-    crosstabs: tuple[Crosstab, ...] = Field(default=(), max_length=16, description="Cross tables.")
+    crosstabs: tuple[Crosstab, ...] = Field(default=(), max_length=MAX_CROSSTABS, description="Cross tables.")
     correlations: Flag = Field(default=False, description="Also Pearson's correlations of the columns of numbers.")
 
 

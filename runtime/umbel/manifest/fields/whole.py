@@ -117,10 +117,12 @@ class Spec(Part):
     @model_validator(mode="before")
     @classmethod
     def _stock_app(cls, data: Any) -> Any:
-        if not isinstance(data, dict) or data.get("analysis") is None or not isinstance(data.get("app"), dict | None):
+        """Gives an analysis its app. Any other job without an app is told that it lacks a client, as by the CRD."""
+        if not isinstance(data, dict) or not isinstance(data.get("app"), dict | None):
             return data
+        stock = {} if data.get("analysis") is None else STOCK_APP
         given = {key: value for key, value in (data.get("app") or {}).items() if value is not None}
-        return {**data, "app": STOCK_APP | given}
+        return {**data, "app": stock | given}
 
     def analysis_json(self) -> dict[str, Any] | None:
         """Returns the analysis as programs and questions get it."""

@@ -1,0 +1,188 @@
+"""Settings that do not go together, as arguments of `api.crds.job`.
+
+Every check of a manifest needs an entry here (tests/unit/manifest/test_combinations.py). The API server gets each of
+them in test_crds_combinations.py.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from api.specs import ANALYSIS, NOISE
+from manifests import silo_entries
+
+from umbel.manifest import rules
+
+SILO = {"name": "a", "dataset": "d"}
+SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
+RULE = {"strategy__name": "FedAvgM"}
+SINGLE = {"privacy__allowIndividualRelease": True}
+SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
+
+COLUMNS = {
+    "y": {},
+    "age": {},
+    "sex": {"levels": ["f", "m"]},
+    "cp": {"levels": [1, 2, 3]},
+    "one": {"levels": [1]},
+    "many": {"levels": list(range(17))},
+}
+
+
+def step(kind: str, **settings: Any) -> dict[str, Any]:
+    return {"analysis": {"columns": COLUMNS, "steps": [{"describe": {}}, {kind: settings}]}}
+
+
+def column(**settings: Any) -> dict[str, Any]:
+    return {"analysis": {"columns": {"a": settings}, "steps": [{"describe": {}}]}}
+
+
+# The API server refuses these.
+AT_APPLY: list[dict[str, Any]] = [
+    {"silos": []},
+    {"siloSelector": SELECTOR, "rounds__quorum": 3},
+    {"silos": [], "siloSelector": SELECTOR},
+    {"rounds": {"quorum": 7, "updates": 5}},
+    {"rounds__quorum": 6},
+    {"rounds__updates": 6},
+    {"rounds__quorum": 2},
+    {"rounds__updates": 2},
+    {"silos": [SILO]},
+    {"silos": [{**SILO, "name": name} for name in "abcd"], "privacy__minCohort": 5},
+    {"privacy__minCohort": 2},
+    {"rounds__graceSeconds": 601},
+    {"rounds__graceSeconds": 600.5},
+    {"strategy__name": "FedNova", "rounds__partialUpdates": "Rescale"},
+    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}}, "rounds__selection": "Uniform"},
+    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}, "weighting": "Examples"}},
+    {"strategy__name": "q-FedAvg"},
+    {"strategy__name": "zzz"},
+    {"strategy__name": "FedBuff"},
+    {"strategy__name": "FedAsync"},
+    {**RULE, "strategy__parameters": {"momentum": 1}},
+    {"strategy__parameters": {"serverLearningRate": 0}},
+    {"strategy": {"name": "Ditto", "parameters": {"lambda": -0.5}}, "model__localParameters": ["head.*"]},
+    {"strategy": SCAFFOLD, "rounds__partialUpdates": "Refuse"},
+    {"strategy": SCAFFOLD, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
+    {**SINGLE, "strategy__name": "Median", "compression__updates": "TopK"},
+    {"strategy": {"name": "TrimmedMean", "parameters": {"trim": 0.2}}, "compression__updates": "TopK"},
+    {"strategy__name": "TrimmedMean", "compression__updates": "TopK"},
+    {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 2}}},
+    {**SINGLE, "strategy": {"name": "Krum", "parameters": {"faulty": 0.5}}},
+    {**SINGLE, "strategy": {"name": "MultiKrum", "parameters": {"faulty": 0, "kept": 5}}, "rounds__quorum": 4},
+    {"metrics": [{"name": "x", "min": 1, "max": 1}]},
+    {"metrics": [{"name": f"m{n}", "min": 0.5, "max": 1} for n in range(17)]},
+    {"rounds__stopWhen": {"metric": "loss"}},
+    {"rounds__stopWhen": {"metric": "loss", "atMost": 1, "atLeast": 0}},
+    {"rounds__stopWhen": {"metric": "loss", "atMost": 1, "plateau": {"patience": 1}}},
+    {"rounds__stopWhen": {"atMost": 1}},
+    {"rounds__stopWhen": {"plateau": {"patience": 1}}},
+    {"rounds__stopWhen": {"metric": "loss", "atLeast": 101}, "metrics": [{"name": "loss", "max": 100}]},
+    {"rounds__stopWhen": {"metric": "x", "atMost": 0}, "metrics": [{"name": "x", "min": 1}]},
+    {"model__keep": {"metric": "x"}, "metrics": [{"name": "x"}]},
+    {"model__keep": {"metric": "x"}},
+    {"rounds__stopWhen": {"metric": "x", "atLeast": 0.9}, "metrics": [{"name": "accuracy"}]},
+    {"rounds__stopWhen": {"metric": "x", "atLeast": 0}, "metrics": [{"name": "x", "min": 1}]},
+    {"rounds__updates": 100, "privacy__minCohort": 100, "pool": {"name": "p"}, "silos": [], "siloSelector": SELECTOR},
+    {"silos": [], "pool": {"name": "p"}},
+    {"silos": [], "pool": {"name": "p", "waiting": 99}, "rounds__updates": 100, "privacy__minCohort": 100},
+    {"rounds__stopWhen": {"metric": "x", "atMost": 5.5}, "metrics": [{"name": "x", "min": 0.25, "max": 5}]},
+    {"server__expose__type": "Gateway"},
+    {"server__expose__gatewayRef": {"name": "g"}},
+    {"server__expose__loadBalancerClass": "a/b"},
+    {"model__initial": {"from": "Checkpoint"}},
+    {"model__initial": {"uri": "/m"}},
+    {"model__output__uri": "s3://key:secret@host/m"},
+    {"model__initial": {"from": "Checkpoint", "uri": "s3://key:secret@host/m"}},
+    {"model__localParameters": ["*"]},
+    {"app": {"image": "a"}},
+    {"silos": [], "pool": {"name": "p"}, "rounds__updates": 99},
+    {"rounds__updates": 100, "privacy__minCohort": 100, "pool": {"name": "p"}},
+    {"rounds__stopWhen": {"metric": "x" * 63, "atMost": 1}},
+    {**RULE, "strategy__parameters": {"speed": 1}},
+    {**RULE, "strategy__parameters": {"mu": 1}},
+    {"strategy": {**SCAFFOLD, "weighting": "Examples"}},
+    {"strategy__name": "FedAsync", "rounds__mode": "Buffered", "rounds__updates": 3},
+    {"tracking": {}},
+    {"tracking": {"experiment": "a"}},
+    {"privacy__secureAggregation": "Quorum", "rounds__mode": "Buffered"},
+    {"analysis": ANALYSIS, "rounds__total": 7},
+    # duplicates
+    {"silos": silo_entries("abcb", "d")},
+    {"metrics": [{"name": "x"}, {"name": "y"}, {"name": "x", "min": 0}]},
+    {"model__localParameters": ["a.*", "a.*"]},
+    {"server__checkpoint__accessModes": ["ReadWriteOnce"] * 2},
+    {"server__imagePullSecrets": [{"name": "a"}] * 2},
+    {"server__transports": ["http"] * 2},
+    # analysis
+    {"analysis": {**ANALYSIS, "steps": [{}]}},
+    {"analysis": {**ANALYSIS, "steps": [{"describe": {}}] * 31 + [{"describe": {}, "glm": {"formula": "a"}}]}},
+    step("describe", by="sxe"),
+    step("describe", columns=["age", "x" * 63]),
+    step("describe", columns=["y", "age", "age"]),
+    step("describe", crosstabs=[{"rows": "sex", "columns": "cp"}, {"rows": "x", "columns": "cp"}]),
+    step("describe", crosstabs=[{"rows": "sex", "columns": "x"}]),
+    step("glm", formula="y ~ age", weights="x"),
+    step("survival", time="x", event="y"),
+    step("survival", time="y", event="x"),
+    step("survival", time="y", event="sex", by="x"),
+    step("trees", target="x"),
+    step("trees", target="y", features=["age", "x"]),
+    step("trees", target="y", features=["age", "age"]),
+    step("trees", target="y", features=["age", "y"]),
+    {"analysis": {"columns": {"y": {}, "ill": {"from": "y", "above": 0}}, "steps": [{"trees": {"target": "ill"}}]}},
+]
+
+# CEL cannot check these: they depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
+BY_OPERATOR: list[dict[str, Any]] = [
+    {"app__config": {"a": ["x" * 4096] * 5}},
+    column(levels=[1], above=0),
+    column(other=True),
+    column(levels=[1, 1]),
+    column(levels=[0, 1], missing=[0]),
+    step("describe", by="age"),
+    step("describe", by="many"),
+    step("describe", columns=["age"], correlations=True),
+    *(step("describe", where=it) for it in ("age >", "aeg > 1", "sex > 'f'", "age == '5'", "sex == 'w'")),
+    *(step("glm", formula=it) for it in ("y ~", "age", "y ~ aeg", "y ~ log(y)", "y ~ 0", "C(sex) ~ y", "cp ~ y")),
+    *(step("glm", formula="y ~ age", offset=it) for it in ("log(", "log(cp)")),
+    step("glm", formula="y ~ age - 1", adjustForSilo=True),
+    step("glm", formula="y ~ many * cp * sex"),
+    *(step("survival", time="y", event="sex", formula=it) for it in ("age +", "y ~ age", "y")),
+    step("trees", target="one"),
+]
+
+# Each kind of job is tried with each of the settings.
+KINDS: dict[str, dict[str, Any]] = {
+    "quorum": {"privacy__secureAggregation": "Quorum"},
+    "everyone": {"privacy__secureAggregation": "Everyone"},
+    "example": {"privacy__differentialPrivacy": NOISE},
+    "member": {"privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
+    "program": {"app__program": "a:c"},
+    "analysis": {"app": {"image": "a"}, "analysis": ANALYSIS},
+}
+RANGED = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
+SETTINGS: list[dict[str, Any]] = [
+    {},
+    *KINDS.values(),
+    *({"strategy__name": name, "privacy__allowIndividualRelease": True} for name in rules.STRATEGIES),
+    *({f"rounds__{field}": number} for field in ("quorum", "updates") for number in range(2, 6)),
+    *({"rounds__partialUpdates": how} for how in ("AsIs", "Rescale", "Refuse")),
+    *({"strategy__weighting": how} for how in ("Examples", "Uniform")),
+    *(
+        {"silos": silo_entries(map(str, range(size)), "d"), "privacy__minCohort": 2, "privacy__allowSmallCohort": True}
+        for size in (2, 3, 128, 129)
+    ),
+    {"metrics": [{"name": "loss", "min": 0, "max": 1}]},
+    *({"metrics": RANGED, "model__keep": {"metric": name}} for name in ("loss", "accuracy")),
+    *({"metrics": RANGED, "rounds__stopWhen": {"metric": name, "atLeast": 0.5}} for name in ("loss", "accuracy")),
+    {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}}},
+    {"rounds__mode": "Buffered"},
+    {"rounds__total": 7},
+    {"compression__updates": "Int8"},
+    {"compression__model": "Int8"},
+    {"model__localParameters": ["head.*"]},
+    {"continueFrom": "before"},
+    {"silos": [], "siloSelector": {"matchLabels": {"a": "b"}, "dataset": "d"}, "rounds__quorum": 3},
+    {"silos": [], "pool": {"name": "phones"}, "rounds__updates": 100, "privacy__minCohort": 100},
+]
