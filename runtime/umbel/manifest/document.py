@@ -35,7 +35,7 @@ def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
     try:
         return yaml.load(text, loader)  # noqa: S506 - a SafeLoader
     except yaml.MarkedYAMLError as error:
-        fault = Fault(name, _where(error), "correct the YAML there")
+        fault = Fault(name, _where(error), _remedy(error, text))
     except yaml.YAMLError as error:
         fault = Fault(name, f"is not YAML ({str(error).splitlines()[0]})", "correct the YAML")
     except RecursionError:
@@ -43,6 +43,15 @@ def parse(name: str, text: str, loader: type[yaml.SafeLoader] = Loader) -> Any:
     except ValueError as error:  # from Python's own readers of numbers and dates
         fault = Fault(name, f"holds a value that cannot be read ({error})", "put it in quotes")
     raise JobError([fault])
+
+
+def _remedy(error: yaml.MarkedYAMLError, text: str) -> str:
+    """Text that was copied from a web page often has no-break spaces, which look like spaces."""
+    line = error.problem_mark.line if error.problem_mark else 0
+    for number, content in list(enumerate(text.split("\n"), 1))[max(0, line - 1) : line + 1]:
+        if "\N{NO-BREAK SPACE}" in content:
+            return f"replace the no-break space (U+00A0) in line {number} with a space"
+    return "indent with spaces, not tabs" if "character '\\t'" in (error.problem or "") else "correct the YAML there"
 
 
 def _where(error: yaml.MarkedYAMLError) -> str:
