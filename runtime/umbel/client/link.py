@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from dataclasses import dataclass, field
 
 from umbel.wire import umbel_pb2 as pb
-from umbel.wire.transport import Connection, Session
+from umbel.wire.transport import Connection, Session, TransportError
 
 
 @dataclass(eq=False)
@@ -25,6 +26,13 @@ class Link:
         """Raises TransportError."""
         async with self._sending:
             await self.session.send(message)
+
+    async def send_heartbeats(self, seconds: float) -> None:
+        """A lost connection is not reported here, but by the loop that reads messages."""
+        with contextlib.suppress(TransportError):
+            while True:
+                await asyncio.sleep(seconds)
+                await self.send(pb.ClientMessage(heartbeat=pb.Heartbeat()))
 
 
 class CurrentLink:

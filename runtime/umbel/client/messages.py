@@ -62,10 +62,6 @@ def declare(num_examples: int, receipt: int = 0) -> pb.ClientMessage:
     return pb.ClientMessage(declare=pb.Declare(num_examples=num_examples, receipt=receipt))
 
 
-def heartbeat() -> pb.ClientMessage:
-    return pb.ClientMessage(heartbeat=pb.Heartbeat())
-
-
 def stored() -> pb.ClientMessage:
     return pb.ClientMessage(stored=pb.Stored())
 

@@ -17,7 +17,7 @@ from umbel.backoff import Backoff
 from umbel.client.eligibility.guard import Guard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.link import CurrentLink, Link
-from umbel.client.messages import PROTOCOL_VERSIONS, declare, heartbeat, hello, layout, stored
+from umbel.client.messages import PROTOCOL_VERSIONS, declare, hello, layout, stored
 from umbel.client.protection import Protection
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.process import CodeFault
@@ -159,7 +159,7 @@ class Member:
         try:
             link = Link(connection, await connection.session())
             await link.send(hello(self._protection.features))
-            heartbeats = asyncio.create_task(self._send_heartbeats(link))
+            heartbeats = asyncio.create_task(link.send_heartbeats(self._timing.heartbeat))
             try:
                 return await self._read_messages(link)
             finally:
@@ -168,13 +168,6 @@ class Member:
                 await link.session.close()
         finally:
             await connection.close()
-
-    async def _send_heartbeats(self, link: Link) -> None:
-        """A lost connection is not reported here, but by the loop that reads messages."""
-        with contextlib.suppress(TransportError):
-            while True:
-                await asyncio.sleep(self._timing.heartbeat)
-                await link.send(heartbeat())
 
     async def _read_messages(self, link: Link) -> str | None:
         messages = aiter(link.session)

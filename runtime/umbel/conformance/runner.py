@@ -23,7 +23,6 @@ from umbel.wire import frames, pki
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Broadcast, Limits
 
-TRUST_DOMAIN = "umbel.local"
 END_SECONDS = 5.0
 PLACEHOLDERS = ("{url}", "{name}", "{tls}", "{silo}", "{folder}")
 
@@ -107,11 +106,11 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
     metadata = subject.job.metadata
     authority, name = pki.Authority.create(folder / "ca"), pki.server_name(metadata.name, metadata.namespace)
     pool = subject.job.spec.pool
-    own = pki.silo_id(TRUST_DOMAIN, of.silo) if pool is None else pki.pool_id(TRUST_DOMAIN, pool.name)
+    own = pki.silo_id(pki.TRUST_DOMAIN, of.silo) if pool is None else pki.pool_id(pki.TRUST_DOMAIN, pool.name)
     authority.issue(folder / "client", own)
     credentials = _server_credentials(folder, authority, metadata.namespace, metadata.name, name, wrong)
     server = PlayedServer(UID, model)
-    limits = Limits(1, TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
+    limits = Limits(1, pki.TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
     listener = await listeners.listen(of.scheme, server, credentials, limits)
     (folder / "state").mkdir()
     values = (
@@ -139,7 +138,7 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
 def _server_credentials(
     folder: Path, authority: pki.Authority, namespace: str, job: str, name: str, wrong: str
 ) -> Credentials:
-    uri = pki.server_id(TRUST_DOMAIN, namespace, job)
+    uri = pki.server_id(pki.TRUST_DOMAIN, namespace, job)
     if wrong == "authority":
         stranger = pki.Authority.create(folder / "stranger")
         issued = stranger.issue(folder / "server", uri, [name])

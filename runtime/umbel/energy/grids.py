@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-SOURCE = "Our World in Data, from Ember and the Energy Institute, 2024 or 2025"  # CC BY 4.0
-
+# Source: Our World in Data, from Ember and the Energy Institute, 2024 or 2025 (CC BY 4.0).
 # Grams of CO2e for each kWh, by the country's code in ISO 3166. WORLD and EU are means, weighted by generation.
 GRIDS = {
     code: float(grams)

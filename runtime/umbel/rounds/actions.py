@@ -141,7 +141,7 @@ class Commit:
 class Abandon:
     """Discard the sum of an attempt and keep the model.
 
-    ``reason``: one of `umbel.rounds.reasons.ABANDONED`. ``counted``: the attempt counts towards
+    ``reason``: one of `umbel.rounds.reasons`. ``counted``: the attempt counts towards
     maxConsecutiveAbandoned. One that a suspension, a lowered total or the end of the job has interrupted does not.
     `OpenRound` for the next attempt may follow in the same list.
     """

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from umbel.manifest.fields.rounds import LOSS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.comparison import SiloSet
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.state import State
-from umbel.rounds.stopping import LOSS
 
 CONFIRMATIONS = 3  # evaluations in a row at the target, after which silos that never evaluate are not waited for
 

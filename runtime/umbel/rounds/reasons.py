@@ -43,19 +43,3 @@ COMMITTING: Final = "Committing"
 EVALUATING: Final = "Evaluating"
 RELEASING: Final = "Releasing"
 PROGRAM_RUNNING: Final = "ProgramRunning"
-
-ABANDONED: Final = frozenset(
-    {
-        QUORUM_NOT_REACHED,
-        QUORUM_LOST,
-        TOO_FEW_EXAMPLES,
-        SUSPENDED,
-        JOB_ENDED,
-        TOTAL_LOWERED,
-        NOT_FINITE,
-        CHECKPOINT_FAILED,
-        UNMASKING_FAILED,
-        BAD_SUM,
-        COHORT_BOUND,
-    }
-)

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from umbel.job import FederatedJob, Metric
+from umbel.manifest.fields.rounds import LOSS
 
-LOSS = "loss"
 DIVERGED_AFTER = 10  # evaluations in a row
 REMEMBERED = 64  # sets of silos, besides the current one
 FAR = 10.0  # a loss is far above the best one if it is higher by more than this many times the best one's magnitude

@@ -11,7 +11,7 @@ from typing import Any
 
 from umbel.client.eligibility.guard import Guard
 from umbel.client.link import Link
-from umbel.client.messages import PROTOCOL_VERSIONS, declare, heartbeat, hello
+from umbel.client.messages import PROTOCOL_VERSIONS, declare, hello
 from umbel.client.programs.code import AnsweringCode
 from umbel.client.programs.replies import Replies
 from umbel.client.protection import Protection
@@ -112,7 +112,7 @@ class AnsweringMember:
                 raise group.exceptions[0] from None
 
     async def _talk(self, link: Link, tasks: asyncio.TaskGroup) -> str:
-        heartbeats = tasks.create_task(self._send_heartbeats(link))
+        heartbeats = tasks.create_task(link.send_heartbeats(self._timing.heartbeat))
         replying: asyncio.Task[None] | None = None
         welcomed = False
         try:
@@ -150,9 +150,3 @@ class AnsweringMember:
         self._backoff.reset()
         await link.send(declare(0))
         log.info("%s: connected", welcome.job)
-
-    async def _send_heartbeats(self, link: Link) -> None:
-        with contextlib.suppress(TransportError):
-            while True:
-                await asyncio.sleep(self._timing.heartbeat)
-                await link.send(heartbeat())

@@ -105,7 +105,7 @@ def _train(run: RunDirectory, plan: Plan, presenter: Presenter, machines: Machin
         check_memory(plan, simulator.layout.update_layout().nbytes)
         for warning in simulation_warnings(machines.source):
             faults(warning)
-        progress = _Progress(run, plan, simulator, presenter, faults)
+        progress = _Progress(run, simulator, presenter, faults)
         del simulator  # a checkpoint may have replaced it
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
@@ -145,10 +145,9 @@ class _Progress:
     """Runs the simulator, writes each released round to the history, and shows the progress from time to time."""
 
     def __init__(
-        self, run: RunDirectory, plan: Plan, simulator: Simulator | Baseline, presenter: Presenter, faults: _Faults
+        self, run: RunDirectory, simulator: Simulator | Baseline, presenter: Presenter, faults: _Faults
     ) -> None:
         self._run = run
-        self._plan = plan
         self._simulator = simulator
         self._presenter = presenter
         self._recent: deque[records.Record] = deque(maxlen=RECENT_ROUNDS)
