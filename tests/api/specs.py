@@ -171,7 +171,7 @@ def devices(draw: st.DrawFn) -> Spec:
 @st.composite
 def strategy(draw: st.DrawFn) -> dict[str, Any]:
     name = draw(st.sampled_from([*rules.STRATEGIES, "my.rules:Fancy"]))
-    rule = rules.rule(name)
+    rule = rules.STRATEGIES.get(name)
     keys = rule.parameters if rule else ["anything", "momentum"]
     near = st.sampled_from([0, 1, 0.5, 0.999, 1e-9, 10, 10.5, 100, 1000]) | st.floats(-0.1, 1001)
     given = draw(st.dictionaries(st.sampled_from([*keys, "serverLearningRate"]), near, max_size=2))

@@ -289,8 +289,8 @@ def _credentials(tls: Path | None) -> Credentials | None:
     if tls is None:
         return None
     check_identity(tls)
-    certificate, key, authorities = (tls / name for name in IDENTITY)
-    return Credentials(certificate, key, authorities)
+    certificate, key, bundle = (tls / name for name in IDENTITY)
+    return Credentials(certificate, key, bundle)
 
 
 def _identity(silo: str, credentials: Credentials | None) -> tuple[str, Credentials | None]:

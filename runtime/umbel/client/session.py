@@ -111,20 +111,20 @@ class Member:
 
     async def _serve(self) -> str:
         await self._code.begin()
-        if self._rest is not None and (away := self._rest.seconds_left()):
-            log.info("%s", ComeBack(away))
-            await asyncio.sleep(away)
+        if self._rest is not None and (pause := self._rest.seconds_left()):
+            log.info("%s", ComeBack(pause))
+            await asyncio.sleep(pause)
         while True:
             try:
                 if (outcome := await self._run_session()) is not None:
                     return outcome
-                away = self._backoff.next()
+                pause = self._backoff.next()
             except ComeBack as told:
                 log.info("%s", told)
-                away = told.seconds
+                pause = told.seconds
                 if self._rest is not None:
-                    self._rest.begin(away)
-            await asyncio.sleep(away)
+                    self._rest.begin(pause)
+            await asyncio.sleep(pause)
 
     async def leave(self, seconds: float) -> None:
         """Sends the result of the current task before the process ends. Returns when that is done, the connection is

@@ -104,11 +104,11 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
 async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str) -> AsyncIterator[Stage]:
     """Start a server and the client. ``wrong``: what is not right about the server's certificate."""
     metadata = subject.job.metadata
-    authority, name = pki.Authority.create(folder / "ca"), pki.server_name(metadata.name, metadata.namespace)
+    ca, name = pki.Authority.create(folder / "ca"), pki.server_name(metadata.name, metadata.namespace)
     pool = subject.job.spec.pool
     own = pki.silo_id(pki.TRUST_DOMAIN, of.silo) if pool is None else pki.pool_id(pki.TRUST_DOMAIN, pool.name)
-    authority.issue(folder / "client", own)
-    credentials = _server_credentials(folder, authority, metadata.namespace, metadata.name, name, wrong)
+    ca.issue(folder / "client", own)
+    credentials = _server_credentials(folder, ca, metadata.namespace, metadata.name, name, wrong)
     server = PlayedServer(UID, model)
     limits = Limits(1, pki.TRUST_DOMAIN, subject.job.spec.rounds.timeout_seconds)
     listener = await listeners.listen(of.scheme, server, credentials, limits)
@@ -136,15 +136,15 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
 
 
 def _server_credentials(
-    folder: Path, authority: pki.Authority, namespace: str, job: str, name: str, wrong: str
+    folder: Path, ca: pki.Authority, namespace: str, job: str, name: str, wrong: str
 ) -> Credentials:
     uri = pki.server_id(pki.TRUST_DOMAIN, namespace, job)
     if wrong == "authority":
         stranger = pki.Authority.create(folder / "stranger")
         issued = stranger.issue(folder / "server", uri, [name])
-        (folder / "server/ca.crt").write_bytes(authority.bundle)  # the server still trusts the client
+        (folder / "server/ca.crt").write_bytes(ca.bundle)  # the server still trusts the client
         return issued
-    return authority.issue(folder / "server", uri, ["other.umbel.internal" if wrong == "name" else name])
+    return ca.issue(folder / "server", uri, ["other.umbel.internal" if wrong == "name" else name])
 
 
 def _filled(word: str, values: Sequence[object]) -> str:

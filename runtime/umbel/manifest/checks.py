@@ -26,7 +26,7 @@ PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 def check(job: FederatedJob, *, simulated: bool = False) -> list[Fault]:
     """Returns every fault of a manifest whose fields are valid by themselves."""
     spec = job.spec
-    return [*(fault for rule in RULES for fault in rule(spec)), *_strategy(spec, simulated=simulated)]
+    return [*(fault for faults in CHECKS for fault in faults(spec)), *_strategy(spec, simulated=simulated)]
 
 
 def released(spec: Spec) -> dict[str, Metric]:
@@ -112,7 +112,7 @@ def _strategy(spec: Spec, *, simulated: bool) -> Iterator[Fault]:
     name = spec.strategy.name
     yield from rules.check_name(name)
     yield from compatibility.refusals(spec, simulated=simulated)
-    if rules.rule(name) is None:
+    if name not in rules.STRATEGIES:
         return
     wrong = list(rules.check_parameters(name, spec.strategy.parameters))
     yield from wrong
@@ -235,7 +235,7 @@ def _twice(path: str, names: Iterable[str]) -> Iterator[Fault]:
         first.setdefault(name, number)
 
 
-RULES = (
+CHECKS = (
     _participants,
     _pool,
     _settings,

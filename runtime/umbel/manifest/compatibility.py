@@ -86,7 +86,7 @@ def _forced() -> Iterator[Conflict]:
     """Yields a conflict for each value other than the one that a strategy forces."""
     for path, values in rules.CHOICES.items():
         for forced in values:
-            names = tuple(name for name, rule in rules.STRATEGIES.items() if rule.forces.get(path) == forced)
+            names = tuple(name for name, it in rules.STRATEGIES.items() if it.forces.get(path) == forced)
             for other in (value for value in values if names and value != forced):
                 fault = f"{other} does not go with strategy %s"
                 yield Conflict(names, equals(path, other), path, fault, f"use {forced}, or leave it out")

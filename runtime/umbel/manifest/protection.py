@@ -92,7 +92,7 @@ _ROSTER = Setting(
     lambda spec: 0 < len(spec.silos) < LEAST_THRESHOLD or len(spec.silos) > MOST_MASKED,
     f"size(self.silos) > 0 && size(self.silos) < {LEAST_THRESHOLD} || size(self.silos) > {MOST_MASKED}",
 )
-_OPTIONAL_AS_IS = [name for name, rule in rules.STRATEGIES.items() if "rounds.partialUpdates" not in rule.forces]
+_OPTIONAL_AS_IS = [name for name, it in rules.STRATEGIES.items() if "rounds.partialUpdates" not in it.forces]
 _PARTIAL = Setting(
     "partial work",
     lambda spec: (

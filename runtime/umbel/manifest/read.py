@@ -61,7 +61,7 @@ def document(path: Path) -> Any:
 
 
 def _plain(value: Any, location: tuple[str | int, ...], faults: list[Fault], seen: dict[int, Any]) -> Any:
-    """Convert a YAML value to what JSON can express: string keys, lists, and whole floats as integers.
+    """Convert a YAML value to what JSON can express: string keys, lists, and floats like 3.0 as integers.
 
     Everything else is added to ``faults``. ``seen`` has the containers that were converted already. So an alias is
     converted once, and one that contains itself is found.

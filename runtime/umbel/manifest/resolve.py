@@ -80,8 +80,8 @@ def _everybody(spec: Spec) -> float | None:
 
 
 def _partial_updates(spec: Spec) -> str | None:
-    rule, path = rules.rule(spec.strategy.name), "rounds.partialUpdates"
-    if spec.privacy.secure_aggregation == "Everyone" and not (rule and path in rule.forces):
+    strategy, path = rules.STRATEGIES.get(spec.strategy.name), "rounds.partialUpdates"
+    if spec.privacy.secure_aggregation == "Everyone" and not (strategy and path in strategy.forces):
         return None if spec.app.program else "Refuse"
     return _default(spec.strategy.name, path)
 
@@ -99,5 +99,5 @@ def _strategy(spec: Spec) -> Strategy:
 
 def _default(name: str, path: str) -> str:
     """Returns the default of the field at ``path`` below spec under this strategy."""
-    rule = rules.rule(name)
-    return rule.default(path) if rule else rules.USUAL[path]
+    strategy = rules.STRATEGIES.get(name)
+    return strategy.default(path) if strategy else rules.USUAL[path]

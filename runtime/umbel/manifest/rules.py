@@ -31,19 +31,19 @@ class Bound:
 @dataclass(frozen=True, slots=True)
 class Parameter:
     """A parameter of a strategy. ``default``: None if it must be given. ``above``: ``low`` itself is not allowed.
-    ``below``: ``high`` itself is not allowed. ``whole``: only whole numbers are."""
+    ``below``: ``high`` itself is not allowed. ``integer``: only integers are."""
 
     default: float | None
     low: float
     high: float
     above: bool = False
     below: bool = False
-    whole: bool = False
+    integer: bool = False
 
     def bounds(self) -> Iterator[Bound]:
         low, high = float(self.low), float(self.high)
         least, most = shown(low), shown(high)
-        if self.whole:
+        if self.integer:
             yield Bound(lambda x: x == int(x), "double(int({0})) == {0}", "is not an integer", "use an integer")
         if self.above:
             yield Bound(lambda x: x > low, f"{{0}} > {low}", f"is not more than {least}", f"use more than {least}")
@@ -92,9 +92,9 @@ _ADAPTIVE = {
     "beta1": _decay(0.9),
     "beta2": _decay(0.99),
     "tau": Parameter(0.001, 0, 1, above=True),
-    "biasCorrection": Parameter(0.0, 0, 1, whole=True),
+    "biasCorrection": Parameter(0.0, 0, 1, integer=True),
 }
-_FAULTY = Parameter(None, 0, 10**6, whole=True)
+_FAULTY = Parameter(None, 0, 10**6, integer=True)
 _UNIFORM = {"strategy.weighting": "Uniform"}
 _AS_IS = {"rounds.partialUpdates": "AsIs"}
 TRIM = Parameter(0.1, 0, 0.5, below=True)
@@ -154,7 +154,7 @@ STRATEGIES: Mapping[str, Rule] = MappingProxyType(
         ),
         "MultiKrum": Rule(
             "Byzantine-robust: the mean of the updates that are closest to the others (Blanchard 2017).",
-            {**_SERVER, "faulty": _FAULTY, "kept": Parameter(None, 1, 10**6, whole=True)},
+            {**_SERVER, "faulty": _FAULTY, "kept": Parameter(None, 1, 10**6, integer=True)},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.NEIGHBOURS),
         ),
@@ -200,11 +200,6 @@ CHOICES = {
     "strategy.weighting": ("Examples", "Uniform"),
 }
 USUAL = {path: values[0] for path, values in CHOICES.items()}
-
-
-def rule(name: str) -> Rule | None:
-    """Returns a built-in strategy; None for a user's class, which defines its own parameters."""
-    return STRATEGIES.get(name)
 
 
 def has(name: str, trait: Trait) -> bool:
@@ -273,7 +268,7 @@ def check_parameters(name: str, given: Mapping[str, float]) -> Iterator[Fault]:
 
 def complete(name: str, given: Mapping[str, float]) -> dict[str, float]:
     """Returns ``given`` with the defaults of a strategy of this file filled in."""
-    found = rule(name)
+    found = STRATEGIES.get(name)
     if found is None:
         return dict(given)
     defaults = {key: p.default for key, p in found.parameters.items() if p.default is not None}

@@ -111,7 +111,7 @@ def _not_text(value: Any) -> Words:
     return f"{shown(value)} is {kind(value)}", "put it in quotes"
 
 
-def _not_whole(value: Any) -> Words:
+def _not_integer(value: Any) -> Words:
     return f"{shown(value)} is {_plain_kind(value)}", "write an integer, without quotes or fraction"
 
 
@@ -133,8 +133,8 @@ def _not_list(value: Any) -> Words:
 
 WRONG_TYPE: dict[str, Callable[[Any], Words]] = {
     "string_type": _not_text,
-    "int_type": _not_whole,
-    "int_parsing_size": _not_whole,
+    "int_type": _not_integer,
+    "int_parsing_size": _not_integer,
     "float_type": _not_number,
     "finite_number": lambda value: (f"{value} is not finite", "use a finite number"),
     "bool_type": lambda value: (f"{shown(value)} is {kind(value)}", "write true or false"),

@@ -34,12 +34,12 @@ def verify(key: Any, signature: bytes, statement: bytes) -> bool:
 
 @dataclass(frozen=True)
 class Identity:
-    """``authorities``: the CAs that this silo trusts. ``now``: the time at which certificates have to be valid."""
+    """``trusted_cas``: the CAs that this silo trusts. ``now``: the time at which certificates have to be valid."""
 
     approved: PrivacyFile
     key: ec.EllipticCurvePrivateKey
     certificate: x509.Certificate
-    authorities: list[x509.Certificate]
+    trusted_cas: list[x509.Certificate]
     now: datetime.datetime
 
     @classmethod
@@ -47,12 +47,12 @@ class Identity:
         """Takes the contents of the PEM files. Raises Objection."""
         try:
             private, own = serialization.load_pem_private_key(key, None), x509.load_pem_x509_certificate(certificate)
-            authorities = x509.load_pem_x509_certificates(bundle)
+            trusted_cas = x509.load_pem_x509_certificates(bundle)
         except ValueError as error:
             raise Objection(f"this silo's key or certificate cannot be read ({error})") from None
         if not isinstance(private, ec.EllipticCurvePrivateKey) or private.public_key() != own.public_key():
             raise Objection("this silo's key is not the ECDSA key of its certificate")
-        return cls(approved, private, own, authorities, datetime.datetime.fromtimestamp(now, datetime.UTC))
+        return cls(approved, private, own, trusted_cas, datetime.datetime.fromtimestamp(now, datetime.UTC))
 
     def sign(self, statement: bytes) -> bytes:
         return self.key.sign(statement, ECDSA)
@@ -83,7 +83,7 @@ class Identity:
         own = _uris(self.certificate)
         named = bool(own) and _uris(certificate) == [f"{own[0].rpartition('/')[0]}/{peer}"]
         valid = certificate.not_valid_before_utc <= self.now <= certificate.not_valid_after_utc
-        return named and valid and any(pki.issued_by(certificate, it) for it in self.authorities)
+        return named and valid and any(pki.issued_by(certificate, it) for it in self.trusted_cas)
 
 
 def _uris(certificate: x509.Certificate) -> list[str]:

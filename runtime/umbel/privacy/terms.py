@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from umbel.manifest.merging import laid_over
+from umbel.manifest.merging import merge
 from umbel.privacy.budget import Allowance, Plan, epsilon_at, gaussian_epsilon
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ class JobTerms:
             raise ValueError(f"these are not the terms of a job ({error})") from None
 
     def config_of(self, silo: str) -> dict[str, Any]:
-        return laid_over(self.config, self.silos.get(silo, {}))
+        return merge(self.config, self.silos.get(silo, {}))
 
     @property
     def ranges(self) -> dict[str, tuple[float, float]]:

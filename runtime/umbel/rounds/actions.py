@@ -72,13 +72,13 @@ class SendCancel:
 
 @value
 class EndSession:
-    """``reason``: a name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK. ``away``: the seconds
-    after which the member is to come back; 0: at any time."""
+    """``reason``: a name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK. ``retry_after``: the
+    seconds after which the member is to come back; 0: at any time."""
 
     silo: str
     session: int
     reason: str
-    away: float = 0.0
+    retry_after: float = 0.0
 
 
 @value

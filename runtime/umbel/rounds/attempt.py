@@ -182,17 +182,17 @@ class Attempt(Task):
         return None
 
     def failed_by_ineligibility(self, terms: Terms, *, deadline: bool, connected: Callable[[str], bool]) -> bool:
-        """Whether the quorum was missed only because silos' own rules kept them away, so that the job is not at fault.
+        """Whether the quorum was missed only because silos were not eligible, so that the job is not at fault.
 
         ``deadline``: the time was up, so that members that are still training came too late.
         """
-        kept_away = [
+        ineligible = [
             it for it in self.cohort.values() if it.progress is MemberProgress.DECLINED and it.reason == NOT_ELIGIBLE
         ]
         coming = [] if deadline else [it for silo, it in self.training.items() if connected(silo)]
-        members = self.accepted + len(kept_away) + len(coming)
-        examples = self.accepted_examples + sum(it.examples for it in (*kept_away, *coming))
-        return bool(kept_away) and members >= self.quorum and examples >= terms.min_examples
+        members = self.accepted + len(ineligible) + len(coming)
+        examples = self.accepted_examples + sum(it.examples for it in (*ineligible, *coming))
+        return bool(ineligible) and members >= self.quorum and examples >= terms.min_examples
 
     def failed_by_budgets(self) -> bool:
         """Whether so many silos have spent their privacy budget that the others cannot make up the quorum."""

@@ -22,7 +22,7 @@ TOLD_AT_ONCE = (reasons.QUORUM_NOT_ELIGIBLE, reasons.TOO_FEW_EXAMPLES)
 # At first the clients may still be importing their libraries.
 TOLD_LATER = (reasons.QUORUM_NOT_CONNECTED, reasons.WAITING_FOR_MEMBERS)
 LATER_SECONDS = 20.0
-BELOW_A_FLOOR = ("below_min_cohort", "below_min_examples")  # the server's reasons to withhold a metric
+BELOW_THRESHOLD = ("below_min_cohort", "below_min_examples")  # the server's reasons to withhold a metric
 
 
 class SiloNotices:
@@ -91,9 +91,9 @@ class AdvisingPresenter:
 
     def _missing(self, status: Status) -> Iterator[str]:
         for record in self._rounds.new(status):
-            if any(record.withheld.get(reason) for reason in BELOW_A_FLOOR) and self._is_new("withheld"):
-                floors = f"{self._privacy.min_cohort} silos with {self._privacy.min_examples} examples"
-                yield f"a metric is not shown unless at least {floors} have reported it (spec.privacy)"
+            if any(record.withheld.get(reason) for reason in BELOW_THRESHOLD) and self._is_new("withheld"):
+                least = f"{self._privacy.min_cohort} silos with {self._privacy.min_examples} examples"
+                yield f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
 
     def _waits_long(self, status: Status) -> bool:
         if status.phase != "Gathering" or status.reason not in (*TOLD_AT_ONCE, *TOLD_LATER):

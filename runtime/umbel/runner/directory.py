@@ -139,7 +139,7 @@ class RunDirectory:
         return self.path / energy.FILE
 
     @property
-    def authority(self) -> Path:
+    def ca(self) -> Path:
         return self.path / "ca"
 
     @property

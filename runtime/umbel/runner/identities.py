@@ -12,7 +12,7 @@ from umbel.wire.credentials import Credentials
 
 @dataclass(frozen=True, slots=True)
 class Identities:
-    """The certificates of one run. Their authority is used for this run only."""
+    """The certificates of one run. Their CA is used for this run only."""
 
     run: RunDirectory
     namespace: str
@@ -34,13 +34,13 @@ class Identities:
 
     def issue(self) -> float:
         """Issue all certificates. Returns the Unix time at which they must be renewed."""
-        directory = self.run.authority
+        directory = self.run.ca
         # If a run was killed between writing the two files, there is only one, and no certificate yet.
         known = (directory / "ca.key").exists() and (directory / "ca.crt").exists()
-        authority = pki.Authority.load(directory) if known else pki.Authority.create(directory)
+        ca = pki.Authority.load(directory) if known else pki.Authority.create(directory)
         server = pki.server_id(pki.TRUST_DOMAIN, self.namespace, self.job)
-        authority.issue(self.run.server_tls, server, [self.server_name])
+        ca.issue(self.run.server_tls, server, [self.server_name])
         for silo in self.silos:
-            authority.issue(self.run.silo(silo) / "tls", pki.silo_id(pki.TRUST_DOMAIN, silo))
-        observer = authority.issue(self.run.observer, self.observer)
+            ca.issue(self.run.silo(silo) / "tls", pki.silo_id(pki.TRUST_DOMAIN, silo))
+        observer = ca.issue(self.run.observer, self.observer)
         return pki.renew_at(observer.certificate)

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from umbel.errors import UmbelError
 from umbel.sdk.pooled import Pooled
 
-EXACT = 2**53  # whole numbers below it are the same as floats
+EXACT = 2**53  # integers below it are the same as floats
 PREFIXES = {  # that frameworks put before the names of metrics, by the client's method
     "fit": ("train_", "train/"),
     "evaluate": tuple(f"{word}{joint}" for word in ("eval", "val", "valid", "validation", "test") for joint in "_/"),

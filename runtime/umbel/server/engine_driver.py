@@ -180,7 +180,7 @@ class EngineDriver:
             case do.SendCancel():
                 self._sessions.send(action.session, messages.cancel(action))
             case do.EndSession():
-                self._sessions.end(action.session, messages.refused(action.reason, action.away))
+                self._sessions.end(action.session, messages.refused(action.reason, action.retry_after))
             case do.OpenRound():
                 self._prepared = self._submitted
                 self._publication.training_opened()

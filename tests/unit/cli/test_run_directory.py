@@ -72,10 +72,10 @@ def test_everybody_gets_an_identity_and_a_resumed_run_new_certificates(tmp_path:
     files = [run.server_tls, run.silo("a") / "tls", run.silo("b") / "tls", run.observer]
     before = [(d / "tls.crt").read_bytes() for d in files]
     assert due == pki.renew_at(run.observer / "tls.crt")
-    authority = (run.authority / "ca.crt").read_bytes()
+    authority = (run.ca / "ca.crt").read_bytes()
     identities.issue()
     assert all((d / "tls.crt").read_bytes() != old for d, old in zip(files, before, strict=True))
-    assert (run.authority / "ca.crt").read_bytes() == authority
+    assert (run.ca / "ca.crt").read_bytes() == authority
 
 
 @pytest.mark.parametrize("left", ["ca.key", "ca.crt"])
@@ -83,6 +83,6 @@ def test_a_run_killed_while_its_authority_was_made_is_resumed(tmp_path: Path, ma
     run = RunDirectory.create(tmp_path / "run", manifest, {})
     identities = Identities(run, "default", "ct", ["a"])
     identities.issue()
-    (run.authority / {"ca.key": "ca.crt", "ca.crt": "ca.key"}[left]).unlink()
+    (run.ca / {"ca.key": "ca.crt", "ca.crt": "ca.key"}[left]).unlink()
     identities.issue()
-    assert pki.Authority.load(run.authority)
+    assert pki.Authority.load(run.ca)

@@ -8,7 +8,7 @@ import pytest
 
 from umbel import Context
 from umbel.job import FederatedJob, JobError, mutable_while_running, parse, resolve
-from umbel.manifest.merging import laid_over
+from umbel.manifest.merging import merge
 from umbel.simulation.settings import prepare
 
 COMMON = {"optimizer": {"name": "sgd", "rate": 0.1, "betas": [0.9, 0.99]}, "layers": [64, 32], "epochs": 2}
@@ -40,7 +40,7 @@ def job(common: Any, **own: Any) -> FederatedJob:
     ],
 )
 def test_mappings_are_merged_and_other_values_are_replaced(own: dict[str, Any], merged: dict[str, Any]) -> None:
-    assert laid_over(COMMON, own) == merged
+    assert merge(COMMON, own) == merged
     settings = job(COMMON, b=own).spec.settings()
     assert (settings.of("a"), settings.of("b"), settings.of("c")) == (COMMON, merged, COMMON)
 

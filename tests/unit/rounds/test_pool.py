@@ -28,7 +28,7 @@ def phones(*numbers: int) -> list[str]:
 
 
 def sent_away(actions: list[do.Action]) -> dict[str, float]:
-    return {end.silo: end.away for end in of(actions, do.EndSession) if end.reason == "COME_BACK"}
+    return {end.silo: end.retry_after for end in of(actions, do.EndSession) if end.reason == "COME_BACK"}
 
 
 def test_a_round_takes_as_many_devices_as_it_wants_of_those_that_are_there() -> None:

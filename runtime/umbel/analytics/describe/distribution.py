@@ -39,7 +39,7 @@ class Distribution:
                 yield from (edge for edge in edges if low < edge < high)
 
     def _with_following(self, edges: Sequence[float]) -> list[float]:
-        """A bin of one step of the grid finds a value that many rows share, like a whole number, at once."""
+        """A bin of one step of the grid finds a value that many rows share, like an integer, at once."""
         return [it for edge in edges for it in (edge, following(edge, self._digits))]
 
     def _bins(self, percent: float) -> tuple[int, int]:

@@ -111,7 +111,7 @@ class Leader:
     def stop(self, call: int) -> None:
         self._stopped = max(self._stopped, call)
         if self._running == call:
-            self._start(self._stop_together())
+            self._start(self._stop_all_ranks())
 
     def drop(self, call: int) -> None:
         self._process.drop(call)
@@ -141,7 +141,7 @@ class Leader:
                 await asyncio.gather(*(peer.ask(request, keep, buffers) for peer in self._peers.values()))
                 self._running = request.get("call", 0)
                 if self._running and self._stopped >= self._running:
-                    self._start(self._stop_together())
+                    self._start(self._stop_all_ranks())
                 answer = await self._ask_own_process(request, keep)
                 faults = await self._faults()
             except ChannelError as error:
@@ -190,7 +190,7 @@ class Leader:
 
     # ---- stopping together
 
-    async def _stop_together(self) -> None:
+    async def _stop_all_ranks(self) -> None:
         """Makes all ranks stop at the same point: the furthest that any rank has reached."""
         if self._points.decided:
             return
@@ -206,7 +206,7 @@ class Leader:
         if self._giving_up is not None:
             return
         log.error("%s; the others are told to stop", reason)
-        self._start(self._stop_together())
+        self._start(self._stop_all_ranks())
         self._giving_up = asyncio.get_running_loop().call_later(self._patience, self._give_up, reason)
 
     def _give_up(self, reason: str) -> None:

@@ -13,7 +13,7 @@ from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind
 from umbel.manifest.fields.scalars import ShortKey
-from umbel.manifest.merging import laid_over
+from umbel.manifest.merging import merge
 
 MAX_ENTRIES = 64
 MAX_TEXT = 4096
@@ -67,7 +67,7 @@ class Settings:
     own: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
 
     def of(self, silo: str) -> dict[str, Any]:
-        return laid_over(self.common, self.own.get(silo, {}))
+        return merge(self.common, self.own.get(silo, {}))
 
 
 def size_of(settings: Mapping[str, Any]) -> int:

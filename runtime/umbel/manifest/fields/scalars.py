@@ -78,12 +78,12 @@ MAX_URI = 1024
 Uri = Annotated[str, Field(strict=True, max_length=MAX_URI, pattern=URI)]
 
 
-def _whole_quantity(value: Any) -> Any:
-    """Accepts whole numbers of 64 bits as quantities. As in the Kubernetes API, a fraction needs quotes."""
+def _integer_quantity(value: Any) -> Any:
+    """Accepts integers of 64 bits as quantities. As in the Kubernetes API, a fraction needs quotes."""
     return str(value) if isinstance(value, int) and not isinstance(value, bool) and value < 2**63 else value
 
 
-Quantity = Annotated[str, Field(strict=True, max_length=32, pattern=QUANTITY), BeforeValidator(_whole_quantity)]
+Quantity = Annotated[str, Field(strict=True, max_length=32, pattern=QUANTITY), BeforeValidator(_integer_quantity)]
 
 
 class Part(BaseModel):

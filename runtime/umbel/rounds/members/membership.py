@@ -18,7 +18,7 @@ GONE_AFTER = 15.0  # seconds
 
 @dataclass(slots=True)
 class ConnectedMember:
-    """``eligible`` is False after the silo's own rules kept it away. It gets no task until it declares again."""
+    """``eligible`` is False after the silo has declined as not eligible. It gets no task until it declares again."""
 
     number: int
     examples: int

@@ -46,9 +46,9 @@ class Presence:
     def selected(self, clients: Iterable[int]) -> None:
         if self._rest > 0.0:
             for client in clients:
-                self.away(client, self._rest)
+                self.rest(client, self._rest)
 
-    def away(self, client: int, seconds: float) -> None:
+    def rest(self, client: int, seconds: float) -> None:
         self._resting.add(client)
         heapq.heappush(self._rested, (self.clock() + seconds, client))
 

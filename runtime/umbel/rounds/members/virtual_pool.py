@@ -73,4 +73,4 @@ class VirtualPool(PoolMembership):
         """Takes what the pool has told the devices that it sent away."""
         for told in self.take_dismissed():
             if heeded:
-                self._presence.away(self._numbers[told.silo], told.away)
+                self._presence.rest(self._numbers[told.silo], told.retry_after)
