@@ -246,8 +246,7 @@ class Federation:
             curvatures = q * losses ** (q - 1) * (gradients**2).sum(axis=1) + losses**q / problem.RATE
             return -self.eta * (losses**q @ gradients) / curvatures.sum()
         if self.name == "FedDyn":
-            self.first = self.first - p["alpha"] * self.eta * updates.sum(axis=0) / len(self.silos)
-            return self.eta * mean - self.first / p["alpha"]
+            return self.eta * mean - sum(silo.control for silo in self.silos.values()) / len(self.silos) / p["alpha"]
         return self.eta * mean
 
     def evaluate(self, answers):

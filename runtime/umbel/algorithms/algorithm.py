@@ -7,6 +7,7 @@ arrays have one row for each client: a real silo has one row, and a simulation m
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
@@ -89,6 +90,7 @@ class Algorithm(FedAvg):
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)
         self.kept: dict[str, Any] = {}
+        self._first: dict[str, Any] | None = None  # what a subclass's constructor has left in ``kept``
         self._change: Floats = np.zeros(0)
 
     # ---- in the silo
@@ -126,4 +128,6 @@ class Algorithm(FedAvg):
         return {name: np.asarray(value) for name, value in self.kept.items()}
 
     def restore(self, state: Mapping[str, NDArray[Any]]) -> None:
-        self.kept = {name: np.array(array) for name, array in state.items()}
+        if self._first is None:  # it is called before the first round too
+            self._first = self.kept
+        self.kept = deepcopy(self._first) | {name: np.array(array) for name, array in state.items()}

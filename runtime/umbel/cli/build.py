@@ -8,7 +8,7 @@ import click
 
 from umbel import files
 from umbel.errors import CliError
-from umbel.images import check, pinning, recipe
+from umbel.images import check, credentials, pinning, recipe
 from umbel.images.builder import PROGRAMS, REFERENCE, Builder
 from umbel.job import load
 
@@ -50,6 +50,8 @@ def build_command(
     default = recipe.default_base(containerfile, reference["repository"])
     if default and not (base or push):
         raise CliError(f"{containerfile}: needs Umbel's client image; name it with --base, or give --push")
+    if recipe.copies_everything(containerfile):
+        credentials.refuse_in(manifest.parent)
     builder.build(image, containerfile, manifest.parent, {"BASE": base or default, "UMBEL_APP": check.app_of(job)})
     if not no_check:
         measured = check.try_initial(builder, image, job)

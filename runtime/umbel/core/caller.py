@@ -200,7 +200,7 @@ class Caller(ABC):
         if (examples := reported_metrics.as_count(found.num_examples) or 0) < 1:
             raise ReturnError(f"`evaluate` counted {found.num_examples!r} examples; 1 or more make an evaluation")
         metrics = self.measured(work.silos[place], "evaluate", found.metrics)
-        if self.job.noise is not None:
+        if self.job.noise is not None and not work.central:
             measured, metrics = (
                 metrics,
                 example_privacy.noised(self.job, examples, metrics, work.round, work.silos[place]),

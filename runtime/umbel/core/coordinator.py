@@ -219,7 +219,9 @@ class Coordinator:
 
     def _advance(self, population: int, in_use: set[int]) -> RoundResult:
         result = self.model.advance(population, in_use)
-        self.model.arrays()  # if the strategy's `state` raises, it does so here, and not in the host
+        fault = self.model.unstorable()  # if the strategy's `state` raises, it does so here, and not in the host
+        if fault and not self.model.simulated:
+            raise StrategyError(fault)
         return result
 
     async def _undo(self, action: do.Commit, reason: str) -> None:

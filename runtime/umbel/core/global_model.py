@@ -27,7 +27,7 @@ from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds.events import UpdateArrived
 from umbel.tensors.difference import segments
-from umbel.tensors.layout import HALVES, Array, Layout, is_float
+from umbel.tensors.layout import DTYPES, HALVES, Array, Layout, is_float
 
 MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights that have a float32 master
 
@@ -65,7 +65,7 @@ class GlobalModel:
         *,
         simulated: bool = False,
     ) -> None:
-        self.strategy = strategy_of(job)
+        self.strategy, self.simulated = strategy_of(job), simulated
         protection.check(job, self.strategy, down)
         self.masked = job.spec.privacy.secure_aggregation is not None and not simulated
         self.noise = Noise(terms, job.spec.seed if simulated else None) if (terms := noise_of(job)) else None
@@ -101,6 +101,13 @@ class GlobalModel:
     def arrays(self) -> dict[str, Array]:
         """Returns what a checkpoint holds beside the model. These are no copies."""
         return {**self.strategy.state(), **{MASTER + dtype: master for dtype, master in self._masters.items()}}
+
+    def unstorable(self) -> str:
+        """Returns why a checkpoint could not hold the strategy's state; empty if it can."""
+        for name, array in self.strategy.state().items():
+            if (dtype := np.asarray(array).dtype.name) not in (*DTYPES, "uint64"):
+                return f"a checkpoint cannot hold {name!r}, of dtype {dtype}; keep only numbers and arrays of them"
+        return ""
 
     def restore(self, model: Bytes, arrays: Mapping[str, Array]) -> None:
         if not np.may_share_memory(model, self.model):

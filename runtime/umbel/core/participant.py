@@ -49,6 +49,8 @@ class Participant:
         return SiloHalf(algorithm, self.caller, self._difference, work).train(replies)
 
     def evaluate(self, work: Work) -> list[Measurement | str]:
+        if work.central:
+            return self.caller.evaluate(replace(work, model=self._job.query.model_in(work.model)))
         return self.caller.evaluate(self.own_models(work))
 
     def own_models(self, work: Work) -> Work:

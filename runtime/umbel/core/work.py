@@ -68,6 +68,7 @@ class Work:
     """``model``: the server's broadcast of ``version``, or one model for each client. ``shares``: the part of its
     training for which a virtual client has time, up to 1. ``parameters``: those of the strategy. ``states``: empty if
     no client keeps anything. ``training_loss``: measure the received model first. ``buffer_values``: see `Difference`.
+    ``central``: the data are a simulation's test set, which belongs to no client.
 
     The participant sets the rest for one call of `fit`: the fields of `GradientTerms` in the model's layout, and
     whether the trained model is a ``personal`` one, for which the time may be up already. ``after_step`` gets a
@@ -83,6 +84,7 @@ class Work:
     states: Sequence[State] = ()
     training_loss: bool = False
     buffer_values: bool = True
+    central: bool = False
     anchor: Bytes | None = None
     correction: Bytes | None = None
     plain_rate: float | None = None

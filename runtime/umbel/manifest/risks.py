@@ -15,6 +15,7 @@ from umbel.manifest.fields.whole import FederatedJob, Spec
 from umbel.manifest.traits import Trait
 
 CONDITION = "SettingsAtRisk"
+RATE_KEYS = ("learningRate", "learning_rate", "learning-rate", "lr")  # the usual names in a config
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +31,19 @@ class Risk:
 
 def risks(job: FederatedJob) -> list[Risk]:
     """Returns the risks of a resolved job, in the order of the manifest."""
-    finders = (_app, _model, _trim, _compression, _keep, _rounds, _evaluation, _plateau, _privacy, _deadline)
+    finders = (
+        _app,
+        _model,
+        _client_rate,
+        _trim,
+        _compression,
+        _keep,
+        _rounds,
+        _evaluation,
+        _plateau,
+        _privacy,
+        _deadline,
+    )
     if job.spec.app.program:
         return [risk for find in (_app, _model, _privacy) for risk in find(job.spec)]
     return [risk for find in finders for risk in find(job.spec)]
@@ -38,7 +51,7 @@ def risks(job: FederatedJob) -> list[Risk]:
 
 def ineffective(job: FederatedJob) -> list[Risk]:
     """Returns the risks of settings that do not do what they seem to. Every run shows these at its start."""
-    return [risk for find in (_trim, _compression, _keep) for risk in find(job.spec)]
+    return [risk for find in (_client_rate, _trim, _compression, _keep) for risk in find(job.spec)]
 
 
 def _app(spec: Spec) -> Iterator[Risk]:
@@ -51,6 +64,14 @@ def _model(spec: Spec) -> Iterator[Risk]:
         yield Risk(
             "spec.model.retain", "false, and spec.model.output.uri is empty: the final model is deleted with the job"
         )
+
+
+def _client_rate(spec: Spec) -> Iterator[Risk]:
+    assumed = spec.strategy.parameters.get("clientLearningRate")
+    for key, used in spec.app.config.items() if assumed else ():
+        if key in RATE_KEYS and isinstance(used, float | int) and used != assumed:
+            fault = f"is {assumed:g}, but spec.app.config.{key} is {used:g}"
+            yield Risk("spec.strategy.parameters.clientLearningRate", f"{fault}; give the rate that the clients use")
 
 
 def _trim(spec: Spec) -> Iterator[Risk]:

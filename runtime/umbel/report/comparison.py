@@ -102,6 +102,7 @@ def caveats(variants: Sequence[Variant]) -> list[str]:
     found = {
         f"not evaluated on the same clients as {first.name}": [v for v in variants if v.evaluators != first.evaluators],
         "some clients did not evaluate the final model": [v for v in variants if any(map(_is_incomplete, v.runs))],
+        "the loss of some clients is not finite and left out": [v for v in variants if any(map(_lacks_losses, v.runs))],
     }
     return [
         f"{', '.join(it.name for it in those)}: {why}, so the metrics may not be comparable."
@@ -112,6 +113,11 @@ def caveats(variants: Sequence[Variant]) -> list[str]:
 
 def _is_incomplete(run: ComparedRun) -> bool:
     return bool(run.records and run.records[-1].evaluate and run.records[-1].evaluation.get("missing"))
+
+
+def _lacks_losses(run: ComparedRun) -> bool:
+    last = run.records[-1] if run.records else None
+    return bool(last and last.spread.get("loss", {}).get("clients", math.inf) < last.evaluation.get("silos", 0))
 
 
 def numbers(variants: Sequence[Variant], target: Target | None, run: ComparedRun) -> dict[str, float | None]:

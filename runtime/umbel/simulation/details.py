@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
@@ -29,17 +30,25 @@ def details(simulator: Simulator | Baseline, record: RoundRecord, complain: Call
 
 
 def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> dict[str, Any]:
-    releaser = Releaser({metric.name: metric.range for metric in simulator.clients.plan.job.spec.metrics}, PUBLIC)
-    sums, examples = releaser.reducer(), 0
+    """Each model is measured alone. The local baseline has one for each client, and gets their mean."""
+    ranges = {metric.name: metric.range for metric in simulator.clients.plan.job.spec.metrics}
+    values: dict[str, list[float]] = defaultdict(list)
+    examples = 0
     for _, (answer,) in simulator.clients.evaluate_each(simulator.tests()):
         if isinstance(answer, str):
             complain(f"{TEST}: {answer}")
             continue
         for remark in answer.remarks:
             complain(remark)
-        sums.add(answer.examples, answer.metrics)
-        examples = answer.examples
-    released = releaser.release("evaluate", 0, sums)
-    for name in released.clipped:
-        complain(f"{TEST}: {name} is outside its range in spec.metrics, and counts as the nearest end")
-    return {"test": released.values, "testExamples": examples}
+        releaser = Releaser(ranges, PUBLIC)
+        sums, examples = releaser.reducer(), answer.examples
+        sums.add(examples, answer.metrics)
+        released = releaser.release("evaluate", 0, sums)
+        for name in released.clipped:
+            complain(f"{TEST}: {name} is outside its range in spec.metrics, and counts as the nearest end")
+        for name, value in released.values.items():
+            values[name].append(value)
+    return {
+        "test": {name: sum(it / len(each) for it in each) for name, each in values.items()},
+        "testExamples": examples,
+    }

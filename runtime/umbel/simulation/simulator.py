@@ -242,7 +242,8 @@ class Simulator:
 
     def tests(self) -> Iterator[Work]:
         """Yields the work of evaluating the newest model on the central test set."""
-        yield Work(self._received, self.version, self.version, [TEST], (), self._server.strategy.parameters)
+        parameters = self._server.strategy.parameters
+        yield Work(self._received, self.version, self.version, [TEST], (), parameters, central=True)
 
     # ---- the host
 
@@ -287,6 +288,8 @@ class Simulator:
     # ---- the storage
 
     async def checkpoint(self, round: int, state: Saved) -> bool:
+        if fault := self._server.unstorable():
+            self._complain(f"spec.strategy.name: a real run would fail, since {fault}")
         self._store.commit()
         self.model[:] = self._server.model
         self.version, self._received = round, self._network.broadcast()

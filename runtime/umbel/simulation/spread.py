@@ -28,19 +28,20 @@ def spreads(
 
 
 def _spread(metric: Metric, measured: Sequence[float]) -> dict[str, float]:
-    """All clients weigh the same. Values are clipped and left out as for the mean. A tenth is rounded up."""
-    values = np.sort(np.clip(measured, *metric.range))
-    values = values[np.isfinite(values)]
+    """All clients weigh the same. Values are clipped and left out as for the mean. A tenth is rounded up, and
+    has no number if one of its values is infinite."""
+    ranked = np.sort(np.clip(measured, *metric.range))
+    ranked, values = ranked[~np.isnan(ranked)], ranked[np.isfinite(ranked)]
     if not len(values):  # a metric of the pooled data may be undefined on every single client
         return {"clients": 0}
-    tenth = math.ceil(len(values) / TEN)
+    tenth = math.ceil(len(ranked) / TEN)
     with np.errstate(all="ignore"):  # the losses of a diverged model may overflow
         found = {
             "mean": values.mean(),
             "std": values.std(),
             "median": np.median(values),
-            "lowestTenth": values[:tenth].mean(),
-            "highestTenth": values[-tenth:].mean(),
+            "lowestTenth": ranked[:tenth].mean(),
+            "highestTenth": ranked[-tenth:].mean(),
         }
     if metric.direction:
         found["worstTenth"] = found["lowestTenth" if metric.direction > 0 else "highestTenth"]

@@ -13,7 +13,9 @@ from umbel.errors import CliError
 from umbel.images import check, pinning, probe, recipe, requirements
 from umbel.images.probe import Measured
 from umbel.job import load
+from umbel.wire import pki
 from umbel_operator.hub.manifests.pod import DEFAULT_RESOURCES
+from umbel_operator.joining import BUNDLE_KIND
 
 DIGEST = "sha256:" + "ab" * 32
 # A stand-in for Docker, whose engine does not run where the tests do.
@@ -125,3 +127,30 @@ def test_the_image_of_a_program_is_checked_by_importing_it(
     assert probe.main(app) == 0
     assert probe.main(app.replace(":program", ":missing")) == 2
     assert "umbel: spec.app.program" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("text", "kind"),
+    [
+        (pki.Authority, "a private key"),
+        ('{"kind":"HubBackup","authority":{}}', "a backup of a hub"),
+        (f"kind: {BUNDLE_KIND}\nsilo: a\n", "an invitation of a silo"),
+        ("apiVersion: v1\nkind: Config\nusers:\n- name: a\n  user:\n    token: abc\n", "a kubeconfig"),
+    ],
+)
+def test_credentials_stay_out_of_the_image(
+    job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], text: object, kind: str
+) -> None:
+    install_docker(tmp_path, DOCKER)
+    if not isinstance(text, str):
+        pki.Authority.create(tmp_path / "ca")
+        text = "".join(path.read_text() for path in sorted((tmp_path / "ca").iterdir()))
+    for name in ("admin/left", "admin/.hidden", "runs/a/left"):
+        (job.parent / name).parent.mkdir(parents=True, exist_ok=True)
+        (job.parent / name).write_text(text)
+    assert run(["build", str(job), "--base", "base"]) == 2
+    assert f"{job.parent}: admin/left is {kind}, and every silo" in capsys.readouterr().err
+    assert "build" not in (tmp_path / "docker.log").read_text()
+    with job.with_name(".dockerignore").open("a") as ignored:
+        ignored.write("/admin/\n")
+    assert run(["build", str(job), "--base", "base"]) == 0

@@ -138,3 +138,26 @@ def test_an_exception_in_initial_names_its_place(tmp_path):
 def test_a_wrong_class_is_explained(tmp_path, body, base, said):
     with pytest.raises(umbel.UmbelError, match=said):
         simulated(tmp_path, body, base)
+
+
+def test_what_a_constructor_keeps_is_there_in_the_first_round(tmp_path):
+    body = """
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.kept["step"] = 10
+    def aggregate(self, total):
+        self.kept["step"] += 1
+        return self.kept["step"]
+    """
+    assert weight(simulated(tmp_path, body, "umbel.Algorithm")) == 11 + 12
+
+
+@pytest.mark.process
+def test_a_state_that_no_checkpoint_can_hold_is_named(tmp_path, capsys):
+    body = "def aggregate(self, total): self.kept['last'] = None; return total.update"
+    job, said = job_with(tmp_path, body, "umbel.Algorithm"), "a checkpoint cannot hold 'last'"
+    umbel.simulate(job, out=tmp_path / "simulated")
+    assert f"a real run would fail, since {said}" in capsys.readouterr().err
+    run = umbel.run(job, out=tmp_path / "real", quiet=True)
+    assert run.reason.startswith("StrategyFailed")
+    assert said in run.reason

@@ -131,6 +131,15 @@ def test_without_a_checkpoint_it_begins_again(tmp_path: Path, capsys: pytest.Cap
     assert "is Complete" in capsys.readouterr().err
 
 
+def test_a_resumption_that_cannot_start_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulation_checkpoints, "EVERY_SECONDS", 3600)
+    run = stopped(job_in(tmp_path), 4)
+    before = [(run / name).read_bytes() for name in FILES]
+    (tmp_path / "steady.py").write_text((tmp_path / "steady.py").read_text().replace("dict(w=np.zeros(1))", "1 / 0"))
+    assert resume(run) == 2
+    assert [(run / name).read_bytes() for name in FILES] == before
+
+
 def test_a_baseline_stays_one(tmp_path: Path) -> None:
     local = umbel.compare(job_in(tmp_path), baselines="local", out=tmp_path / "out", quiet=True).runs[1].path
     before = results(local)

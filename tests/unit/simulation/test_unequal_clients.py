@@ -33,11 +33,13 @@ def test_a_few_silos_have_a_spread_only_on_request(tmp_path: Path) -> None:
     assert simulate(manifest(tmp_path), metricSpread=True).history[-1]["loss worst tenth"] == 3
 
 
-@pytest.mark.parametrize("strategy", ["FedAvg", "Ditto", "APFL"])
+@pytest.mark.parametrize("strategy", ["FedAvg", "Ditto", "APFL", "own:Own"])
 def test_the_central_test_set_measures_the_global_model(tmp_path: Path, strategy: str) -> None:
     fit = "umbel.Update.from_gradients(dict(w=np.full(1, -1.0 * number(ctx))))"
     if strategy == "APFL":
         fit = "ctx.progress(1, 1) or umbel.Update(dict(w=w + number(ctx)))"
+    own = "import umbel\nclass Own(umbel.Algorithm):\n    def personal(self, silo): return silo.get('own')"
+    (tmp_path / "own.py").write_text(own)
     client(tmp_path, fit=fit, metrics="loss=w + number(ctx)")
     run = simulate(manifest(tmp_path, strategy=strategy, rounds=3, evaluation={"everyRounds": 2}), test="held-100")
     assert [row.get("test loss") for row in run.history] == [None, pytest.approx(104), pytest.approx(106)]
@@ -107,3 +109,30 @@ def test_empty_silos_are_left_out_as_long_as_a_quorum_remains(tmp_path: Path) ->
     assert [(row["full"], row["seconds"]) for row in simulate(manifest(tmp_path, silos=4)).history] == [(3, 0)] * 2
     with pytest.raises(CliError, match=r"`num_examples` gave 0 for silo-1, .* too few are left"):
         simulate(manifest(tmp_path, silos=3))
+
+
+def test_an_infinite_loss_does_not_make_a_job_look_fairer(tmp_path: Path) -> None:
+    client(tmp_path, metrics="loss=np.inf if number(ctx) == 4 else number(ctx)")
+    with pytest.warns(UserWarning, match="the loss of some clients is not finite"):
+        found = umbel.compare(manifest(tmp_path, silos=4), metricSpread=True, out=tmp_path / "out")
+    assert found.rows[0].get("loss worst tenth") is None
+
+
+def test_joined_fields_of_a_sweep_move_together(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    client(tmp_path, fit="ctx.progress(1, 1) or umbel.Proximal(parameters, ctx) and umbel.Update(dict(w=w + 1))")
+    job = manifest(
+        tmp_path, config={"lr": 0.1}, strategy={"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.1}}
+    )
+    both = "app.config.lr+strategy.parameters.clientLearningRate"
+    rows = umbel.compare(job, sweep={both: [0.1, 0.5]}, out=tmp_path / "both").rows
+    assert [[row[field] for field in both.split("+")] for row in rows] == [[0.1, 0.1], [0.5, 0.5]]
+    assert "the rate that the clients use" not in capsys.readouterr().err
+    umbel.compare(job, sweep={"app.config.lr": [0.1, 0.5]}, out=tmp_path / "one")
+    assert "clientLearningRate: is 0.1, but spec.app.config.lr is 0.5" in capsys.readouterr().err
+
+
+def test_a_sweep_that_all_silos_override_is_refused(tmp_path: Path) -> None:
+    client(tmp_path)
+    silos = [{"name": name, "dataset": "d-1", "config": {"step": 3}} for name in "abc"]
+    with pytest.raises(CliError, match="step=1 and step=2 are the same simulation"):
+        umbel.compare(manifest(tmp_path, silos=silos), sweep={"app.config.step": [1, 2]}, out=tmp_path / "out")

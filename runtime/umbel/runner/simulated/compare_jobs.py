@@ -122,9 +122,12 @@ def _check_different(variants: Sequence[Prepared]) -> None:
     seen: dict[str, Prepared] = {}
     for variant in variants:
         plan = variant.plans[0]
-        if (first := seen.setdefault(repr((plan.job, plan.settings)), variant)) is not variant:
+        job = plan.job.model_dump(exclude={"spec": {"app": {"config"}}})
+        configs = [plan.config.of(silo) for silo in plan.silos or [""]]
+        if (first := seen.setdefault(repr((job, configs, plan.settings)), variant)) is not variant:
             fault = f"{label(first.point)} and {label(variant.point)} are the same simulation"
-            raise CliError(f"sweep: {fault}; list each value once, and remove settings that override it, like cohort")
+            remedy = "list each value once, and remove settings that override it, like cohort or the silos' own config"
+            raise CliError(f"sweep: {fault}; {remedy}")
 
 
 def _evaluated_alike(jobs: Mapping[str, Prepared]) -> dict[str, Prepared]:

@@ -24,7 +24,7 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
-from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewind_without_checkpoint
+from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.simulated.tracked import tracked
 from umbel.runner.status import Status
@@ -98,8 +98,8 @@ def _train(run: RunDirectory, plan: Plan, presenter: Presenter, machines: Machin
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
     app = load(plan.job.spec.app.client, [machines.source])
-    rewind_without_checkpoint(run)
-    simulator = create_simulator(app, plan, run.path, faults, machines)
+    with rewound_without_checkpoint(run):
+        simulator = create_simulator(app, plan, run.path, faults, machines)
     run.facts.partitions = list(simulator.clients.partitions)
     with contextlib.closing(simulator.clients):
         check_memory(plan, simulator.layout.update_layout().nbytes)

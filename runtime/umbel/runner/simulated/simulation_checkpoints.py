@@ -6,13 +6,15 @@ the rounds since then are simulated again.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import math
 import os
 import shutil
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -36,7 +38,7 @@ def plan_to_resume(run: RunDirectory) -> Plan:
     if not run.simulation.exists():
         raise CliError(f"{run.path} is not a simulation; continue it with `umbel run --resume`")
     if run.facts.outcome == "Complete":
-        raise CliError(f"{run.path} is Complete; its model is {run.model}")
+        raise CliError(f"{run.path} is Complete; its model is {run.model} (for more rounds, simulate a new total)")
     plan = prepare(load(run.job), read(run.path), {})
     return baseline_of(plan, run.baseline.read_text()) if run.baseline.exists() else plan
 
@@ -120,11 +122,21 @@ class Checkpoints:
         }
 
 
-def rewind_without_checkpoint(run: RunDirectory) -> None:
-    """Remove what the rounds have left if there is no checkpoint, so that the simulation begins at round 1."""
-    if not _checkpoints(run):
-        run.history.unlink(missing_ok=True)
-        _clear(run.path)
+@contextlib.contextmanager
+def rewound_without_checkpoint(run: RunDirectory) -> Iterator[None]:
+    """Removes what the rounds have left if there is no checkpoint, so that the simulation begins at round 1. After an
+    exception it is there again."""
+    left = [] if _checkpoints(run) else [it for it in (run.history, *(run.path / n for n in COPIED)) if it.exists()]
+    with tempfile.TemporaryDirectory(dir=run.server_state) as aside:
+        for path in left:
+            path.rename(Path(aside, path.name))
+        try:
+            yield
+        except BaseException:
+            for path in left:
+                shutil.rmtree(path, ignore_errors=True)
+                Path(aside, path.name).replace(path)
+            raise
 
 
 def _checkpoints(run: RunDirectory) -> list[Path]:

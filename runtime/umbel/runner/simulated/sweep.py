@@ -40,16 +40,20 @@ def read_sweep(options: Sequence[str]) -> dict[str, list[Any]]:
 
 
 def points(sweep: Mapping[str, Iterable[Any]]) -> list[Point]:
-    """Returns every combination; one empty point if nothing is swept. Raises CliError."""
+    """Returns every combination; one empty point if nothing is swept. Fields that are joined by ``+`` get the same
+    value. Raises CliError."""
     lists = plain(sweep)
     for field, values in lists.items():
         if not isinstance(values, list) or not values:
             raise CliError(f"sweep {field}: {values!r} is not a list of values; write for example [0.1, 0.2]")
-        if _keys(field) == ["seed"]:
+        if ["seed"] in map(_keys, field.split("+")):
             raise CliError(f"sweep {field}: a row is the mean over its seeds; give their number as seeds")
     if (count := math.prod(map(len, lists.values()))) > MOST_POINTS:
         raise CliError(f"sweep: has {count:,} combinations; use at most {MOST_POINTS:,}")
-    return [dict(zip(lists, values, strict=True)) for values in itertools.product(*lists.values())]
+    return [
+        {field: value for joined, value in zip(lists, values, strict=True) for field in joined.split("+")}
+        for values in itertools.product(*lists.values())
+    ]
 
 
 def label(point: Point) -> str:

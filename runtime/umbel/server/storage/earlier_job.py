@@ -11,6 +11,7 @@ from umbel import files
 from umbel.continuing import EarlierJob
 from umbel.job import FederatedJob
 from umbel.rounds.saved_state import SavedState
+from umbel.rounds.stopping import Stopping
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, Loaded
 from umbel.tensors.layout import Layout
 
@@ -40,7 +41,8 @@ def take_over(job: FederatedJob, layout: Layout, loaded: Loaded, earlier: Path, 
         copy.parent.mkdir(exist_ok=True)
         with files.beside(copy, durable=True, mark="earlier") as temporary:
             shutil.copyfile(source, temporary)
-    saved = replace(SavedState.from_json(loaded.state["engine"]), edits={})
+    # This job may watch another metric, or measure it on other data.
+    saved = replace(SavedState.from_json(loaded.state["engine"]), edits={}, stopping=Stopping())
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json()}
     store.save(loaded.info.round, loaded.model, loaded.layout, loaded.strategy_state, state)
