@@ -39,6 +39,8 @@ Value = TypeVar("Value")
 log = logging.getLogger("umbel.client")
 
 NO_TASK = Assignment(train=False, round=0)
+LOST = "this silo's state of earlier rounds is gone and begins anew; keep its state directory on a persistent volume"
+BIASES = ". The server's sums still hold it, which biases the model for good: start a new job from the last model"
 
 
 class AppError(UmbelError):
@@ -134,7 +136,9 @@ class CheckedClient(Caller):
         ``stopped`` tells whether the call has to return soon. ``dropped`` tells whether nobody wants its result any
         more; then nothing is stored.
         """
-        self._stopped = stopped
+        self._stopped, self._task = stopped, assignment
+        if self.files is not None and self.files.is_lost(assignment):
+            self.remark(self._info.silo, notices.MODEL, LOST + (BIASES if self.job.replies else ""), LOST)
         result, state = self._attempt(assignment, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
             return replace(result, receipt=self.files.propose(assignment, state))

@@ -20,7 +20,7 @@ LONGEST = 400  # characters
 
 CODE = "code"  # the user's code raised, or returned what cannot be sent
 METRIC = "metric"  # a metric does not count, or was clipped
-MODEL = "model"  # the training changed nothing
+MODEL = "model"  # the training may not give the model that was meant
 ROUND = "round"  # the silo's work was lost, and a change of the manifest could prevent it
 DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 

@@ -88,6 +88,10 @@ class ClientFiles:
         self._generations = wanted
         return read_tensors(self._path(max(wanted)))[0] if wanted else {}
 
+    def is_lost(self, task: Assignment) -> bool:
+        """Whether the server has committed a state of this silo that is not here."""
+        return bool(task.receipt) and not self.receipt
+
     def propose(self, task: Assignment, state: State) -> int:
         """Stores what a training has left. Returns the receipt for its update; 0 if it needs none."""
         if self.is_new:

@@ -87,3 +87,13 @@ def test_a_job_that_continues_another_takes_over_its_state_once(tmp_path, monkey
         task = Assignment(True, round_, token="2/1", receipt=receipt, committed_round=round_ - 1)
         assert (files.receipt, files.state_for(task)["h"]) == (receipt, round_ - 1)
         receipt = files.propose(task, {"h": np.array(round_)})
+
+
+def test_a_silo_notices_that_a_committed_state_is_gone(tmp_path):
+    assert not ClientFiles(tmp_path, "uid").is_lost(Assignment(True, 1, receipt=0))
+    task = Assignment(True, 2, receipt=train(tmp_path, 1, 0)[1], committed_round=1)
+    ClientFiles(tmp_path, "uid").state_for(task)
+    assert not ClientFiles(tmp_path, "uid").is_lost(task)
+    for path in tmp_path.iterdir():
+        path.unlink()
+    assert ClientFiles(tmp_path, "uid").is_lost(task)
