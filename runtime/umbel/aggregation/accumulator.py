@@ -1,6 +1,6 @@
 """Computes the weighted sum of updates so that it has the same bits in any order of addition.
 
-Each product of weight and component is rounded to a whole number of equal steps, and these numbers are added as
+Each product of weight and component is rounded to an integer number of equal steps, and these numbers are added as
 integers. Integer addition does not depend on the order.
 
 The rounding needs one floating-point addition. Weights are divided by a bound that is known when the round opens, so
@@ -246,7 +246,7 @@ def _width(region: Region, fine: bool) -> int:
 
 
 def _exact_sum(weights: Floats) -> Fraction:
-    """Sum without rounding. Most weights are whole numbers, for which integers are faster than fractions."""
+    """Sum without rounding. Most weights are integers, which are faster than fractions."""
     numbers = weights.tolist()
     if all(map(float.is_integer, numbers)):
         return Fraction(sum(map(int, numbers)))

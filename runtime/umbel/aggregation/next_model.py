@@ -29,7 +29,7 @@ class Applied:
 
 
 class Means(Protocol):
-    """What the updates of a round come to: an `Accumulator`, or what a rule for single updates has chosen."""
+    """What the updates of a round come to: an `Accumulator`, or what a strategy for single updates has chosen."""
 
     @property
     def layout(self) -> Layout: ...

@@ -63,8 +63,8 @@ class Rounding:
             self.errors += errors
 
     def released(self, floors: Floors) -> float | None:
-        """Returns the error as a part of the updates' norm. Some silos may send whole updates, so that the floors are
-        for those alone that do not."""
+        """Returns the error as a part of the updates' norm. Some silos may send whole updates, so that the thresholds
+        are for those alone that do not."""
         if not self.squares or floors.fault(self.members, self.examples):
             return None
         return math.sqrt(self.errors / self.squares)

@@ -93,7 +93,7 @@ class Strategy(ABC):
     the model. `state` and `restore` carry arrays over a restart.
 
     ``defaults``: the parameters of a class of your own with their default values; None marks one that must be given.
-    (`umbel.manifest.rules` has those of the built-in rules.) ``scalars``: names of the metrics that every update must
+    (`umbel.manifest.rules` has those of the built-in ones.) ``scalars``: names of the metrics that every update must
     bring. ``forces``: fields below spec with the only value with which the strategy is correct, such as
     ``{"rounds.partialUpdates": "AsIs"}``.
     """
@@ -139,7 +139,7 @@ class Strategy(ABC):
         each round this is called once for every block, in order.
         """
 
-    def begin_step(self, aggregate: Aggregate, trained: int) -> None:  # noqa: B027, most rules have nothing to do
+    def begin_step(self, aggregate: Aggregate, trained: int) -> None:  # noqa: B027, most have nothing to do
         """Prepare for the first `step` of a round. ``trained``: the number of trained components."""
 
     def state(self) -> dict[str, NDArray[np.generic]]:

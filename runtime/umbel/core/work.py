@@ -84,11 +84,11 @@ class Work:
     states: Sequence[State] = ()
     training_loss: bool = False
     buffer_values: bool = True
-    central: bool = False
     anchor: Bytes | None = None
     correction: Bytes | None = None
     plain_rate: float | None = None
     personal: bool = False
+    central: bool = False
     after_step: Callable[[int, Mapping[str, Any]], bool] | None = None
 
     def state(self, place: int) -> State:

@@ -20,7 +20,7 @@ from umbel.tensors.layout import FRAME_BYTES as FRAME_BYTES
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast, Bytes
 
-FIRST_FRAME_BYTES = 64 * 1024  # takes a second on a line of 0.5 Mbit/s
+FIRST_FRAME_BYTES = 64 * 1024  # takes a second on a link of 0.5 Mbit/s
 FRAME_SECONDS = 2.0  # longest time for one frame of an upload, estimated from its speed so far
 SHORTEST_FRAME_BYTES = 16 * 1024  # one TLS record
 SHORT_BYTES = 1024 * 1024  # a transfer up to this length is one frame, if the last one was quick
@@ -56,7 +56,7 @@ def data_frame(data: Bytes) -> bytes:
 def first_length(sent: int, seconds: float) -> int:
     """Returns the length of an upload's first data frame, if the last upload delivered ``sent`` bytes in ``seconds``.
 
-    The frame takes a tenth of a second at that speed, so it is in time even if the line has become much slower. It is
+    The frame takes a tenth of a second at that speed, so it is in time even if the link has become much slower. It is
     no longer than the last upload, which may have fitted into a burst.
     """
     return min(FRAME_BYTES, max(FIRST_FRAME_BYTES, int(sent / max(1.0, 10 * seconds))))
@@ -65,8 +65,8 @@ def first_length(sent: int, seconds: float) -> int:
 def next_length(sent: int, seconds: float) -> int:
     """Returns the longest allowed length of an upload's next data frame, after ``sent`` bytes in ``seconds``.
 
-    gRPC hands over a frame only when it is complete. With these lengths the server sees progress on a line of any
-    speed, and an upload that breaks off loses at most what the line carries in `FRAME_SECONDS`.
+    gRPC hands over a frame only when it is complete. With these lengths the server sees progress on a link of any
+    speed, and an upload that breaks off loses at most what the link carries in `FRAME_SECONDS`.
     """
     return min(FRAME_BYTES, max(FIRST_FRAME_BYTES, int(sent / max(2.0, seconds / FRAME_SECONDS))))
 
@@ -121,7 +121,7 @@ def frame_bytes(members: int) -> int:
 
 
 def window(members: int) -> int:
-    """Returns how many bytes may be on their way to or from one member. A line carries at most this much in one round
+    """Returns how many bytes may be on their way to or from one member. A link carries at most this much in one round
     trip."""
     return min(WINDOW_BYTES, max(256 * 1024, IN_FLIGHT_BYTES // members))
 

@@ -119,7 +119,7 @@ def issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> boo
 class Authority:
     """A certificate authority that is kept in one directory, as ``ca.crt`` and ``ca.key``.
 
-    ``ca.crt`` is the trust bundle that everybody gets. During a rotation it holds two authorities. The one whose key is
+    ``ca.crt`` is the trust bundle that everybody gets. During a rotation it holds two CAs. The one whose key is
     in ``ca.key`` issues certificates.
     """
 
@@ -129,7 +129,7 @@ class Authority:
 
     @classmethod
     def create(cls, directory: Path) -> Authority:
-        """Makes a new authority in ``directory``, which is created if needed. An existing authority stays in the
+        """Makes a new CA in ``directory``, which is created if needed. An existing CA stays in the
         bundle."""
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         trusted = directory / "ca.crt"
@@ -140,7 +140,7 @@ class Authority:
 
     @classmethod
     def generate(cls, older: bytes = b"") -> Authority:
-        """Makes a new authority without writing it to disk. The first authority of the bundle ``older`` stays
+        """Makes a new CA without writing it to disk. The first CA of the bundle ``older`` stays
         trusted."""
         key = ec.generate_private_key(ec.SECP256R1())
         certificate = _authority_certificate(key)
@@ -149,7 +149,7 @@ class Authority:
 
     @classmethod
     def load(cls, directory: Path) -> Authority:
-        """Reads an authority. Raises OSError if a file is missing, and ValueError if certificate and key do not
+        """Reads a CA. Raises OSError if a file is missing, and ValueError if certificate and key do not
         match."""
         try:
             return cls.from_pem((directory / "ca.crt").read_bytes(), (directory / "ca.key").read_bytes())
@@ -241,7 +241,7 @@ class Authority:
         return builder.sign(self.key, hashes.SHA256())
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
-        """It has to equal the one in the authority's certificate, however that was computed."""
+        """It has to equal the one in the CA's certificate, however that was computed."""
         for extension in self.certificate.extensions:
             if isinstance(extension.value, x509.SubjectKeyIdentifier):
                 return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
@@ -292,7 +292,7 @@ def _name(common: str) -> x509.Name:
 def _authority_certificate(key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
     now = datetime.datetime.now(datetime.UTC)
     serial = x509.random_serial_number()
-    # The authorities of a bundle need different names, because issuers are looked up by name.
+    # The CAs of a bundle need different names, because issuers are looked up by name.
     name = _name(f"umbel authority {serial & 0xFFFFFFFF:08x}")
     return (
         x509.CertificateBuilder()

@@ -116,7 +116,7 @@ def _same(cipher: tuple[str, str, int] | None) -> tuple[str, str, int] | None:
 
 class FreshContext:
     """``context`` is the one to listen with. Each handshake checks whether the files have changed, and uses their
-    current content: a renewed certificate, or another set of authorities. While files are being renewed, the old ones
+    current content: a renewed certificate, or another trust bundle. While files are being renewed, the old ones
     stay in use."""
 
     def __init__(self, files: Credentials) -> None:

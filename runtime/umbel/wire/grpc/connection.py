@@ -161,7 +161,7 @@ class GrpcConnection:
     async def _call_regularly(self, job_uid: str) -> None:
         """Calls the server every few seconds over the channel on which it sends a model, until cancelled.
 
-        After some silence the server would send a PING. On a slow line that PING waits behind the model, for longer
+        After some silence the server would send a PING. On a slow link that PING waits behind the model, for longer
         than the server waits for the answer.
         """
         while True:

@@ -1,7 +1,7 @@
 """The times after which a silent peer is given up: it gets a PING after 20 s of silence and has 10 s to answer.
 
 On a client's channel for transfers it has two minutes, because there the PING waits behind the data being sent, which
-may be megabytes on a slow line. A lost server is noticed earlier on the session's channel.
+may be megabytes on a slow link. A lost server is noticed earlier on the session's channel.
 """
 
 from __future__ import annotations

@@ -209,7 +209,7 @@ class HttpListener:
         except (EOFError, frames.FrameError) as error:
             self._service.unreadable(silo, cut_off=isinstance(error, EOFError))
             return pb.Ack(code=pb.REJECTED, reason=pb.MALFORMED)
-        header.offset = header.offset  # marks the field as set, so that a slow line is never taken for a dead one
+        header.offset = header.offset  # marks the field as set, so that a slow link is never taken for a dead one
         return await self._service.put_update(silo, header, incoming.contents(announced))
 
     async def _get_held(self, silo: str, request: web.BaseRequest, names: list[str]) -> web.StreamResponse:
