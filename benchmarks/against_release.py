@@ -2,9 +2,10 @@
 
     python benchmarks/against_release.py COMMIT [--only CASE]
 
-Both versions run at the same time, so that other work on the machine slows both alike. ``CPU ms`` is that of all
-processes for one round after the first: with real silos the mean, which includes the checkpoint, and in a simulation
-the median. ``peak MiB`` is that of the server, or of the simulation.
+Both versions run at the same time, so that other work on the machine slows both alike. Two simulations share one
+core, since virtual cores differ in speed. ``CPU ms`` is that of all processes for one round after the first: with real
+silos the mean, which includes the checkpoint, and in a simulation the median. ``peak MiB`` is that of the server, or
+of the simulation.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ ROOT = Path(__file__).parents[1]
 ONE_AFTER_THE_OTHER = ("2x800",)  # one version needs 9 GB of memory
 # The command `umbel`, which notes its CPU time and its peak memory after each simulated round.
 TIMED = """
-import resource, time
+import os, resource, time
+os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
 from umbel.imports import without_collection
 with without_collection():
     from umbel.cli.main import main
