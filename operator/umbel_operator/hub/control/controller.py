@@ -103,7 +103,8 @@ class JobController:
             self.cache.store_server(ServerAnswer(silent_since=before.silent_since or time.time()))
             return
         try:
-            answer = ServerAnswer(await self._context.admin.status(address, meta["name"], meta["namespace"]))
+            status = await self._context.admin.status(address, meta["name"], meta["namespace"])
+            answer = before if status == before.status else ServerAnswer(status, unchanged_since=time.time())
         except Unreachable as error:
             answer = ServerAnswer(None, str(error), before.silent_since or time.time())
             if before.status is not None:

@@ -10,13 +10,13 @@ from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
 from umbel_operator import names
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
-from umbel_operator.hub.planning.observed import Object, Observed
+from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
 
 LINGER_SECONDS = 90.0  # a server waits 60 s for its silos to ask for the final model
 ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it does not answer for this long
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
-SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server has been silent this long
+SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server was silent or stuck this long
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
 
 
@@ -48,9 +48,10 @@ def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState,
     overdue = started + job.spec.active_deadline_seconds + DEADLINE_SLACK
     if outcome is None and not suspended:
         # A complete job does not wait for its deadline, because the exit code is lost when the pod is replaced.
-        overdue = _answer_due(observed, now) if pod.completed else max(overdue, _answer_due(observed, now))
+        due = _answer_due(job, observed.server, now)
+        overdue = due if pod.completed else max(overdue, due)
         if now > overdue or _exit_code_would_be_lost(observed, pod, now):
-            outcome = _without_an_answer(job, pod, now)
+            outcome = _without_an_answer(job, observed.server, pod, now)
     if outcome is not None:
         lingering = lingers(outcome, obj, observed, pod, now)
         return JobStage(outcome, started, lingering, "Running" if lingering else "Finished", 1.0 if lingering else None)
@@ -65,8 +66,9 @@ def _exit_code_would_be_lost(observed: Observed, pod: PodState, now: float) -> b
     return pod.completed and observed.server.status is None and lost is not None and now >= lost + NODE_LOST_SECONDS
 
 
-def _without_an_answer(job: FederatedJob, pod: PodState, now: float) -> JobOutcome:
-    """Returns the outcome of a job whose server stays silent. A server exits with 0 only if its job is complete."""
+def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, now: float) -> JobOutcome:
+    """Returns the outcome of a job whose server stays silent, or hangs. A server exits with 0 only if its job is
+    complete."""
     if pod.completed:
         message = (
             "the server exited with status 0 and does not answer, so this status may lack the last rounds; "
@@ -74,6 +76,8 @@ def _without_an_answer(job: FederatedJob, pod: PodState, now: float) -> JobOutco
         )
         return JobOutcome("Complete", reasons.SERVER_EXITED, message, now)
     limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
+    if server.status is not None:
+        limit += f", and the server hangs in phase {server.status['phase']}; check the job's strategy and its volume"
     return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
 
 
@@ -85,10 +89,15 @@ def _was_kept(obj: Object, observed: Observed) -> bool:
     return server is not None and names.DIGEST not in (server["metadata"].get("annotations") or {})
 
 
-def _answer_due(observed: Observed, now: float) -> float:
-    """Returns until when the server may still answer. It counts the job's active time itself, without the time in which
-    it did not run, so its answer takes precedence."""
-    return (now if observed.server.status is not None else observed.server.silent_since) + SILENT_SECONDS
+def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
+    """Returns until when the server may still end the job itself. It counts the job's active time without the time in
+    which it did not run, so its count takes precedence, unless it is silent or its open round does not move."""
+    if server.status is None:
+        return server.silent_since + SILENT_SECONDS
+    timeouts = {"Training": job.spec.rounds.timeout_seconds, "Evaluating": job.spec.evaluation.timeout_seconds}
+    if (timeout := {**timeouts, "Closing": 0, "Releasing": 0}.get(server.status["phase"])) is None:
+        return now + SILENT_SECONDS
+    return server.unchanged_since + timeout + SILENT_SECONDS
 
 
 def recorded_outcome(status: Object) -> JobOutcome | None:

@@ -41,6 +41,7 @@ class ServerAnswer:
     status: Mapping[str, Any] | None = None
     error: str = ""
     silent_since: float = 0.0  # Unix time
+    unchanged_since: float = 0.0  # Unix time since when it gives this same answer
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,12 +109,39 @@ def test_failed_stays_failed(phase: str) -> None:
     assert world.replicas == 0
 
 
-def test_a_server_that_answers_ends_its_job_itself() -> None:
+@pytest.mark.parametrize(("phase", "unchanged"), [("Gathering", 10_000), ("Training", 900), ("Closing", 300)])
+def test_a_server_that_works_ends_its_job_itself(phase: str, unchanged: int) -> None:
     """The server counts only the time in which it ran."""
     world = started(activeDeadlineSeconds=100)
     world.now = NOW + 10_000
+    world.serve(phase)
+    world.now += unchanged
     world.settle()
     assert not world.has("Failed")
+
+
+@pytest.mark.parametrize(
+    ("phase", "deadline", "last"),
+    [
+        ("Closing", 100, 300),
+        ("Releasing", 100, 300),
+        ("Training", 100, 900),
+        ("Evaluating", 100, 420),
+        ("Closing", 5000, 5060),
+    ],
+)
+def test_the_operator_ends_a_job_whose_server_hangs_after_its_deadline(phase: str, deadline: int, last: int) -> None:
+    world = started(activeDeadlineSeconds=deadline)
+    world.serve(phase, rounds=2)
+    world.now = NOW + last
+    world.settle()
+    assert (world.has("Failed"), world.plan().again) == (False, 1)
+    world.now += 1
+    world.settle()
+    assert world.said("Failed") == ("True", "DeadlineExceeded")
+    assert f"the server hangs in phase {phase}" in world.condition("Failed")["message"]
+    assert (world.replicas, set(world.desired().values())) == (0, {"Finished"})
+    assert (world.status["model"]["round"], VOLUME in world.objects) == (2, True)
 
 
 def test_the_operator_ends_a_job_whose_server_is_silent_after_its_deadline() -> None:

@@ -75,7 +75,7 @@ class World:
         self.occupants: dict[Any, Occupant] = {}
         self.write_failures: dict[Any, WriteFailure] = {}
         self.config_failures = server_pod.ConfigFailures()
-        self.silent_since = 0.0
+        self.silent_since = self.unchanged_since = 0.0
         self.invalid = ""
         self.serves_since = math.inf  # Unix time since when the server's container runs
         self.keeps_little = False  # whether passes see the operator's trimmed objects instead of whole ones
@@ -100,6 +100,7 @@ class World:
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
         answer = {"uid": UID, "epoch": epoch, "phase": phase, **said, **more}
         self.server = {name: answer[name] for name in READ if name in answer}
+        self.unchanged_since = self.now
 
     def ends(self, code: int = 0, message: str = "", restarts: int = 0) -> None:
         """Ends the server's process."""
@@ -135,7 +136,7 @@ class World:
             route_version="gateway.networking.k8s.io/v1",
             clients=self.clients,
             silos=self.silos,
-            server=ServerAnswer(self.server, silent_since=self.silent_since),
+            server=ServerAnswer(self.server, silent_since=self.silent_since, unchanged_since=self.unchanged_since),
             tls=TlsFiles("certificate", "key", "bundle"),
             bundle="bundle",
             applied=self.applied,
