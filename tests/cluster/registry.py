@@ -17,6 +17,7 @@ from umbel_cluster.processes import mortal
 from umbel_cluster.tools import built, cache
 
 USER, PASSWORD = "ada", "s3cret-of-ada"
+SERVE = ["docker-registry", "serve", "config"]
 
 
 @dataclass(frozen=True)
@@ -33,19 +34,27 @@ class Registry:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    def pull_into(self, cluster: Cluster, image: str) -> None:
-        """A node has no route to the registry, so containerd's client pulls the image in place of the kubelet."""
-        hosts = self.folder / "hosts"
-        (hosts / self.host).mkdir(parents=True, exist_ok=True)
-        url = f"https://{self.host}"
-        settings = f'server = "{url}"\n[host."{url}"]\nca = "{self.folder}/trusted/crt"\n'
-        (hosts / self.host / "hosts.toml").write_text(settings)
-        cluster.ctr("images", "pull", f"--hosts-dir={hosts}", f"--user={USER}:{PASSWORD}", image)
+    @contextlib.contextmanager
+    def served_in(self, cluster: Cluster) -> Iterator[None]:
+        """A node has no route out. So a second process serves the same images at the same address in its network."""
+        cluster.trust_registry(self.host, self.folder / "trusted/crt")
+        with _serving(self.folder, self.folder / f"{cluster.name}.log", cluster.inside(SERVE)):
+            yield
+
+
+@contextlib.contextmanager
+def _serving(folder: Path, log: Path, command: list[str]) -> Iterator[None]:
+    with log.open("w") as output, subprocess.Popen(mortal(command), cwd=folder, stdout=output, stderr=output) as server:
+        try:
+            wait_for(lambda: "listening on" in log.read_text(), "the registry")
+            yield
+        finally:
+            server.kill()
 
 
 @contextlib.contextmanager
 def running(folder: Path) -> Iterator[Registry]:
-    host, log = f"127.0.0.1:{free_port()}", folder / "log"
+    host = f"127.0.0.1:{free_port()}"
     openssl = "req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:127.0.0.1"
     (folder / "trusted").mkdir()
     subprocess.run(["openssl", *openssl.split(), "-keyout", "key", "-out", "trusted/crt"], cwd=folder, check=True)
@@ -57,13 +66,8 @@ def running(folder: Path) -> Iterator[Registry]:
         "auth": {"htpasswd": {"realm": "test", "path": "users"}},
     }
     (folder / "config").write_text(json.dumps(config))
-    command = mortal(["docker-registry", "serve", "config"])
-    with log.open("w") as output, subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as server:
-        try:
-            wait_for(lambda: "listening on" in log.read_text(), "the registry")
-            yield Registry(host, _environment(folder), folder)
-        finally:
-            server.kill()
+    with _serving(folder, folder / "log", SERVE):
+        yield Registry(host, _environment(folder), folder)
 
 
 def _environment(folder: Path) -> dict[str, str]:

@@ -126,7 +126,7 @@ def test_an_image_that_fails_in_a_pod_is_not_pushed(released: Registry, options:
 
 @pytest.fixture
 def terminal(released: Registry, cluster_a: Cluster, tmp_path: Path) -> Iterator[Terminal]:
-    with borrowed(cluster_a):
+    with borrowed(cluster_a), released.served_in(cluster_a):
         yield Terminal(tmp_path, cluster_a.name, released.environment)
     cluster_a.kubectl("delete", "pv", "tables-1", "tables-2", "tables-3", "--ignore-not-found")
 
@@ -139,18 +139,40 @@ def steps_on_a_cluster() -> list[str]:
     return [*hub_and_silo, *again, *jobs]
 
 
+def create_pull_secret(terminal: Terminal, registry: Registry, namespace: str) -> None:
+    login = f"--docker-server={registry.host} --docker-username={USER} --docker-password={PASSWORD}"
+    terminal.run(f"kubectl create secret docker-registry registry -n {namespace} {login}")
+
+
+def nothing_is_pulled_until_the_silos_have_secrets(terminal: Terminal, registry: Registry) -> None:
+    """The server then finds the image on the one node."""
+    for objects, condition in (("fj penguins", "ServerReady"), ("fc -A -l umbel.dev/job=penguins", "Ready")):
+        reason = f"jsonpath='{{.status.conditions[?(@.type==\"{condition}\")].reason}}'"
+        terminal.run(f"kubectl wait {objects} --for={reason}=ImagePullBackOff --timeout=120s")
+    for namespace in ("silo-1", "silo-2", "silo-3"):
+        create_pull_secret(terminal, registry, namespace)
+    terminal.run("kubectl delete pod -A -l umbel.dev/job=penguins --wait=false")
+
+
 def test_the_tutorial_on_a_cluster(
     terminal: Terminal, released: Registry, options: list[str], cluster_a: Cluster, tmp_path: Path
 ) -> None:
+    """The registry asks for a password, so the job and the silos also name pull secrets."""
     for step in tutorial.steps(tutorial.ON_ONE_MACHINE):
         terminal.run(re.sub(r"(?m)^umbel (simulate|run) .*", "", step))  # tests/docs runs these
     for step in steps_on_a_cluster():
         command = step.replace("registry.example.org", released.host)
-        if "umbel build" in command:
-            terminal.run(f"{command} {shlex.join(options)}")
-            released.pull_into(cluster_a, str(load(tmp_path / "penguins/job.yaml").spec.app.image))
-        else:
-            terminal.run(command)
+        if command.startswith("cat > site-"):
+            command = command.replace("site:\n", "site:\n  pods: {imagePullSecrets: [registry]}\n")
+        elif "umbel build" in command:
+            terminal.run("echo '  server: {imagePullSecrets: [{name: registry}]}' >> penguins/job.yaml")
+            command += f" {shlex.join(options)}"
+        elif "kubectl wait fj penguins" in command:
+            nothing_is_pulled_until_the_silos_have_secrets(terminal, released)
+        elif "umbel model get penguins" in command:
+            create_pull_secret(terminal, released, "default")
+            cluster_a.remove_image(str(load(tmp_path / "penguins/job.yaml").spec.app.image))
+        terminal.run(command)
 
     rows = load_penguins().dropna(subset="body_mass_g")
     terminal.run("umbel model get birds")

@@ -61,6 +61,19 @@ class Cluster:
     def import_image(self, archive: Path) -> None:
         import_image(self._layout, archive)
 
+    def trust_registry(self, host: str, ca: Path) -> None:
+        """Lets the node pull from ``host``, whose certificate ``ca`` has signed."""
+        folder, url = self._layout.registries / host, f"https://{host}"
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "ca.crt").write_bytes(ca.read_bytes())
+        (folder / "hosts.toml").write_text(f'server = "{url}"\n[host."{url}"]\nca = "{folder}/ca.crt"\n')
+
+    def remove_image(self, name: str) -> None:
+        """Removes an image under all its names, so that the next pod has to pull it."""
+        rows = [row.split() for row in self.ctr("images", "list").splitlines()[1:]]
+        (digest,) = (row[2] for row in rows if row[0] == name)
+        self.ctr("images", "remove", *(row[0] for row in rows if row[2] == digest))
+
     def processes(self, namespace: str, pod: str, container: str | None = None) -> list[int]:
         """Returns the host PIDs of a pod's container, by default of the first one."""
         found = json.loads(self.kubectl("get", "pod", pod, "-n", namespace, "-o", "json"))

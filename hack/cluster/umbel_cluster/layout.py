@@ -51,6 +51,11 @@ class Layout:
         return self.folder / "containerd.sock"
 
     @property
+    def registries(self) -> Path:
+        """containerd's settings for each registry. It reads them at every pull."""
+        return self.folder / "registries"
+
+    @property
     def control(self) -> Path:
         return self.folder / "control.sock"
 

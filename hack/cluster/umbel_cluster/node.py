@@ -77,6 +77,8 @@ restrict_oom_score_adj = true # or no pod starts where CAP_SYS_RESOURCE is missi
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = "{PLUGINS}"
 conf_dir = "{network}"
+[plugins."io.containerd.grpc.v1.cri".registry]
+config_path = "{self._layout.registries}"
 [plugins."io.containerd.grpc.v1.cri".containerd]
 snapshotter = "overlayfs"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
