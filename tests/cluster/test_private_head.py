@@ -52,11 +52,14 @@ def heads(federation: Federation, troubled: str) -> None:
         told = job.status["model"]
         at_the_hub = volume(federation.hub, "default", told["volume"]) / told["path"]
         assert load_file(at_the_hub).keys() == {"body.weight"}, "no private part has left its silo"
+        job.until(lambda j: j.server_pod() is None, "the server has ended")
+        at_the_hub.write_bytes(b"damaged")
         continued(job, trained + 2)
 
 
 def continued(earlier: Job, total: int) -> None:
-    """More rounds in a new job. A job with another model cannot continue it."""
+    """More rounds in a new job. The last checkpoint is damaged, so hub and silos go back by one round. A job with
+    another model cannot continue it."""
     federation, spec = earlier.federation, earlier.manifest["spec"]
     same = {
         "model": spec["model"],
@@ -69,7 +72,8 @@ def continued(earlier: Job, total: int) -> None:
         federation.job("more", app=spec["app"], **same) as job,
     ):
         job.until_complete()
-        assert job.history(total - 2) == earlier.history(total - 2)
+        assert job.history(total - 3)["started"] == earlier.history(total - 3)["started"]
+        assert job.history(total - 2)["started"] > earlier.history(total - 2)["started"]
         for silo in SILOS:
             job.until(lambda j, s=silo: j.model_kept(s), f"the final model in {silo}")
             model = load_file(state(job, silo) / "model.safetensors")

@@ -82,5 +82,7 @@ class Admin:
                 if response.status >= 400:
                     raise Unreachable(f"the server answered {response.status} to {path}")
                 return await response.json() if response.status != 204 else None
+        except aiohttp.ClientConnectorError as error:  # its own text shows the TLS context as a Python object
+            raise Unreachable(f"cannot connect to {address}: {error.os_error}") from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
             raise Unreachable(str(error) or type(error).__name__) from None

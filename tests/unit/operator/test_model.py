@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import json
 import os
+import shutil
 import subprocess
 import time
 from collections.abc import AsyncIterator
@@ -123,11 +124,33 @@ async def test_no_file_is_written_without_the_right_model(api: Any, mounted: Pat
         await refused("no round was committed")
         file = store.save(number, disk.model(number), disk.LAYOUT, {}, {"board": {}}).path
     await refused("kept no best model", best=True)
-    await refused("recorded digest sha256:0;", replace(volume, digest="sha256:0"))
+    await refused("the model sha256:0 is damaged or missing", replace(volume, digest="sha256:0"))
     file.write_bytes(b"changed")
-    await refused("does not have the recorded digest")
-    file.with_name("state.json").write_text("{")
-    await refused("the newest checkpoint in job/checkpoints is damaged")
+    await refused("its model is damaged; restore")
+
+
+@pytest.mark.parametrize("name", ["model.safetensors", "state.json"])
+async def test_a_damaged_checkpoint_is_skipped_and_then_restored(
+    api: Any, mounted: Path, capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    volume, store, out = await finished(api), disk.store(mounted / "job/checkpoints"), mounted / "out"
+    older, newest = (store.save(number, disk.model(number), disk.LAYOUT, {}, {}).path for number in (6, 7))
+    final = newest.read_bytes()
+    complete = replace(volume, digest=digest(final))
+    shutil.copytree(mounted / "job", mounted / "backup")
+    newest.with_name(name).write_text("{")
+    with pytest.raises(CliError, match="damaged or missing, and the newest intact one is of round 6; restore"):
+        await volumes.fetch(api, complete, out, "image", best=False)
+    assert not out.exists(), "an earlier model must not be taken for the final one"
+    assert await volumes.fetch(api, volume, out, "image", best=False) == (6, digest(older.read_bytes()))
+    assert "the newest checkpoint is damaged" in capsys.readouterr().err
+
+    older.with_name(name).unlink()
+    with pytest.raises(CliError, match="its model is damaged; restore"):
+        await volumes.fetch(api, volume, out, "image", best=False)
+    shutil.copytree(mounted / "backup", mounted / "job", dirs_exist_ok=True)
+    await volumes.fetch(api, complete, out, "image", best=False)
+    assert (out.read_bytes(), capsys.readouterr().err) == (final, "")
 
 
 def test_the_reading_pod_has_the_image_and_the_pull_secrets_of_the_server() -> None:
@@ -204,6 +227,16 @@ async def test_the_model_of_an_earlier_job_is_not_mistaken(api: Api, has_volume:
     assert (await model.readable(api, "default", "digits", UID)).round == 7
 
 
+async def test_two_deleted_jobs_of_one_name_are_told_apart_by_uid(api: Any) -> None:
+    """One was Complete. The other has failed, and has a model too."""
+    annotate(api)
+    labels = {names.COMPONENT: "model", names.JOB: "digits", names.JOB_UID: "77777777"}
+    api.put("PersistentVolumeClaim", "digits-model-failed", "default", labels=labels)
+    with pytest.raises(CliError, match="several jobs had that name"):
+        await finished(api)
+    assert (await model.volume_of(api, "default", "digits", "77")).name == "digits-model-failed"
+
+
 async def test_the_reading_pod_names_no_user_if_the_cluster_chooses_users(monkeypatch: pytest.MonkeyPatch) -> None:
     """OpenShift refuses users outside of a namespace's own range."""
     made: list[dict[str, Any]] = []
@@ -239,7 +272,7 @@ async def test_a_sidecar_is_not_the_reading_container(api: Any, monkeypatch: pyt
         await volume_reader._running(api, "default", "umbel-model")
 
     await wait(waits, runs)
-    with pytest.raises(CliError, match="ImagePullBackOff"):
+    with pytest.raises(CliError, match=r"\(ImagePullBackOff\); create the job's pull secrets"):
         await wait(runs, waits)
 
 

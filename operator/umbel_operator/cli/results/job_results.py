@@ -33,7 +33,8 @@ async def read(kube: Kube, volume: volumes.Volume, image: str) -> dict[str, byte
         printed = json.loads(b"".join([block async for block in blocks]))
     found = {Path(name).name: base64.b64decode(content) for name, content in printed.items()}
     if f"sha256:{hashlib.sha256(found.get(RESULT, b'')).hexdigest()}" != volume.digest:
-        raise CliError(f"{volume.name}: {RESULT} does not have the recorded digest {volume.digest}; try again")
+        remedy = "try again; if it stays so, restore the volume from a backup, or run the job again"
+        raise CliError(f"{volume.name}: {RESULT} does not have the recorded digest {volume.digest}; {remedy}")
     return found
 
 

@@ -165,7 +165,8 @@ def logs(
         return await volumes.read_files(kube, found, image or found.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
 
     if not (text := with_hub(kubeconfig, context, work)):
-        raise CliError(f"{job}: has no log; its server has not started, or its image has a version before Umbel 0.2")
+        why = f"its server has not started (see `kubectl describe fj {job}`), or its image is older than Umbel 0.2"
+        raise CliError(f"{job}: has no log; {why}")
     click.echo(text.decode(errors="replace"), nl=False)
 
 
@@ -225,7 +226,7 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
 
 async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> volumes.Volume:
     """Returns the volume of the job with this name, or the one that ``uid`` names. If there is no such job any more,
-    returns the volume of an earlier one, if only one has a model. Raises CliError."""
+    returns the volume of an earlier one, if there is only one. Raises CliError."""
     live = await kube.get(FEDERATED_JOB, job, namespace) if uid is None else None
     wanted = uid or (names.job_uid(live) if live is not None else "")
     every = await volumes.find(kube, namespace, job)
@@ -235,10 +236,9 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
         raise CliError(f"{job}: has no model volume (yet){others}")
     if not found:
         raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model ls -A` lists all")
-    with_model = [volume for volume in found if volume.has_final_model] or found
-    if len(with_model) > 1:
-        raise CliError(f"{job}: several jobs had that name: {_listed(with_model)}; name one with --uid")
-    return with_model[0]
+    if len(found) > 1:
+        raise CliError(f"{job}: several jobs had that name: {_listed(found)}; name one with --uid")
+    return found[0]
 
 
 def _listed(found: list[volumes.Volume]) -> str:

@@ -12,6 +12,7 @@ from typing import Any
 from umbel.errors import CliError
 from umbel_operator import names, restricted
 from umbel_operator.exec import read
+from umbel_operator.hub.planning.server_pod import PULL_ERRORS
 from umbel_operator.kube import POD, ApiError, Kube, Object
 
 ROOT = "/state"  # where servers, clients and the reading pod mount the volume
@@ -129,7 +130,10 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
                 reason = (state.get("waiting") or {}).get("reason") or status.get("phase") or reason
                 await asyncio.sleep(LOOK_SECONDS)
     except TimeoutError:
-        raise CliError(f"the pod that reads the volume does not start ({reason}); try --image") from None
+        remedy = "check that the volume is bound and available, and that a node has room"
+        if reason in PULL_ERRORS:
+            remedy = "create the job's pull secrets in this namespace, or name another image with --image"
+        raise CliError(f"the pod that reads the volume does not start ({reason}); {remedy}") from None
 
 
 def _pod(claim: Claim, name: str, *, fixed_user: bool = True) -> dict[str, Any]:

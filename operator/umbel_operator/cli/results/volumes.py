@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO
 
+import click
+
 from umbel.errors import CliError
 from umbel_operator import names
 from umbel_operator.cli.output import writing
@@ -16,39 +18,58 @@ from umbel_operator.cli.results import volume_reader
 from umbel_operator.cli.results.volume_reader import ROOT, Claim
 from umbel_operator.kube import POD, PVC, Kube
 
-# Prints a line of JSON about the last or the best model, and then its file. It runs in the job's image, which may have
-# any version of Umbel. A running server deletes old checkpoints meanwhile, which does no harm once the file is open.
+# Prints a line of JSON about the last or the best model, and then its file. Like the server, it skips a checkpoint that
+# is damaged. It runs in the job's image, which may have any version of Umbel. A running server deletes old checkpoints
+# meanwhile, which does no harm once the file is open.
 PRINT_MODEL = """
-import json, pathlib, shutil, sys
+import hashlib, json, pathlib, shutil, sys
 root, which = pathlib.Path(sys.argv[1]), sys.argv[2]
-def opened():
-    if (root / "program").is_dir():
-        return {"fault": "no results"}, None
-    newest = max(root.glob("checkpoints/checkpoint-*"), key=lambda path: int(path.name.split("-")[1]), default=None)
-    state = json.loads((newest / "state.json").read_text()) if newest else {"round": 0}
+def checked(about, path):
+    file = open(path, "rb")
+    if "sha256:" + hashlib.file_digest(file, "sha256").hexdigest() != about["digest"]:
+        raise ValueError(path)
+    file.seek(0)
+    return about, file
+def model_in(folder, text):
+    state = json.loads(text)
     if not state["round"]:
         return {"fault": "untrained"}, None
     if which == "last":
         about = {"round": state["round"], "digest": "sha256:" + state["sha256"]["model.safetensors"]}
-        return about, open(newest / "model.safetensors", "rb")
+        return checked(about, folder / "model.safetensors")
     if best := state["state"]["board"].get("best"):
-        return best, open(root / "best" / pathlib.Path(best["path"]).name, "rb")
+        return checked(best, root / "best" / pathlib.Path(best["path"]).name)
     return {"fault": "no best"}, None
-for attempt in range(10):
-    try:
-        about, file = opened()
-        break
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
-        about, file = {"fault": "damaged"}, None
+def states():
+    for folder in sorted(root.glob("checkpoints/checkpoint-*"), key=lambda path: -int(path.name.split("-")[1])):
+        try:
+            yield folder, (folder / "state.json").read_bytes()
+        except FileNotFoundError:
+            yield folder, b""
+def opened():
+    if (root / "program").is_dir():
+        return {"fault": "no results"}, None
+    found = list(states())
+    for skipped, (folder, text) in enumerate(found):
+        try:
+            about, file = model_in(folder, text)
+            if file or not skipped:
+                return {**about, "skipped": skipped}, file
+        except (FileNotFoundError, ValueError, KeyError, TypeError):
+            if (folder, text) not in states():  # the server has gone on meanwhile
+                return opened()
+    return {"fault": "damaged" if found else "untrained"}, None
+about, file = opened()
 print(json.dumps(about), flush=True)
 if file:
     shutil.copyfileobj(file, sys.stdout.buffer)
 """
+RESTORE = "restore the volume from a backup (see 'A checkpoint is damaged' in docs/troubleshooting.md)"
 FAULTS = {
     "untrained": "has no model, because no round was committed; `kubectl describe fj` tells why",
     "no results": "has no results, because it is not Complete; `kubectl describe fj` tells why",
     "no best": "has kept no best model; that needs spec.model.keep and an evaluated round",
-    "damaged": "the newest checkpoint in job/checkpoints is damaged; restore it",
+    "damaged": f"its model is damaged; {RESTORE}",
 }
 
 
@@ -112,10 +133,15 @@ async def fetch(kube: Kube, volume: Volume, out: Path, image: str, *, best: bool
                 about, digest = await _copy(blocks, file)
             if "fault" in about:
                 raise CliError(f"{volume.job}: {FAULTS[about['fault']]}")
-            if digest != (expected := recorded or about["digest"]):
-                raise CliError(f"{volume.name}: the file does not have the recorded digest {expected}; try again")
+            if recorded and recorded != about["digest"]:
+                found = f"the newest intact one is of round {about['round']}"
+                raise CliError(f"{volume.job}: the model {recorded} is damaged or missing, and {found}; {RESTORE}")
+            if digest != about["digest"]:
+                raise CliError(f"{volume.name}: the copy does not have the digest {about['digest']}; try again")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
+    if about["skipped"]:
+        click.echo(f"{volume.job}: the newest checkpoint is damaged, so the one before it was read", err=True)
     return about["round"], digest
 
 

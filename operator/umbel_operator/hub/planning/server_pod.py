@@ -141,7 +141,7 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
     state = container.get("state") or {}
     waiting = (state.get("waiting") or {}).get("reason") or ""
     if waiting in PULL_ERRORS:
-        return "ImagePullBackOff", "spec.app.image cannot be pulled: is its name right, is a pull secret missing?"
+        return "ImagePullBackOff", "spec.app.image cannot be pulled; check its name and spec.server.imagePullSecrets"
     if waiting in ("CreateContainerConfigError", "CreateContainerError", "RunContainerError"):
         return waiting, "the container cannot be started: is spec.model.credentialsSecret there?"
     if ends and "running" not in state:
@@ -162,4 +162,4 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
         ), "no node takes the server's pod, or its volume is not bound"
     if "running" in state:
         return "Starting", "the server is starting"
-    return "Pending", "its pod is being started"
+    return "Pending", "its pod is being started; if this lasts, `kubectl describe pod` shows what it waits for"
