@@ -18,6 +18,8 @@ from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, 
 
 AUTHORITY_ENDS_SECONDS = 60 * 86_400.0  # a warning appears this long before the authority expires
 SHOWN = 10  # the most warnings of one kind that are shown
+WAITING = ("WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", "WaitingForEarlierJob")
+ORDINARY = ("Pending", "Starting", "Suspended", "Ended")  # reasons why a server or clients need not be ready
 
 Objects = Sequence[Object]
 
@@ -88,7 +90,7 @@ def warnings(seen: HubState) -> Iterator[str]:
     yield from _listed(
         f"job {item['metadata']['namespace']}/{item['metadata']['name']}: {found['reason']}: {found['message']}"
         for item in seen.jobs
-        for found in _failed_conditions((item.get("status") or {}).get("conditions"))
+        for found in _troubles((item.get("status") or {}).get("conditions"))
     )
 
 
@@ -98,9 +100,14 @@ def job_state(job: Object) -> str:
     return ended or str(find(conditions, "Progressing").get("reason") or "Pending")
 
 
-def _failed_conditions(conditions: Any) -> Iterator[Any]:
+def _troubles(conditions: Any) -> Iterator[Any]:
     for type_, bad in (("Failed", "True"), ("Reconciled", "False"), ("SpecAccepted", "False")):
         if (found := find(conditions, type_)).get("status") == bad:
+            yield found
+    if find(conditions, "Progressing").get("reason") in WAITING:
+        yield find(conditions, "Progressing")
+    for type_ in ("ServerReady", "SilosReady"):
+        if (found := find(conditions, type_)).get("status") == "False" and found["reason"] not in ORDINARY:
             yield found
 
 

@@ -7,7 +7,7 @@ import time
 
 from umbel.errors import CliError
 from umbel_operator import names
-from umbel_operator.kube import NAMESPACE, SERVICE_ACCOUNT, SILO, Kube
+from umbel_operator.kube import FEDERATED_CLIENT, NAMESPACE, SERVICE_ACCOUNT, SILO, Kube
 
 LOOK_SECONDS = 0.5
 
@@ -26,6 +26,12 @@ async def remove(kube: Kube, name: str, patience: float) -> str:
             return left
         await asyncio.sleep(LOOK_SECONDS)
     return ""
+
+
+async def active_jobs(kube: Kube, name: str) -> list[str]:
+    """Returns the silo's jobs that have not ended, as namespace/name. Raises ApiError."""
+    specs = (client["spec"] for client in await kube.list(FEDERATED_CLIENT, names.silo_namespace(name)))
+    return sorted(f"{it['job']['namespace']}/{it['job']['name']}" for it in specs if it["desiredState"] != "Finished")
 
 
 async def _remaining(kube: Kube, name: str) -> str:

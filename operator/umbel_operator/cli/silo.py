@@ -95,9 +95,14 @@ def resume(name: str, kubeconfig: Path | None, context: str | None) -> None:
 def remove(name: str, timeout: float, kubeconfig: Path | None, context: str | None) -> None:
     """Remove silo NAME: its access at once, then all that the hub has of it.
 
-    Jobs that name it go on without it. Its agent is told, removes its clients and stops.
+    Its jobs go on if the other silos are a quorum, and wait otherwise. Its agent is told, removes its clients and
+    stops.
     """
+    jobs = with_hub(kubeconfig, context, lambda kube: removal.active_jobs(kube, name))
     left = with_hub(kubeconfig, context, lambda kube: removal.remove(kube, name, timeout))
+    if jobs:
+        remedy = "a job without a quorum waits until you add a silo to spec.silos or invite this one again"
+        click.echo(f"{name}: has left {', '.join(jobs)}; {remedy}", err=True)
     if left:
         raise CliError(f"{name}: {left} is still there after {timeout:.0f} s; its access is gone. Try again later")
 

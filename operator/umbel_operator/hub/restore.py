@@ -6,6 +6,7 @@ token, so none sees a hub without its FederatedClients and removes its clients.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
 
 from umbel.errors import CliError
@@ -15,6 +16,7 @@ from umbel_operator.health import BEAT_SECONDS, HEARTBEAT
 from umbel_operator.hub.backup import HubBackup
 from umbel_operator.hub.ca import rotation
 from umbel_operator.hub.join import api as join_api
+from umbel_operator.hub.planning import earlier_job
 from umbel_operator.hub.planning.job_stage import recorded_outcome
 from umbel_operator.kube import LEASE, NAMESPACE, PVC, SECRET, SILO, Kube, Object, kind_of
 
@@ -26,9 +28,10 @@ async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collec
     """Returns the number of jobs. ``skipped``: jobs to leave out, as namespace/name. Raises ApiError, and before
     anything is written CliError with one line for each obstacle."""
     jobs = [job for job in backup.jobs if _title(job) not in skipped]
-    faults = [await _operator_fault(kube, namespace), await _authority_fault(kube, backup, namespace)]
+    faults = [await _authority_fault(kube, backup, namespace)]
     faults += [f"--skip {name}: the backup has no such job" for name in {*skipped} - {*map(_title, backup.jobs)}]
     faults += [await _job_fault(kube, job) for job in jobs]
+    faults.insert(0, await _operator_fault(kube, namespace, wait=not any(faults)))
     if any(faults):
         raise CliError("\n".join(filter(None, faults)))
     await kube.apply(
@@ -53,12 +56,20 @@ async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collec
 # ---- obstacles
 
 
-async def _operator_fault(kube: Kube, namespace: str) -> str:
-    renewed = ((await kube.get(LEASE, HEARTBEAT, namespace) or {}).get("spec") or {}).get("renewTime")
-    if not renewed or kube.now() - seconds(renewed) > STOPPED_SECONDS:
-        return ""
-    command = f"kubectl scale deployment umbel-operator -n {namespace} --replicas=0"
-    return f"the operator runs, or has just stopped; stop it with `{command}`, and wait {STOPPED_SECONDS:.0f} s"
+async def _operator_fault(kube: Kube, namespace: str, *, wait: bool) -> str:
+    """``wait``: whether to wait until a recent heartbeat is either renewed or old."""
+    first = renewed = await _heartbeat(kube, namespace)
+    while renewed and kube.now() - seconds(renewed) <= STOPPED_SECONDS:
+        if not wait or renewed != first:
+            command = f"kubectl scale deployment umbel-operator -n {namespace} --replicas=0"
+            return f"the operator runs, or has just stopped; stop it with `{command}`"
+        await asyncio.sleep(1)
+        renewed = await _heartbeat(kube, namespace)
+    return ""
+
+
+async def _heartbeat(kube: Kube, namespace: str) -> str | None:
+    return ((await kube.get(LEASE, HEARTBEAT, namespace) or {}).get("spec") or {}).get("renewTime")
 
 
 async def _authority_fault(kube: Kube, backup: HubBackup, namespace: str) -> str:
@@ -80,6 +91,10 @@ async def _job_fault(kube: Kube, job: Object) -> str:
     rounds, volume = (job["status"].get("round") or {}).get("number"), names.model_volume(meta["name"], uid)
     if rounds and not recorded_outcome(job["status"]) and await kube.get(PVC, volume, meta["namespace"]) is None:
         return f"{title}: PersistentVolumeClaim {volume} with its {rounds} rounds is missing; restore it, {otherwise}"
+    if (earlier := earlier_job.recorded(job)) and not rounds and not recorded_outcome(job["status"]):
+        volume = names.model_volume(earlier["name"], earlier["uid"])
+        if await kube.get(PVC, volume, meta["namespace"]) is None:
+            return f"{title}: PersistentVolumeClaim {volume}, which it continues, is missing; restore it, {otherwise}"
     return ""
 
 

@@ -36,7 +36,10 @@ HEALTHY = HubState(
         item("c", condition("Ready", "False", "Suspended")),
         item("d", condition("Ready", "Unknown", "Invited")),
     ],
-    jobs=[item("one", condition("Complete", "True", "x")), item("two", condition("Progressing", "True", "Training"))],
+    jobs=[
+        item("one", condition("Complete", "True", "x"), condition("ServerReady", "False", "Ended")),
+        item("two", condition("Progressing", "True", "Training")),
+    ],
 )
 
 
@@ -67,6 +70,9 @@ def test_a_new_hub() -> None:
         ({"silos": [item("e", condition("TokenReused", "True", "x", "used again"))]}, "silo e: used again"),
         ({"jobs": [item("f", condition("Failed", "True", "Diverged", "loss"))]}, "job default/f: Diverged: loss"),
         ({"jobs": [item("f", condition("Reconciled", "False", "ApplyFailed", "no"))]}, "ApplyFailed: no"),
+        ({"jobs": [item("f", condition("Progressing", "True", "WaitingForSilos", "needs 3"))]}, "Silos: needs 3"),
+        ({"jobs": [item("f", condition("ServerReady", "False", "ImagePullBackOff", "no"))]}, "ImagePullBackOff: no"),
+        ({"jobs": [item("f", condition("SilosReady", "False", "SomeNotReady", "a: Denied"))]}, "a: Denied"),
     ],
 )
 def test_everything_that_needs_a_person_is_a_warning(changes: dict[str, Any], warned: str) -> None:

@@ -198,12 +198,14 @@ class _Names(Part):
 
 
 def load(path: Path, backend: BackendName | None = None) -> SiteFile:
-    """Raises SiteError, also if the file cannot be read or is for another backend."""
+    """Reads a site file, or the chart's values, which hold one under `site`. Raises SiteError, also if the file cannot
+    be read or is for another backend."""
     try:
         data = document.read(path, "name a silo's site file", Loader)
     except JobError as error:
         raise SiteError(error.faults) from None
-    found = parse(data)
+    is_values = isinstance(data, dict) and "silo" not in data and isinstance(data.get("site"), dict)
+    found = parse(data["site"] if is_values else data)
     if backend is not None:
         check_backend(found, backend)
     return found

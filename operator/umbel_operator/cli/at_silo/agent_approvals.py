@@ -3,18 +3,16 @@ requests."""
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 import getpass
 import os
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Any, TypeVar
 
 import click
 
 from umbel.errors import CliError
-from umbel_operator import access, kube
 from umbel_operator.agent.approvals.answers import (
     Answers,
     Verdict,
@@ -29,32 +27,11 @@ from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.approvals.store import ApprovalStore, FolderStore, stores_of
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.settings import site
+from umbel_operator.cli.at_silo.agent_state import SiloNamespace, silo_options, with_state
 from umbel_operator.cli.table import show
 
 TRIES = 5
 Result = TypeVar("Result")
-
-
-def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    for option in reversed(
-        (
-            click.option(
-                "--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file."
-            ),
-            click.option(
-                "--backend",
-                type=click.Choice(get_args(site.BackendName)),
-                default="kubernetes",
-                show_default=True,
-                help="As the agent's.",
-            ),
-            click.option("--state-dir", type=click.Path(path_type=Path), help="As the agent's."),
-            click.option("--kubeconfig", type=click.Path(path_type=Path), help="For the silo's own cluster."),
-            click.option("--namespace", default="", metavar="NAME", help="Where the clients run."),
-        )
-    ):
-        command = option(command)
-    return command
 
 
 @click.command("pending")
@@ -69,7 +46,7 @@ def pending(everything: bool, **where: Any) -> None:
 
     shown = [
         (request, answers)
-        for request, answers in _with_stores(work, **where)
+        for request, answers in _with_approvals(work, **where)
         if everything or approval_state(request, answers) in ("Waiting", "Changed")
     ]
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
@@ -139,7 +116,7 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, where: dict[str
                 requests |= await answer(store, asked)
         return requests
 
-    requests = _with_stores(work, **where)
+    requests = _with_approvals(work, **where)
     for name in names:
         request = requests[name]
         what = f"{request.namespace}/{request.job}, {request.image}, {request.code}, {request.amounts()}"
@@ -150,38 +127,20 @@ def _shown_requests(where: Mapping[str, Any]) -> ShownRequests:
     return ShownRequests(where["state_dir"] or selection.default_directory(site.load(where["site_file"]).silo))
 
 
-def _with_stores(
-    work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]],
-    site_file: Path,
-    backend: site.BackendName,
-    state_dir: Path | None,
-    kubeconfig: Path | None,
-    namespace: str,
-) -> Result:
-    found = site.load(site_file, backend)
-    selection.check_options(backend, {"--state-dir": state_dir, "--kubeconfig": kubeconfig, "--namespace": namespace})
-    if backend == "kubernetes" and state_dir is not None:
-        raise CliError("--state-dir: is not where a cluster's requests are; leave it out")
-    if found.policy.approval == "Auto":
+def _with_approvals(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], **where: Any) -> Result:
+    if site.load(where["site_file"], where["backend"]).policy.approval == "Auto":
         raise CliError("policy.approval: is Auto, so that nobody is asked; write Manual to be asked")
 
-    async def run() -> Result:
-        if backend != "kubernetes":
-            return await work([FolderStore(_agents_folder(state_dir or selection.default_directory(found.silo)))])
-        api = kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig())
-        try:
-            return await work(await stores_of(api, namespace or api.access.namespace, found.silo))
-        finally:
-            await api.close()
+    async def run(silo: str, place: Path | SiloNamespace) -> Result:
+        if isinstance(place, Path):
+            return await work([FolderStore(_agents_folder(place))])
+        stores = await stores_of(*place, silo)
+        if not (await stores[0].read()).requests:
+            remedy = "if its agent runs elsewhere, give --namespace or --backend"
+            click.echo(f"umbel: silo {silo} has stored no requests in namespace {place.name}; {remedy}", err=True)
+        return await work(stores)
 
-    try:
-        return asyncio.run(run())
-    except access.AccessError as error:
-        raise CliError(str(error)) from None
-    except kube.ApiError as error:
-        raise CliError(f"the silo's API server: {error}") from None
-    except OSError as error:
-        raise CliError(f"--state-dir: cannot be used ({error.strerror})") from None
+    return with_state(run, **where)
 
 
 def _agents_folder(folder: Path) -> Path:

@@ -2,28 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 import time
-from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from umbel.errors import CliError
 from umbel.privacy.budget import epsilon_at
 from umbel.privacy.endorsement import fingerprint
-from umbel_operator import access, kube
-from umbel_operator.agent.backends import selection
 from umbel_operator.agent.privacy import store
 from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name
 from umbel_operator.agent.privacy.settings import Budget
 from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_approvals import silo_options
+from umbel_operator.cli.at_silo.agent_state import SiloNamespace, silo_options, with_state
 from umbel_operator.cli.table import show
-
-Result = TypeVar("Result")
 
 
 @click.command("fingerprint")
@@ -33,7 +27,7 @@ def fingerprint_command(**where: Any) -> None:
 
     Give it to their administrators by a way that does not pass the hub.
     """
-    click.echo(fingerprint(_with_store(store.signing_key, **where).public_key()))
+    click.echo(fingerprint(with_state(lambda *place: store.signing_key(_store(*place)), **where).public_key()))
 
 
 @click.command("ledger")
@@ -61,7 +55,7 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
             raise CliError(f"--open {opened}: it has a ledger already; to allow more, raise the budget's epsilon")
         return grants.with_ledger(name, Ledger.opened(budgets[opened], spent or 0.0, time.time()))
 
-    ledgers = _with_store(lambda kept: store.update_grants(kept, change), **where).ledgers
+    ledgers = with_state(lambda *place: store.update_grants(_store(*place), change), **where).ledgers
     found = [(name, budget, ledgers.get(ledger_name(name, budget))) for name, budget in budgets.items()]
     show([["DATASET", "UNIT", "DELTA", "BUDGET", "SPENT"], *(_total(*each) for each in found)])
     if debits := [row for name, budget, ledger in found if ledger for row in _debits(name, budget, ledger)]:
@@ -83,33 +77,5 @@ def _debits(name: str, budget: Budget, ledger: Ledger) -> list[list[str]]:
     return rows
 
 
-def _with_store(
-    work: Callable[[store.PrivacyStore], Awaitable[Result]],
-    site_file: Path,
-    backend: site.BackendName,
-    state_dir: Path | None,
-    kubeconfig: Path | None,
-    namespace: str,
-) -> Result:
-    silo = site.load(site_file, backend).silo
-    selection.check_options(backend, {"--kubeconfig": kubeconfig, "--namespace": namespace})
-    if backend == "kubernetes" and state_dir is not None:
-        raise CliError("--state-dir: is not where a cluster's key and ledgers are; leave it out")
-
-    async def run() -> Result:
-        if backend != "kubernetes":
-            return await work(store.PrivacyFolder(state_dir or selection.default_directory(silo)))
-        api = kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig())
-        try:
-            return await work(store.PrivacySecret(api, namespace or api.access.namespace, silo))
-        finally:
-            await api.close()
-
-    try:
-        return asyncio.run(run())
-    except (access.AccessError, store.DamagedRecord) as error:
-        raise CliError(str(error)) from None
-    except kube.ApiError as error:
-        raise CliError(f"the silo's API server: {error}") from None
-    except OSError as error:
-        raise CliError(f"--state-dir: cannot be used ({error.strerror})") from None
+def _store(silo: str, place: Path | SiloNamespace) -> store.PrivacyStore:
+    return store.PrivacyFolder(place) if isinstance(place, Path) else store.PrivacySecret(*place, silo)

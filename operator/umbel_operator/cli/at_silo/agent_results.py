@@ -20,7 +20,7 @@ from umbel_operator.agent.backends import selection
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
 from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_approvals import silo_options
+from umbel_operator.cli.at_silo.agent_state import silo_options
 from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
 

@@ -235,9 +235,11 @@ async def test_the_administrator_answers_each_hubs_requests_where_they_are(
     site = tmp_path / "site.yaml"
     site.write_text("silo: hospital-a\npolicy: {images: ['*']}\n")
 
-    def asked(*words: str) -> Result:
-        return CliRunner().invoke(agent, [*words, f"--site={site}", f"--namespace={HERE}"])
+    def asked(*words: str, namespace: str = HERE) -> Result:
+        return CliRunner().invoke(agent, [*words, f"--site={site}", f"--namespace={namespace}"])
 
+    elsewhere = await asyncio.to_thread(asked, "pending", namespace="other")
+    assert "hospital-a has stored no requests in namespace other; if its agent runs elsewhere" in elsewhere.output
     listed = await asyncio.to_thread(asked, "pending")
     assert [line.split()[0] for line in listed.output.splitlines()] == ["NAME", "first", "second"]
     refused = await asyncio.to_thread(asked, "approve", "second", "third")

@@ -223,3 +223,9 @@ def test_the_examples_of_the_documentation() -> None:
     assert len(blocks) >= 2
     for block in blocks:
         assert site.parse(yaml.safe_load(block)).silo == "hospital-a"
+
+
+def test_the_charts_values_are_read_as_the_site_file_in_them(tmp_path: Path) -> None:
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump({"site": yaml.safe_load(WHOLE), "fixedUser": True}))
+    (tmp_path / "site.yaml").write_text(WHOLE)
+    assert site.load(tmp_path / "values.yaml") == site.load(tmp_path / "site.yaml")
