@@ -1,1 +1,1 @@
-"""Umbel's Grafana pages and Prometheus alerts, as code: what the chart ships is generated here."""
+"""Umbel's Grafana dashboards and Prometheus alerts, as code: what the chart ships is generated here."""

@@ -11,7 +11,7 @@ RUNBOOKS = "docs/runbooks/"  # the default prefix of the runbooks' addresses
 CERTIFICATE_HOURS = 6
 CHECKPOINT_ROUNDS = 2
 HEARTBEAT_SECONDS = 120
-AUTHORITY_DAYS = 30
+CA_DAYS = 30
 REJECTED_RATIO = 0.2
 # The metrics are selected by name, because `or` drops a series that has the same labels as one of another metric.
 CERTIFICATES_END = (
@@ -208,7 +208,7 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
             severity="warning",
             summary="The hub's CA expires soon",
             description="The CA that signs for all silos and servers expires in {{ $value | humanizeDuration }}.",
-            parameters={"days": (AUTHORITY_DAYS, "Left: long enough to rotate it in every silo.")},
+            parameters={"days": (CA_DAYS, "Left: long enough to rotate it in every silo.")},
         ),
     ],
 )

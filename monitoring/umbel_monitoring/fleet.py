@@ -1,4 +1,4 @@
-"""The page of the whole hub. It shows the jobs' progress, and the health of silos, certificates and operator."""
+"""The dashboard of the whole hub. It shows the jobs' progress, and the health of silos, certificates and operator."""
 
 from __future__ import annotations
 
@@ -6,8 +6,17 @@ from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders import dashboard
 
-from umbel_monitoring.alerts import AUTHORITY_DAYS, CERTIFICATE_HOURS, HEARTBEAT_SECONDS
-from umbel_monitoring.pages import JOBS, SELECTED, by_job, increments, page, per_interval, to_job, to_job_of_row
+from umbel_monitoring.alerts import CA_DAYS, CERTIFICATE_HOURS, HEARTBEAT_SECONDS
+from umbel_monitoring.dashboards import (
+    JOBS,
+    SELECTED,
+    by_job,
+    increments,
+    new_dashboard,
+    per_interval,
+    to_job,
+    to_job_of_row,
+)
 from umbel_monitoring.panels import BAD, GOOD, SOON, Column, Panel, Query, graph, number, rows
 
 A_JOB = "{{fl_namespace}}/{{fl_job}}"
@@ -19,7 +28,7 @@ HOUR, DAY = 3600, 86400
 def build() -> dashboard.Dashboard:
     description = "All jobs of an Umbel hub. Numbers derived from members move only when a round is released."
     content = [("Now", _now()), ("Rounds", _rounds()), ("Model", _model()), ("Servers", _servers()), ("Hub", _hub())]
-    return page(JOBS, description, "6h", content, one_job=False)
+    return new_dashboard(JOBS, description, "6h", content, one_job=False)
 
 
 def _now() -> Sequence[Panel]:
@@ -55,7 +64,7 @@ def _now() -> Sequence[Panel]:
             "The hub's certificate authority, which signs for servers and silos.",
             "s",
             Query("min(fl_authority_expiry_timestamp_seconds) - time()"),
-            steps=[(None, BAD), (AUTHORITY_DAYS * DAY, GOOD)],
+            steps=[(None, BAD), (CA_DAYS * DAY, GOOD)],
         ),
         number(
             "Operator heartbeat age",
@@ -103,7 +112,7 @@ def _rounds() -> Sequence[Panel]:
             "While a round trains or is evaluated. Below zero: its server hangs.",
             "s",
             Query(f"({by_job('fl_round_deadline_timestamp_seconds')} > 0) - time()", A_JOB),
-            floor=None,
+            minimum=None,
             steps=[(None, BAD), (0, "transparent")],
             link=to_job(),
         ),
@@ -145,7 +154,7 @@ def _model() -> Sequence[Panel]:
             "Released mean loss of evaluation.",
             "short",
             Query(by_job("fl_model_loss", where='phase="evaluate"'), A_JOB),
-            floor=None,
+            minimum=None,
             link=to_job(),
         ),
         graph(
@@ -153,7 +162,7 @@ def _model() -> Sequence[Panel]:
             "Released means of evaluation, as spec.metrics declares them.",
             "short",
             Query(by_job("fl_model_metric", "max", "metric", where='phase="evaluate"'), f"{A_JOB} {{{{metric}}}}"),
-            floor=None,
+            minimum=None,
             link=to_job(),
         ),
         graph(

@@ -70,7 +70,7 @@ def graph(
     unit: str,
     *queries: Query,
     stacked: bool = False,
-    floor: float | None = 0,
+    minimum: float | None = 0,
     steps: Sequence[Step] = (),
     width: int = 8,
     link: dashboard.DashboardLink | None = None,
@@ -80,8 +80,8 @@ def graph(
     panel = panel.legend(common.VizLegendOptions().show_legend(True).placement(common_models.LegendPlacement.BOTTOM))
     panel = panel.tooltip(common.VizTooltipOptions().mode(common_models.TooltipDisplayMode.MULTI))
     panel = panel.show_points(common_models.VisibilityMode.NEVER).fill_opacity(8)
-    if floor is not None:
-        panel = panel.min(floor)
+    if minimum is not None:
+        panel = panel.min(minimum)
     if stacked:
         normal = common.StackingConfig().mode(common_models.StackingMode.NORMAL)
         panel = panel.draw_style(common_models.GraphDrawStyle.BARS).stacking(normal).fill_opacity(80)

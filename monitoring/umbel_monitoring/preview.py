@@ -1,4 +1,4 @@
-"""Draw a preview of the pages from a Prometheus's data: same queries, titles, units and thresholds, no Grafana.
+"""Draw a preview of the dashboards from a Prometheus's data: same queries, titles, units and thresholds, no Grafana.
 
 python -m umbel_monitoring.preview http://127.0.0.1:9090 --start 1790000000 --end 1790000600 --out docs
 """
@@ -25,7 +25,7 @@ from umbel_monitoring.units import size, written
 
 CHART = Path(__file__).parents[2] / "helm/umbel-hub/dashboards"
 COLUMNS = 24
-WIDTH, ROW = 15.0, 0.42  # the page's width, and one unit of Grafana's height, in inches
+WIDTH, ROW = 15.0, 0.42  # the dashboard's width, and one unit of Grafana's height, in inches
 PALETTE = ("#3f9b4f", "#e0a800", "#4a90d9", "#d9534f", "#8e6bbf", "#e67e22", "#17a2b8", "#7f8c8d")
 NAMED = {"green": "#3f9b4f", "orange": "#e67e22", "red": "#d9534f", "blue": "#4a90d9", "text": "#222222"}
 NOTE = "Preview, drawn from the data of a Prometheus; Grafana draws it in its own way."
@@ -33,12 +33,12 @@ Panel = Mapping[str, Any]
 Place = tuple[float, float, float, float]  # left, bottom, width, height
 
 
-def draw(page: Mapping[str, Any], source: Source) -> Figure:
-    height = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in page["panels"]) + 2
+def draw(dashboard: Mapping[str, Any], source: Source) -> Figure:
+    height = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in dashboard["panels"]) + 2
     figure = Figure(figsize=(WIDTH, height * ROW), dpi=75, facecolor="#f4f5f5")
-    figure.text(0.01, 1 - 0.9 / height, page["title"], size=15, weight="bold", va="center")
+    figure.text(0.01, 1 - 0.9 / height, dashboard["title"], size=15, weight="bold", va="center")
     figure.text(0.99, 1 - 0.9 / height, NOTE, size=9, color="#666666", va="center", ha="right")
-    for panel in page["panels"]:
+    for panel in dashboard["panels"]:
         place = panel["gridPos"]
         top = 1 - (place["y"] + 2) / height
         if panel["type"] == "row":
@@ -71,7 +71,7 @@ def _steps(panel: Panel) -> list[tuple[float, str]]:
 
 
 def _colors(panel: Panel, lines: list[Line]) -> list[str]:
-    """Returns each line's colour: the one that the page sets, or else one from the palette."""
+    """Returns each line's colour: the one that the dashboard sets, or else one from the palette."""
     fixed = {
         override["matcher"]["options"]: NAMED[override["properties"][0]["value"]["fixedColor"]]
         for override in panel["fieldConfig"]["overrides"]
@@ -107,13 +107,13 @@ def _graph(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source
         _legend(axes, lines, stacked=custom.get("drawStyle") == "bars")
 
 
-def _scale(axes: Axes, lines: list[Line], floor: float | None, unit: str) -> None:
+def _scale(axes: Axes, lines: list[Line], minimum: float | None, unit: str) -> None:
     """Scales the y axis, with room at the top and ticks at round numbers of the displayed unit."""
     low, high = axes.get_ylim()
     if not any(value for line in lines for value in line.values):
         low, high = 0.0, 1.0
-    if floor is not None:
-        low, high = floor, floor + (high - floor) * 1.05
+    if minimum is not None:
+        low, high = minimum, minimum + (high - minimum) * 1.05
     one = size(high, unit)
     ticks = [tick * one for tick in MaxNLocator(4).tick_values(low / one, high / one)]
     axes.set_yticks([tick for tick in ticks if low <= tick <= high])
@@ -213,7 +213,7 @@ DRAWN = {"timeseries": _graph, "stat": _number, "state-timeline": _states, "tabl
 
 
 def write(source: Source, folder: Path) -> None:
-    """Writes a picture of each page into the folder."""
+    """Writes a picture of each dashboard into the folder."""
     for path in sorted(CHART.glob("*.json")):
         draw(json.loads(path.read_text("utf-8")), source).savefig(folder / f"{path.stem}.png")
 

@@ -1,4 +1,4 @@
-"""Sends a page's queries to a Prometheus, with Grafana's variables filled in."""
+"""Sends a dashboard's queries to a Prometheus, with Grafana's variables filled in."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Formats numbers as Grafana does, in the units that the pages use."""
+"""Formats numbers as Grafana does, in the units that the dashboards use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends requests to one API server, with the proxy, authorities and names that `access` says.
+"""Sends requests to one API server, with the proxy, CAs and names that `access` says.
 
 The `kubernetes` package makes the TLS context, the connections and the requests. Its clients keep the credentials that
 they were made with, so `ApiConnection` replaces a client whose credentials have changed.
@@ -138,7 +138,7 @@ def _client(reach: Access) -> WsApiClient:
         connection_pool_maxsize=0,
         client_session_kwargs=_session_options(reach),
     )
-    # Python 3.13 refuses authorities without key identifiers, such as those of EKS clusters made before 1.17.
+    # Python 3.13 refuses CAs without key identifiers, such as those of EKS clusters made before 1.17.
     config.disable_strict_ssl_verification = True
     if not (reach.certificate and reach.key):
         return WsApiClient(config)

@@ -11,7 +11,7 @@ from typing import Any
 from umbel_operator.names import DIGEST
 
 STORED = "stored"  # key of a trimmed object: its digest by `stored`
-WHOLE = "whole"  # key of a trimmed object: its whole content, until a pass has compared it
+WHOLE = "whole"  # key of a trimmed object: its whole content, until a reconcile has compared it
 CONTENT = ("spec", "data", "type")
 # Others write into these objects after they were applied, and the API server fills in their defaults later.
 FILLED_LATER = frozenset({"PersistentVolumeClaim"})

@@ -127,7 +127,7 @@ class HubMetrics:
         self.registry = CollectorRegistry()
         self._of_jobs = _Jobs()
         self.registry.register(self._of_jobs)
-        self._passes = Histogram(
+        self._reconciles = Histogram(
             "fl_reconcile_duration_seconds", "Duration of a reconcile.", ["kind"], registry=self.registry
         )
         self._errors = Counter(
@@ -140,7 +140,7 @@ class HubMetrics:
             f"FederatedJobs beyond {MAX_JOBS}, without metrics of their own.",
             registry=self.registry,
         )
-        self._authority = Gauge(
+        self._ca = Gauge(
             "fl_authority_expiry_timestamp_seconds",
             "Unix time when the certificate of the hub's CA expires.",
             registry=self.registry,
@@ -152,12 +152,12 @@ class HubMetrics:
         )
         build = Gauge("fl_build_info", "Version of the operator.", ["version"], registry=self.registry)
         build.labels(version).set(1)
-        self._passes.labels("FederatedJob")
+        self._reconciles.labels("FederatedJob")
         for reason in ERRORS:
             self._errors.labels("FederatedJob", reason)
 
     def reconciled(self, kind: str, seconds: float) -> None:
-        self._passes.labels(kind).observe(seconds)
+        self._reconciles.labels(kind).observe(seconds)
 
     def failed(self, kind: str, reason: str) -> None:
         self._errors.labels(kind, reason if reason in ERRORS else "Fault").inc()
@@ -175,8 +175,8 @@ class HubMetrics:
         self._of_jobs.shown = {job: checked(figures) for job, figures in jobs.items()}
         self._unlisted.set(unlisted)
 
-    def authority_ends(self, at: float) -> None:
-        self._authority.set(at)
+    def ca_expires(self, at: float) -> None:
+        self._ca.set(at)
 
     def echoed(self, now: float) -> None:
         self._echo.set(now)

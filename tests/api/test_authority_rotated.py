@@ -41,7 +41,7 @@ def test_certificates_are_trusted_throughout_a_rotation(hub: Hub, tmp_path: Path
     agent.python = "/bin/false"  # There is no server: a real client would be started again and again to find that out.
     agent.join(hub.invite(SILO))
     before = HubMembership(**agent.membership)
-    old = authority(hub).authority().certificate.subject.rfc4514_string()
+    old = authority(hub).ca().certificate.subject.rfc4514_string()
     body = manifest(JOB, [SILO, "never-1", "never-2"])
     body["spec"]["app"]["image"] = IMAGE
     try:
@@ -52,7 +52,7 @@ def test_certificates_are_trusted_throughout_a_rotation(hub: Hub, tmp_path: Path
             assert "is under way since" in hub.umbel("hub", "ca", "rotate", fails=True)
             assert "rotation: " in hub.umbel("hub", "status")
             last = followed(hub, before, {"Trusting", "Signing", "Settled"}, told=hub.log)
-            new = authority(hub).authority().certificate.subject.rfc4514_string()
+            new = authority(hub).ca().certificate.subject.rfc4514_string()
             assert new != old
             assert [issuer(pem) for pem in last] == [new, new]
     finally:
@@ -92,7 +92,7 @@ def followed(hub: Hub, membership: HubMembership, phases: set[str], told: Any) -
             membership = renewed(membership)
             if membership.authorities == keys.bundle.decode():  # the operator has noticed
                 seen.add(keys.phase)
-        now = keys.authority().certificate.subject.rfc4514_string()
+        now = keys.ca().certificate.subject.rfc4514_string()
         if keys.phase == "Settled" and "Settled" in seen and found and {issuer(pem) for pem in found} == {now}:
             break
         time.sleep(0.5)

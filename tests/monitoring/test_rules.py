@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from umbel_monitoring import alerts, rule
-from umbel_monitoring.pages import increments
+from umbel_monitoring.dashboards import increments
 
 from . import course
 from .scenarios import SCENARIOS, Scenario

@@ -19,7 +19,7 @@ from umbel import job as jobs
 from umbel.wire import pki
 from umbel_operator.agent.backends.slurm.relay.relay import Relay
 from umbel_operator.agent.backends.slurm.relay.routes import RouteAddress, Routes
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.manifests.server import tls_routes
 from umbel_operator.hub.planning.second_transport import second_name, second_transport
@@ -46,7 +46,7 @@ async def test_clients_of_both_transports_dial_one_address(processes: Processes,
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
     authority = pki.Authority.create(tmp_path / "ca")
     more = [second_name(second_transport(job), "steered", "default")]
-    made = HubAuthority(authority, HubSettings()).tls("default", "steered", None, time.time(), more)
+    made = HubCA(authority, HubSettings()).tls("default", "steered", None, time.time(), more)
     (tmp_path / "tls").mkdir()
     for name, text in {"tls.crt": made.certificate, "tls.key": made.key, "ca.crt": made.bundle}.items():
         (tmp_path / "tls" / name).write_text(text)

@@ -31,7 +31,7 @@ async def test_a_round_is_trained_under_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, over: str, key: str
 ) -> None:
     keys = rotation.from_backup(b"".join(company(tmp_path, key)))
-    monkeypatch.setattr(pki.Authority, "create", lambda _: keys.authority())
+    monkeypatch.setattr(pki.Authority, "create", lambda _: keys.ca())
     with deployed(tmp_path, manifest(SILOS), over) as server:
         async with gathered(server) as cohort:
             await cohort.settle(SILOS)

@@ -27,7 +27,7 @@ from umbel_operator.names import AGENT_MANAGER
 
 SWEEP_SECONDS = 300.0
 TOKEN_LOOK_SECONDS = 60.0
-RENEWAL_RETRY_SECONDS = 20.0  # so that silos are back soon after a hub, however long it was away
+RENEWAL_RETRY_SECONDS = 20.0  # so that silos are back soon after a hub, however long it was unreachable
 STUCK_SECONDS = 600.0
 
 
@@ -98,7 +98,10 @@ class Agent:
         """Returns False if a restart of the agent may help. It does not help if the hub or the silo's API cannot be
         reached."""
         now = time.monotonic()
-        stuck = any(w.pass_since is not None and now - w.pass_since > STUCK_SECONDS for w, _ in self._workers.values())
+        stuck = any(
+            w.reconciling_since is not None and now - w.reconciling_since > STUCK_SECONDS
+            for w, _ in self._workers.values()
+        )
         return bool(self._tasks) and not stuck and (self._over.is_set() or not any(task.done() for task in self._tasks))
 
     def count(self) -> None:
@@ -238,7 +241,7 @@ class Agent:
     def _hub_failed(self, error: kube.ApiError | AccessError) -> None:
         """Logs each kind of fault once, not at every try."""
         if isinstance(error, kube.ApiError) and error.status in (0, 401, 403) and self._tokens.asks_when_refused:
-            self._renew_now.set()  # a token comes with the API's address and authority, which a restore changes
+            self._renew_now.set()  # a token comes with the API's address and CA, which a restore changes
         fault = f"{error.status} {error.reason}" if isinstance(error, kube.ApiError) else "no access"
         if fault == self._hub_fault:
             return

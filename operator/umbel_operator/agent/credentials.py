@@ -22,7 +22,7 @@ ADD_AGAIN = (
     "the hub does not accept this silo's token any more: "
     "have the hub's administrator add it again with `umbel silo add`"
 )
-RENEW_AFTER = 0.5  # the fraction of a token's life after which it is renewed; a silo may be away for the rest
+RENEW_AFTER = 0.5  # the fraction of a token's life after which it is renewed; a silo may be unreachable for the rest
 SECRET_KEY = "kubeconfig"
 
 

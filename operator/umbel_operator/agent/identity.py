@@ -62,7 +62,7 @@ def request(key: PrivateKey, before: str, certificate: str, now: float) -> str:
 
 def fault(key: PrivateKey, certificate: str, authorities: str, trust_domain: str, silo: str, now: float) -> str | None:
     """Returns why ``certificate`` must not be used; None if it is for this silo and signed by one of the hub's
-    authorities."""
+    CAs."""
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())
         issuers = x509.load_pem_x509_certificates(authorities.encode())

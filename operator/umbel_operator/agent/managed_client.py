@@ -83,7 +83,7 @@ class ManagedClient(Protocol):
         ...
 
     def make_key(self, draft: Draft) -> None:
-        """Makes a new key in place of any other. The next pass follows at once."""
+        """Makes a new key in place of any other. The next reconcile follows at once."""
         ...
 
     def make_state(self, draft: Draft) -> None:

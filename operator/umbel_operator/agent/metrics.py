@@ -20,7 +20,7 @@ class AgentMetrics:
         self.errors = Counter(
             "fl_reconcile_errors", "Reconciles that failed.", ["kind", "reason"], registry=self.registry
         )
-        self.passes = Histogram(
+        self.reconcile_seconds = Histogram(
             "fl_reconcile_duration_seconds", "Duration of a reconcile.", ["kind"], registry=self.registry
         )
         self.writes = Counter("fl_agent_writes", "Writes to the hub and to the silo.", ["kind"], registry=self.registry)

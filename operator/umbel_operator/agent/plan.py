@@ -1,4 +1,4 @@
-"""The plan that results from a pass over one FederatedClient."""
+"""The plan that results from a reconcile of one FederatedClient."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Object = dict[str, Any]
 @dataclass(frozen=True, slots=True)
 class ClientPlan:
     """``actions``: what the backend is to do, in order. ``status``: the whole status to report to the hub; None if it
-    has not changed. ``again``: seconds until the next pass, if nothing changes."""
+    has not changed. ``again``: seconds until the next reconcile, if nothing changes."""
 
     actions: tuple[object, ...] = ()
     status: Object | None = None

@@ -1,7 +1,8 @@
 """Decides what to do about a FederatedClient, from the policy's decision and what the backend has observed. Pure.
 
 Here is what all backends have in common. A client needs a key, which is made in the silo, and a certificate, which the
-hub signs. Then it runs until the job has ended and its final model is kept. Each pass ends with the status for the hub.
+hub signs. Then it runs until the job has ended and its final model is kept. Each reconcile ends with the status for the
+hub.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ def plan_stop(managed: ManagedClient) -> ClientPlan:
 
 
 def plan_error_report(client: FederatedClient, condition: Condition, now: float) -> ClientPlan:
-    """Plans the status after a failed pass: only the condition Ready changes."""
+    """Plans the status after a failed reconcile: only the condition Ready changes."""
     before = {entry["type"]: entry for entry in client.status.get("conditions") or ()}
     kept = [
         Condition(type_, before[type_]["status"], before[type_]["reason"], before[type_].get("message", ""))

@@ -1,7 +1,7 @@
 """Applies the silo's policy to running clients as long as an agent that has just started cannot reach its hub.
 
 The agent learns from the hub what a client is. Until then it uses the requests that are stored in the silo, which exist
-if the administrator approves clients. So a denial and a stricter site file count although the hub is away.
+if the administrator approves clients. So a denial and a stricter site file count although the hub is unreachable.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from umbel_operator.agent.reconcile import plan_stop
 from umbel_operator.agent.time_limit import within_time_limit
 from umbel_operator.agent.worker import AgentContext
 
-UNANSWERED_SECONDS = 30.0  # the hub counts as away after this time without an answer
+UNANSWERED_SECONDS = 30.0  # the hub counts as unreachable after this time without an answer
 LOOK_SECONDS = 10.0
 
 

@@ -54,7 +54,7 @@ class Worker:
 
     def __init__(self, name: str, context: AgentContext, obj: kube.Object | None) -> None:
         self.name = name
-        self.pass_since: float | None = None
+        self.reconciling_since: float | None = None
         self._context = context
         self._obj = obj
         self._nothing_left = False
@@ -95,9 +95,9 @@ class Worker:
     async def run(self) -> None:
         while True:
             self._changed.clear()
-            self.pass_since = time.monotonic()
-            pause, again = await self._guarded_pass()
-            self.pass_since = None
+            self.reconciling_since = time.monotonic()
+            pause, again = await self._guarded_reconcile()
+            self.reconciling_since = None
             if self._obj is None and self._nothing_left:
                 return  # there is no await from here on, so no update can come between
             if pause is not None:
@@ -106,12 +106,12 @@ class Worker:
                 await self._wait(again)
                 await asyncio.sleep(SETTLE_SECONDS)
 
-    async def _guarded_pass(self) -> tuple[float | None, float | None]:
-        """Returns the pause after a failed pass, or else the seconds until the next look."""
+    async def _guarded_reconcile(self) -> tuple[float | None, float | None]:
+        """Returns the pause after a failed reconcile, or else the seconds until the next look."""
         metrics = self._context.metrics
         try:
-            with metrics.passes.labels("FederatedClient").time():
-                again = await self._pass()
+            with metrics.reconcile_seconds.labels("FederatedClient").time():
+                again = await self._reconcile_once()
         except (kube.ApiError, AccessError) as error:
             metrics.errors.labels("FederatedClient", "Hub").inc()
             logs.warning("the hub was not told", client=self.name, error=str(error))
@@ -134,7 +134,7 @@ class Worker:
         except TimeoutError:
             pass
 
-    async def _pass(self) -> float | None:
+    async def _reconcile_once(self) -> float | None:
         """Raises BackendError, which was already reported to the hub, or ApiError or AccessError if a call to the hub
         fails."""
         obj = self._obj

@@ -54,7 +54,7 @@ def restore_command(
         backup = HubBackup.model_validate_json(file.read_bytes())
     except OSError as error:
         raise CliError(f"{file}: cannot be read ({error.strerror}); name a file of `umbel hub backup`") from None
-    except ValueError:  # its text would quote the authority's key
+    except ValueError:  # its text would quote the CA's key
         raise CliError(f"{file}: is not a complete backup; name a file of `umbel hub backup`") from None
     jobs = with_hub(kubeconfig, context, lambda kube: restore(kube, backup, namespace, skip))
     click.echo(f"{len(backup.silos)} silos and {jobs} jobs are restored; start the operator")

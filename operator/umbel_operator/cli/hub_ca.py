@@ -31,7 +31,7 @@ def ca() -> None:
 @CONTEXT
 def backup(file: Path, namespace: str, kubeconfig: Path | None, context: str | None) -> None:
     """Write the CA's certificate and key to FILE. Whoever reads the file can pretend to be any silo."""
-    keys = with_hub(kubeconfig, context, lambda kube: authority_keys(kube, namespace))[1]
+    keys = with_hub(kubeconfig, context, lambda kube: ca_keys(kube, namespace))[1]
     try:
         with output.writing(file, 0o600) as opened:
             opened.write(rotation.backup_of(keys))
@@ -91,7 +91,7 @@ def rotate(to: Path | None, hours: float, namespace: str, kubeconfig: Path | Non
     click.echo(f"the new CA is trusted now, signs from {signs}, and is the only one from {ends}")
 
 
-async def authority_keys(kube: Kube, namespace: str) -> tuple[Object, Keys]:
+async def ca_keys(kube: Kube, namespace: str) -> tuple[Object, Keys]:
     live = await kube.get(SECRET, CA_SECRET, namespace)
     if live is None:
         raise CliError(f"namespace {namespace} has no Secret {CA_SECRET}: no operator has run there")
@@ -115,7 +115,7 @@ async def _restore(kube: Kube, namespace: str, keys: Keys, replace: bool) -> Non
 
 
 async def _rotate(kube: Kube, namespace: str, overlap: float, now: float, to: Keys | None) -> None:
-    live, keys = await authority_keys(kube, namespace)
+    live, keys = await ca_keys(kube, namespace)
     try:
         following = rotation.started(keys, overlap, now, to)
     except ValueError as error:
@@ -136,6 +136,6 @@ async def _write(kube: Kube, namespace: str, live: Object, keys: Keys) -> None:
 
 
 def _name(keys: Keys) -> str:
-    certificate = keys.authority().certificate
+    certificate = keys.ca().certificate
     name = certificate.subject.rfc4514_string().removeprefix("CN=")
     return f"{name}, until {certificate.not_valid_after_utc:%Y-%m-%d}"

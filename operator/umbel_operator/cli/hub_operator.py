@@ -93,7 +93,7 @@ def run_command(
 
 
 def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | None:
-    from umbel_operator.cli.authorities import read_authorities
+    from umbel_operator.cli.ca_option import read_ca_bundle
     from umbel_operator.hub.settings import JoinSettings
 
     if not join:
@@ -107,7 +107,7 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
     host, port = host_and_port("--join", join)
     if not url and host in ("", "0.0.0.0", "::"):
         raise CliError(f"--join-url: name the URL by which silos reach {join}; it is in every invitation")
-    authorities = read_authorities("--api-ca", api_ca) if api_ca else None
+    authorities = read_ca_bundle("--api-ca", api_ca) if api_ca else None
     return JoinSettings(host, port, url.rstrip("/") or f"https://{join}", api_url.rstrip("/"), authorities)
 
 

@@ -16,7 +16,7 @@ from umbel_operator.hub.ca.rotation import CA_SECRET, Keys
 from umbel_operator.hub.join import address
 from umbel_operator.kube import CONFIG_MAP, FEDERATED_JOB, LEASE, SECRET, SILO, Kube, Object
 
-AUTHORITY_ENDS_SECONDS = 60 * 86_400.0  # a warning appears this long before the authority expires
+CA_WARNING_SECONDS = 60 * 86_400.0  # a warning appears this long before the CA expires
 SHOWN = 10  # the most warnings of one kind that are shown
 WAITING = ("WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", "WaitingForEarlierJob")
 ORDINARY = ("Pending", "Starting", "Suspended", "Ended")  # reasons why a server or clients need not be ready
@@ -62,7 +62,7 @@ async def read_state(kube: Kube, namespace: str) -> HubState:
 def lines(seen: HubState) -> Iterator[str]:
     """Formats what was read. Pure."""
     yield f"operator   {_operator(seen.heartbeat, seen.now)}"
-    yield f"CA         {_authority(seen)}"
+    yield f"CA         {_ca(seen)}"
     yield f"joining    {seen.join_url or 'no join service; silos are added by `umbel silo add`'}"
     yield f"silos      {_counts(state(_ready(item)) for item in seen.silos)}"
     yield f"jobs       {_counts(map(job_state, seen.jobs))}"
@@ -75,7 +75,7 @@ def warnings(seen: HubState) -> Iterator[str]:
         yield "the operator does not write its heartbeat: nothing is reconciled, nobody joins; look at its log"
     if seen.keys is not None:
         ends = pki.expiry(seen.keys.bundle)
-        if ends - seen.now < AUTHORITY_ENDS_SECONDS:
+        if ends - seen.now < CA_WARNING_SECONDS:
             yield f"the CA expires at {timestamp(ends)}: `umbel hub ca rotate`"
     yield from _listed(
         f"silo {item['metadata']['name']}: {found['message']}"
@@ -118,10 +118,10 @@ def _operator(heartbeat: float | None, now: float) -> str:
     return f"alive, heard {silent:.0f} s ago" if silent <= DEAF_SECONDS else f"silent since {timestamp(heartbeat)}"
 
 
-def _authority(seen: HubState) -> str:
+def _ca(seen: HubState) -> str:
     if seen.keys is None:
         return seen.fault or f"none yet (Secret {CA_SECRET}): the operator makes it"
-    certificate = seen.keys.authority().certificate
+    certificate = seen.keys.ca().certificate
     ends = timestamp(certificate.not_valid_after_utc.timestamp())
     text = f"{certificate.subject.rfc4514_string().removeprefix('CN=')}, until {ends}"
     if seen.keys.phase != "Settled":

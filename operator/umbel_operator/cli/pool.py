@@ -10,7 +10,7 @@ import click
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.wire import pki
-from umbel_operator.cli.hub_ca import authority_keys
+from umbel_operator.cli.hub_ca import ca_keys
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.silo import NAMESPACE
 from umbel_operator.conditions import timestamp
@@ -63,27 +63,27 @@ def create(
             f"NAME: {name!r} is not a pool's name; use at most {MAX_NAME} lower-case letters, digits and '-'"
         )
     if ca is not None:
-        authority, domain = _own_authority(ca), trust_domain or pki.TRUST_DOMAIN
+        issuer, domain = _own_ca(ca), trust_domain or pki.TRUST_DOMAIN
     elif trust_domain:
         raise CliError("--trust-domain: a hub has its own; give it only with --ca")
     else:
-        authority, domain = with_hub(kubeconfig, context, lambda kube: _authority(kube, namespace))
+        issuer, domain = with_hub(kubeconfig, context, lambda kube: _ca(kube, namespace))
     try:
-        made = authority.issue(output, pki.pool_id(domain, name), hours=24 * days)
+        made = issuer.issue(output, pki.pool_id(domain, name), hours=24 * days)
     except (OSError, ValueError) as error:
         raise CliError(f"-o {output}: {error}") from None
     click.echo(f"{output}: the key of pool {name}, until {timestamp(pki.expires_at(made.certificate))}")
 
 
-def _own_authority(folder: Path) -> pki.Authority:
+def _own_ca(folder: Path) -> pki.Authority:
     try:
         return pki.Authority.load(folder)
     except (OSError, ValueError, TypeError) as error:  # TypeError: the key is encrypted
         raise CliError(f"--ca: {error}; give a folder with ca.crt and ca.key, which is not encrypted") from None
 
 
-async def _authority(kube: Kube, namespace: str) -> tuple[pki.Authority, str]:
-    """Returns the hub's authority and its trust domain."""
-    keys = (await authority_keys(kube, namespace))[1]
+async def _ca(kube: Kube, namespace: str) -> tuple[pki.Authority, str]:
+    """Returns the hub's CA and its trust domain."""
+    keys = (await ca_keys(kube, namespace))[1]
     told = (await kube.get(CONFIG_MAP, address.NAME, namespace) or {}).get("data") or {}
-    return keys.authority(), told.get(address.TRUST_DOMAIN, pki.TRUST_DOMAIN)
+    return keys.ca(), told.get(address.TRUST_DOMAIN, pki.TRUST_DOMAIN)

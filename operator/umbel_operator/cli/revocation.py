@@ -9,7 +9,8 @@ import click
 from umbel_operator import names
 from umbel_operator.kube import FEDERATED_CLIENT, LEASE, MERGE, ROLE_BINDING, SERVICE_ACCOUNT, ApiError, Kube
 
-# The API server remembers for 10 s that a token was valid. Rights go by the account's name, which stays the same.
+# The API server remembers for 10 s that a token was valid. RBAC permissions go by the account's name, which stays the
+# same.
 TOKEN_CACHE_SECONDS = 12.0
 
 

@@ -13,7 +13,7 @@ import yaml
 from umbel.errors import CliError
 from umbel_operator import joining, names, silo_access
 from umbel_operator.cli import invitations, removal
-from umbel_operator.cli.authorities import read_authorities
+from umbel_operator.cli.ca_option import read_ca_bundle
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, seconds
@@ -123,10 +123,10 @@ def add(name: str, url: str | None, authorities: str, kubeconfig: Path | None, c
     """Print a kubeconfig for the agent of silo NAME, at a hub whose join service silos cannot reach.
 
     Makes the Silo, its namespace and an account that reaches no further, unless they are there. The token lives for
-    24 hours, and the agent renews it; a silo that was away for longer is added again.
+    24 hours, and the agent renews it; a silo that was unreachable for longer is added again.
     """
     _check_name(name)
-    trusted = read_authorities("--hub-ca", authorities) if authorities else None
+    trusted = read_ca_bundle("--hub-ca", authorities) if authorities else None
     click.echo(with_hub(kubeconfig, context, lambda kube: _add(kube, name, url, trusted)), nl=False)
 
 

@@ -15,7 +15,7 @@ from umbel.wire.pki import server_name
 from umbel_operator.hub.planning.observed import ServerTerms
 
 SECONDS = 3.0
-# The fields of /status that a pass reads. The others change all the time.
+# The fields of /status that a reconcile reads. The others change all the time.
 READ = ("uid", "epoch", "phase", "reason", "message", "round", "history", "metrics", "model", "output", "privacy")
 
 
@@ -24,7 +24,7 @@ class Unreachable(UmbelError):
 
 
 class Unknown(Unreachable):
-    """The server does not know the path. As with every error of a pass, the class's name becomes a condition's
+    """The server does not know the path. As with every error of a reconcile, the class's name becomes a condition's
     reason."""
 
 
@@ -40,7 +40,7 @@ class Admin:
             await self._session.close()
 
     async def status(self, address: str, job: str, namespace: str) -> dict[str, Any]:
-        """Returns the fields of ``/status`` that a pass looks at. ``address``: host:port."""
+        """Returns the fields of ``/status`` that a reconcile looks at. ``address``: host:port."""
         status = await self._call("GET", address, "/status", job, namespace)
         return {name: status[name] for name in READ if name in status}
 

@@ -6,7 +6,7 @@ import asyncio
 import time
 
 from umbel_operator.hub.admin import Admin
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.control.executor import PlanExecutor
 from umbel_operator.hub.control.reader import ApiReader
 from umbel_operator.hub.planning import timing
@@ -18,26 +18,26 @@ from umbel_operator.metrics import HubMetrics
 
 
 class HubContext:
-    """``passes``: a semaphore that limits how many passes use the API server at the same time. ``polled``: uids of the
-    jobs whose servers are polled."""
+    """``reconciles``: a semaphore that limits how many reconciles use the API server at the same time. ``polled``: uids
+    of the jobs whose servers are polled."""
 
     def __init__(
         self,
         kube: Kube,
-        authority: HubAuthority,
+        ca: HubCA,
         silos: SiloRegistry,
         clients: ClientIndex,
         settings: HubSettings,
         metrics: HubMetrics,
     ) -> None:
         self.kube = kube
-        self.authority = authority
+        self.ca = ca
         self.silos = silos
         self.clients = clients
         self.settings = settings
         self.metrics = metrics
-        self.admin = Admin(lambda: authority.context(time.time()))
+        self.admin = Admin(lambda: ca.context(time.time()))
         self.reader = ApiReader(kube)
         self.executor = PlanExecutor(kube, self.admin)
-        self.passes = asyncio.Semaphore(timing.PASSES_AT_ONCE)
+        self.reconciles = asyncio.Semaphore(timing.RECONCILES_AT_ONCE)
         self.polled: set[str] = set()

@@ -27,7 +27,7 @@ def update(loops: JobLoops, context: HubContext) -> None:
     expiries = {uid: loop.controller.certificates.expiries for uid, loop in loops.by_uid.items()}
     metrics.jobs(Counter(map(phase, jobs)))
     metrics.silos(Counter(map(_state, context.silos.silos.values())))
-    metrics.authority_ends(pki.expiry(context.authority.bundle.encode()))
+    metrics.ca_expires(pki.expiry(context.ca.bundle.encode()))
     shown, unlisted = listed(jobs)
     values = {
         (job["metadata"]["namespace"], job["metadata"]["name"]): job_metrics(job, expiries[names.job_uid(job)])

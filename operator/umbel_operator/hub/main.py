@@ -10,7 +10,7 @@ from typing import Any
 
 from umbel_operator import health, logs
 from umbel_operator.hub import gauges
-from umbel_operator.hub.ca import authority
+from umbel_operator.hub.ca import signing
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control import handlers, kopf_runner, orphans
 from umbel_operator.hub.control.job_loops import JobLoops
@@ -78,12 +78,12 @@ def _watches(loops: JobLoops, context: HubContext) -> Iterator[Work]:
     yield loops.watch_pods(kube)
     yield orphans.keep(kube, clients, loops.by_uid.keys)
     yield gauges.keep(loops, context)
-    yield authority.keep(kube, context.settings, context.authority, loops.authority_changed)
+    yield signing.keep(kube, context.settings, context.ca, loops.ca_changed)
 
 
 async def _run(kopf_run: Work, work: list[Work], stop: asyncio.Event) -> None:
-    """Runs everything until ``stop`` is set or a part ends. Passes that have begun are completed. Raises the error that
-    a part ended with."""
+    """Runs everything until ``stop`` is set or a part ends. Reconciles that have begun are completed. Raises the error
+    that a part ended with."""
     handling = asyncio.create_task(kopf_run)
     others = [asyncio.create_task(each) for each in work]
     try:
@@ -98,12 +98,12 @@ async def _run(kopf_run: Work, work: list[Work], stop: asyncio.Event) -> None:
         await asyncio.gather(*others, handling, return_exceptions=True)
 
 
-async def _when_reachable(kube: Kube, settings: HubSettings, stop: asyncio.Event) -> authority.HubAuthority | None:
-    """Returns the hub's authority once the API server answers and has Umbel's kinds; None if ``stop`` is set before."""
+async def _when_reachable(kube: Kube, settings: HubSettings, stop: asyncio.Event) -> signing.HubCA | None:
+    """Returns the hub's CA once the API server answers and has Umbel's kinds; None if ``stop`` is set before."""
     while not stop.is_set():
         try:
             await kube.request("GET", FEDERATED_JOB.path(), params={"limit": "1"})
-            return await authority.load_or_create(kube, settings)
+            return await signing.load_or_create(kube, settings)
         except (ApiError, ValueError) as error:
             missing = "the CustomResourceDefinitions, or the namespace, are not there: apply crds/"
             logs.warning(

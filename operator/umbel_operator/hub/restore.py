@@ -28,7 +28,7 @@ async def restore(kube: Kube, backup: HubBackup, namespace: str, skipped: Collec
     """Returns the number of jobs. ``skipped``: jobs to leave out, as namespace/name. Raises ApiError, and before
     anything is written CliError with one line for each obstacle."""
     jobs = [job for job in backup.jobs if _title(job) not in skipped]
-    faults = [await _authority_fault(kube, backup, namespace)]
+    faults = [await _ca_fault(kube, backup, namespace)]
     faults += [f"--skip {name}: the backup has no such job" for name in {*skipped} - {*map(_title, backup.jobs)}]
     faults += [await _job_fault(kube, job) for job in jobs]
     faults.insert(0, await _operator_fault(kube, namespace, wait=not any(faults)))
@@ -72,8 +72,8 @@ async def _heartbeat(kube: Kube, namespace: str) -> str | None:
     return ((await kube.get(LEASE, HEARTBEAT, namespace) or {}).get("spec") or {}).get("renewTime")
 
 
-async def _authority_fault(kube: Kube, backup: HubBackup, namespace: str) -> str:
-    """A new hub has made an authority of its own, which nobody uses yet."""
+async def _ca_fault(kube: Kube, backup: HubBackup, namespace: str) -> str:
+    """A new hub has made a CA of its own, which nobody uses yet."""
     live = await kube.get(SECRET, rotation.CA_SECRET, namespace)
     if live is None or live.get("data") == backup.authority["data"] or not await kube.list(SILO):
         return ""

@@ -44,7 +44,7 @@ class ServerSettings:
 
 @dataclass(frozen=True, slots=True)
 class HubSettings:
-    """``namespace``: the operator's own, which holds the authority's Secret and the heartbeat. ``operator_labels``: the
+    """``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the
     labels of the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates
     live. ``analysis_image``: for analyses that name no image."""
 
@@ -62,7 +62,7 @@ class JoinSettings:
     """Where the join service listens, and what silos are told.
 
     ``url``: where silos reach the service. ``api_url``: where they reach the hub's API; empty if they use the
-    operator's own address. ``api_authorities``: PEM of the authorities of that address; None for those that the
+    operator's own address. ``api_authorities``: PEM of the CAs of that address; None for those that the
     operator trusts, empty for the public ones.
     """
 

@@ -67,7 +67,7 @@ class Uninstall:
 
     async def removing(self) -> None:
         """Deletes the jobs while the operator can still clean up after them, then the silos with their namespaces, and
-        the authority."""
+        the CA."""
         jobs = await self._jobs()
         for job in jobs:
             meta = job["metadata"]

@@ -1,4 +1,4 @@
-"""What a pass has found out about a job. The objects and the status are built from it."""
+"""What a reconcile has found out about a job. The objects and the status are built from it."""
 
 from __future__ import annotations
 

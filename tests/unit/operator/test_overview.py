@@ -80,7 +80,7 @@ def test_everything_that_needs_a_person_is_a_warning(changes: dict[str, Any], wa
 
 
 def test_an_authority_that_ends_soon_is_a_warning() -> None:
-    ends = KEYS.authority().certificate.not_valid_after_utc.timestamp()
+    ends = KEYS.ca().certificate.not_valid_after_utc.timestamp()
     assert "umbel hub ca rotate" in said(now=ends - 30 * DAY)
     assert "umbel hub ca rotate" not in said(now=ends - 90 * DAY)
 

@@ -119,7 +119,7 @@ class ConfigMapStore:
     ``agent``: name of the Secret with the agent's access to its hub. The ConfigMaps have it in their names, because
     silos of one name, but of different hubs, may share the namespace. Earlier releases had one pair of ConfigMaps for
     all of them. These are still read as long as the agent has none of its own, and are used by an agent without such a
-    Secret, or without the right to write others.
+    Secret, or without permission to write others.
     """
 
     def __init__(self, api: kube.Kube, namespace: str, silo: str, agent: str = "") -> None:

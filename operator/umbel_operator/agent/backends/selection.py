@@ -37,7 +37,7 @@ class OpenBackend:
 
     def belongs_to(self, reach: Access) -> None:
         """Tells the backend which hub it works for, unless the name of a Secret has told it. A hub is known by its
-        cluster's authority, because its address may change."""
+        cluster's CA, because its address may change."""
         if isinstance(self.backend, KubernetesBackend) and not self.backend.hub:
             self.backend.hub = short_hash(reach.authorities or reach.server)
 

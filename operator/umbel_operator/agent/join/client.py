@@ -1,4 +1,4 @@
-"""Calls the hub's join service. The agent trusts only the authorities in its bundle for these calls."""
+"""Calls the hub's join service. The agent trusts only the CAs in its bundle for these calls."""
 
 from __future__ import annotations
 

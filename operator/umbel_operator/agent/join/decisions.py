@@ -82,7 +82,7 @@ def another_hub(kept: HubMembership, bundle: Bundle, where: str) -> str | None:
 
 def may_replace(kept: HubMembership, bundle: Bundle) -> bool:
     """Whether the bundle is another invitation of this silo by the same hub, which may have got a new address or a new
-    authority. Only the hub knows whether it is a newer one."""
+    CA. Only the hub knows whether it is a newer one."""
     same_hub = kept.url == bundle.url or kept.authorities == bundle.authorities
     same_silo = (kept.silo, kept.trust_domain) == (bundle.silo, bundle.trust_domain)
     return same_hub and same_silo and kept.token_hash != joining.hashed(bundle.token)

@@ -153,9 +153,9 @@ def _agents_folder(folder: Path) -> Path:
 
 
 def _row(request: ApprovalRequest, answers: Answers) -> list[Any]:
-    floors = [request.privacy.get(name, "") for name in ("minCohort", "minExamples")]
+    thresholds = [request.privacy.get(name, "") for name in ("minCohort", "minExamples")]
     own = [request.name, request.namespace, request.job, request.image, request.code, request.dataset]
-    return [*own, request.amounts(), request.deadline, *floors, approval_state(request, answers)]
+    return [*own, request.amounts(), request.deadline, *thresholds, approval_state(request, answers)]
 
 
 def _requests(text: str) -> dict[str, ApprovalRequest]:

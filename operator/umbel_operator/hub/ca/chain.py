@@ -1,4 +1,4 @@
-"""Reads an authority from a PEM file: Umbel's own root, or a company's intermediate CA with its chain. Pure."""
+"""Reads a CA from a PEM file: Umbel's own root, or a company's intermediate CA with its chain. Pure."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def read(text: bytes) -> pki.Authority:
     return pki.Authority.from_pem(PRIVATE_KEY.sub(b"", text), key[0])
 
 
-def of(authority: pki.Authority) -> bytes:
+def of(ca: pki.Authority) -> bytes:
     """Returns the certificate that signs, and its issuers up to the root, as PEM. TLS trusts only a chain that ends in
     a root. Raises ValueError."""
-    others = x509.load_pem_x509_certificates(authority.bundle)
-    chain = [authority.certificate]
+    others = x509.load_pem_x509_certificates(ca.bundle)
+    chain = [ca.certificate]
     while chain[-1].issuer != chain[-1].subject:
         issuers = (it for it in others if it not in chain and joining.issued_by_one_of(chain[-1], _pem(it).decode()))
         if (issuer := next(issuers, None)) is None:

@@ -1,4 +1,4 @@
-"""The certificates of one job's FederatedClients, signed by the hub's authority when a silo asks for one."""
+"""The certificates of one job's FederatedClients, signed by the hub's CA when a silo asks for one."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from umbel.wire import pki
 from umbel_operator import logs
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.planning.observed import Object
 
 
@@ -18,12 +18,10 @@ class ClientCertificates:
         self._read = 0  # hash of the certificates that `expiries` was read from
         self._faults: dict[str, str] = {}
 
-    def update(
-        self, authority: HubAuthority, clients: Mapping[str, Object], now: float
-    ) -> tuple[dict[str, str], dict[str, str]]:
+    def update(self, ca: HubCA, clients: Mapping[str, Object], now: float) -> tuple[dict[str, str], dict[str, str]]:
         """Returns the certificate that each client is to have, and why requests were refused, both by the client's
         name. Logs each refusal once."""
-        certificates, faults = authority.certificates(clients, now)
+        certificates, faults = ca.certificates(clients, now)
         if (read := hash(frozenset(certificates.items()))) != self._read:
             self._read = read
             self.expiries = [pki.expiry(pem.encode()) for pem in certificates.values()]

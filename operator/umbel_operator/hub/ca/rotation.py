@@ -1,9 +1,9 @@
-"""The Secret of the hub's certificate authority, and how a new authority replaces the old one without a gap. Pure.
+"""The Secret of the hub's certificate authority, and how a new CA replaces the old one without a gap. Pure.
 
-Normally the Secret is Settled and holds one authority. A rotation has two phases. In Trusting, the new authority is
-added to every bundle, and the old one still signs. In Signing, the new authority signs, and certificates of the old one
-are still trusted. Then the old authority is removed. Each phase lasts longer than a certificate lives, so whoever
-renews its certificates in time never meets one that it does not trust.
+Normally the Secret is Settled and holds one CA. A rotation has two phases. In Trusting, the new CA is added to every
+bundle, and the old one still signs. In Signing, the new CA signs, and certificates of the old one are still trusted.
+Then the old CA is removed. Each phase lasts longer than a certificate lives, so whoever renews its certificates in time
+never meets one that it does not trust.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ Phase = Literal["Settled", "Trusting", "Signing"]
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The content of the Secret. ``next_key``: the key of the new authority, which is trusted and does not sign yet."""
+    """The content of the Secret. ``next_key``: the key of the new CA, which is trusted and does not sign yet."""
 
     bundle: bytes
     key: bytes
@@ -41,7 +41,7 @@ class Keys:
     since: float = 0.0
     overlap: float = OVERLAP_SECONDS
 
-    def authority(self) -> pki.Authority:
+    def ca(self) -> pki.Authority:
         """Raises ValueError if key and bundle do not belong together."""
         return pki.Authority.from_pem(self.bundle, self.key)
 
@@ -58,7 +58,7 @@ def keys_of(secret: Object) -> Keys:
         bundle, key = b64decode(data[BUNDLE]), b64decode(data[KEY])
         phase, since = said.get(PHASE, "Settled"), seconds(said[SINCE]) if SINCE in said else 0.0
         found = Keys(bundle, key, b64decode(data.get(NEXT_KEY) or ""), "Settled", since)
-        found.authority()
+        found.ca()
         if phase == "Settled":
             return found
         if phase not in ("Trusting", "Signing") or (phase == "Trusting" and not found.next_key):
@@ -110,7 +110,7 @@ def started(keys: Keys, overlap: float, now: float, to: Keys | None = None) -> K
     following = to or new_keys()
     if following.key == keys.key:
         raise ValueError("the hub has this key already; `umbel hub ca restore` takes a renewed certificate for it")
-    bundle = chain.of(keys.authority()) + following.bundle
+    bundle = chain.of(keys.ca()) + following.bundle
     return Keys(bundle, keys.key, following.key, "Trusting", now, overlap)
 
 
@@ -119,8 +119,8 @@ def next_phase(keys: Keys, now: float) -> Keys | None:
     if keys.phase == "Settled" or now < keys.since + keys.overlap:
         return None
     if keys.phase == "Signing":
-        return Keys(chain.of(keys.authority()), keys.key)
-    old, new_one = keys.authority(), pki.Authority.from_pem(keys.bundle, keys.next_key)
+        return Keys(chain.of(keys.ca()), keys.key)
+    old, new_one = keys.ca(), pki.Authority.from_pem(keys.bundle, keys.next_key)
     bundle = chain.of(new_one) + chain.of(old)
     return Keys(bundle, keys.next_key, b"", "Signing", now, keys.overlap)
 
@@ -128,10 +128,10 @@ def next_phase(keys: Keys, now: float) -> Keys | None:
 def backup_of(keys: Keys) -> bytes:
     """Returns the content of a backup file: the chain, then the key that signs. A rotation in progress is left
     out."""
-    return chain.of(keys.authority()) + keys.key
+    return chain.of(keys.ca()) + keys.key
 
 
 def from_backup(text: bytes) -> Keys:
     """Reads the content of a backup file. Raises ValueError."""
-    authority = chain.read(text)
-    return Keys(chain.of(authority), authority.key_pem)
+    ca = chain.read(text)
+    return Keys(chain.of(ca), ca.key_pem)

@@ -1,1 +1,1 @@
-"""The cache that holds the state of one job between two passes."""
+"""The cache that holds the state of one job between two reconciles."""

@@ -1,13 +1,13 @@
 """The cached state of one job.
 
-A pass needs the job's objects, its FederatedClients, its server's pod and the server's status. Reading all of them for
-every pass would overload the API server of a hub with thousands of jobs, and keeping them whole would fill the
+A reconcile needs the job's objects, its FederatedClients, its server's pod and the server's status. Reading all of them
+for every reconcile would overload the API server of a hub with thousands of jobs, and keeping them whole would fill the
 operator's memory. Therefore the cache
 
 - knows which parts are stale, so that only those are read again (`staleness`),
-- keeps only those fields of an object that a pass looks at (`trim`),
+- keeps only those fields of an object that a reconcile looks at (`trim`),
 - holds the FederatedClients compressed while the job's loop waits,
-- remembers until when a pass over the same state would change nothing, so that the loop can skip it.
+- remembers until when a reconcile of the same state would change nothing, so that the loop can skip it.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from umbel_operator.hub.planning.server_pod import ConfigFailures, count_config_
 
 
 class JobCache:
-    """``idle_until``: Unix time until which a pass over the cached state would change nothing; None if a pass may
-    change something."""
+    """``idle_until``: Unix time until which a reconcile of the cached state would change nothing; None if a reconcile
+    may change something."""
 
     def __init__(self) -> None:
         self.staleness = Staleness()

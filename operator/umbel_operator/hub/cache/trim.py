@@ -1,7 +1,7 @@
 """Reduces an object of the API server to what the cache keeps of it. Pure.
 
-The cache keeps the fields that a pass looks at, and a digest of the rest. An object that this process has not applied
-itself is kept with all its content until a pass has compared it with what the job needs.
+The cache keeps the fields that a reconcile looks at, and a digest of the rest. An object that this process has not
+applied itself is kept with all its content until a reconcile has compared it with what the job needs.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 
 
 def trimmed(live: Object, compare: bool = False) -> dict[str, Any]:
-    """Returns the fields to keep; with ``compare`` also the whole content, for a pass to compare."""
+    """Returns the fields to keep; with ``compare`` also the whole content, for a reconcile to compare."""
     meta = live["metadata"]
     found: dict[str, Any] = {"apiVersion": live["apiVersion"], "kind": live["kind"], STORED: stored(live)}
     found["metadata"] = {name: meta[name] for name in METADATA if name in meta}
@@ -48,7 +48,7 @@ def trimmed(live: Object, compare: bool = False) -> dict[str, Any]:
 
 
 def with_settled(observed: Observed, settled: Collection[Key], applied: dict[Key, AppliedDigest]) -> Observed:
-    """Drops the content of the ``settled`` objects, which a pass found to be as they should be, and adds them to
+    """Drops the content of the ``settled`` objects, which a reconcile found to be as they should be, and adds them to
     ``applied``, as if this process had applied them."""
     both = [*observed.objects.values(), *observed.clients.values()]
     found = [live for live in both if WHOLE in live and key(live) in settled]

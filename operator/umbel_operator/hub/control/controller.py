@@ -1,7 +1,7 @@
-"""Does the work of a pass over one FederatedJob: reads its state, has `reconcile` decide, and carries out the plan.
+"""Does the work of a reconcile of one FederatedJob: reads its state, has `reconcile` decide, and carries out the plan.
 
-`JobLoop` says when. The steps of a pass are separate methods, because the loop limits how many jobs use the API server
-at the same time, but not how many wait for the status of their servers.
+`JobLoop` says when. The steps of a reconcile are separate methods, because the loop limits how many jobs use the API
+server at the same time, but not how many wait for the status of their servers.
 """
 
 from __future__ import annotations
@@ -116,8 +116,8 @@ class JobController:
 
     def _completed(self, observed: Observed, now: float) -> Observed:
         """Adds what was not read from the API server: certificates, silos, and what this process has written."""
-        authority, meta = self._context.authority, self.obj["metadata"]
-        certificates, faults = self.certificates.update(authority, observed.clients, now)
+        ca, meta = self._context.ca, self.obj["metadata"]
+        certificates, faults = self.certificates.update(ca, observed.clients, now)
         secret = observed.objects.get(("Secret", meta["namespace"], names.server_tls(meta["name"])))
         transport = second_transport(self.obj)
         more = [second_name(transport, meta["name"], meta["namespace"])] if transport else []
@@ -126,8 +126,8 @@ class JobController:
             observed,
             silos=self._context.silos.silos,
             server=self.cache.server,
-            tls=authority.tls(meta["namespace"], meta["name"], secret, now, more),
-            bundle=authority.bundle,
+            tls=ca.tls(meta["namespace"], meta["name"], secret, now, more),
+            bundle=ca.bundle,
             certificates=certificates,
             request_faults=faults,
             applied=self.writes.applied,
@@ -164,7 +164,7 @@ class JobController:
     # ---- failures
 
     async def report_failure(self, error: Exception) -> None:
-        """Logs and counts a failed pass, and writes it into the job's conditions if that is possible."""
+        """Logs and counts a failed reconcile, and writes it into the job's conditions if that is possible."""
         reason = reasons.APPLY_FAILED if isinstance(error, ApiError) else type(error).__name__
         self._context.metrics.failed("FederatedJob", reason)
         message = str(error) if isinstance(error, ApiError) else type(error).__name__

@@ -1,4 +1,4 @@
-"""Carries out the plan of a pass, and remembers what this process has written.
+"""Carries out the plan of a reconcile, and remembers what this process has written.
 
 Every step may be repeated, because it finds what an earlier try has done. A silo's namespace may be missing, full or
 being deleted. So a FederatedClient that cannot be written or deleted fails only its own silo, and is tried again after

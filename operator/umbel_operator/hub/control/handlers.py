@@ -61,7 +61,7 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
         try:
             await asyncio.wait([running, waiting], return_when=asyncio.FIRST_COMPLETED)
         finally:
-            loop.wake()  # if kopf cancels this task while it waits for the lock, the loop still ends after its pass
+            loop.wake()  # so that the loop also ends if kopf cancels this task while it waits for the lock
             async with loop.lock:
                 running.cancel()
             waiting.cancel()

@@ -41,7 +41,7 @@ class JobLoops:
             if loop.uses_any(silos):
                 loop.silos_changed(silos)
 
-    def authority_changed(self) -> None:
+    def ca_changed(self) -> None:
         for loop in self.by_uid.values():
             loop.wake()
 

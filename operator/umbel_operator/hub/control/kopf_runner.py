@@ -92,7 +92,7 @@ def kopf_settings() -> kopf.OperatorSettings:
 
 
 def kopf_session(access: Access) -> kopf.AiohttpSession:
-    """Makes kopf use the same proxy, authorities and server name as the operator's other requests."""
+    """Makes kopf use the same proxy, CAs and server name as the operator's other requests."""
     return kopf.AiohttpSession(
         aiohttp_session=session(access), server=access.server, default_namespace=access.namespace
     )

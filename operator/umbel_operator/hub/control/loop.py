@@ -1,8 +1,8 @@
-"""Decides when a pass over one FederatedJob is made. What a pass does is in `JobController`.
+"""Decides when one FederatedJob is reconciled. What a reconcile does is in `JobController`.
 
-Each job has one loop, so no two passes over a job run at the same time. The loop waits until a watch reports a change,
-until time alone may change something, or until the job's server is to be polled. A pass that fails is repeated after a
-growing pause; no error ends the loop.
+Each job has one loop, so no two reconciles of a job run at the same time. The loop waits until a watch reports a
+change, until time alone may change something, or until the job's server is to be polled. A reconcile that fails is
+repeated after a growing pause; no error ends the loop.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ANSWER_SECONDS = 10.0  # how long a deleted job waits for its running server to 
 
 
 class JobLoop:
-    """``lock`` is held during a pass; the deletion of the job waits for it."""
+    """``lock`` is held during a reconcile; the deletion of the job waits for it."""
 
     def __init__(self, obj: Object, context: HubContext) -> None:
         self.lock = asyncio.Lock()
@@ -53,7 +53,7 @@ class JobLoop:
     # ---- what wakes the loop
 
     def wake(self) -> None:
-        """Requests a pass soon, because something that the job depends on has changed."""
+        """Requests a reconcile soon, because something that the job depends on has changed."""
         self._wakes += 1
         self.controller.cache.idle_until = None
         self._woken.set()
@@ -83,10 +83,10 @@ class JobLoop:
         accepted = find((self.obj.get("status") or {}).get("conditions"), reasons.SPEC_ACCEPTED)
         return bool(listed & silos) or "siloSelector" in self.obj["spec"] or accepted.get("status") == "False"
 
-    # ---- passes
+    # ---- reconciling
 
     async def run(self, stopped: Callable[[], bool]) -> None:
-        """Makes passes until ``stopped`` returns True or the task is cancelled."""
+        """Reconciles until ``stopped`` returns True or the task is cancelled."""
         await self._context.silos.ready()
         await self._context.clients.ready()
         try:
@@ -96,18 +96,18 @@ class JobLoop:
                 async with self.lock:
                     if stopped():
                         return
-                    again = await self._guarded_pass()
+                    again = await self._guarded_reconcile()
                 took = time.monotonic() - began
                 self._context.metrics.reconciled("FederatedJob", took)
                 await self._wait(again, took)
         finally:
             self._context.polled.discard(self.obj["metadata"]["uid"])
 
-    async def _guarded_pass(self) -> float:
-        """Makes a pass and returns the seconds until the next one. After a failure nothing in the cache is relied
+    async def _guarded_reconcile(self) -> float:
+        """Reconciles and returns the seconds until the next time. After a failure nothing in the cache is relied
         on."""
         try:
-            again = await self._pass()
+            again = await self._reconcile_once()
             self._pauses.reset()
             return again
         except (ApiError, AccessError, Unreachable) as error:
@@ -118,18 +118,18 @@ class JobLoop:
         self.controller.cache.clear()
         return self._pauses.next()
 
-    async def _pass(self) -> float:
-        """Makes a pass, or skips it if it would change nothing. Returns the seconds until the next one."""
+    async def _reconcile_once(self) -> float:
+        """Reconciles, unless that would change nothing. Returns the seconds until the next one."""
         now, wakes, controller = time.time(), self._wakes, self.controller
         cache = controller.cache
         if stale := controller.take_stale():
-            async with self._context.passes:
+            async with self._context.reconciles:
                 await controller.read(stale)
                 cache.compress()
         await controller.read_server()
         until_poll = self._seconds_until_poll()
         if (until := cache.idle_until) is None or now >= until:
-            async with self._context.passes:
+            async with self._context.reconciles:
                 plan = await controller.reconcile(now)
                 cache.compress()
             if plan.changes:
@@ -148,12 +148,12 @@ class JobLoop:
         return timing.poll_seconds(len(polled)) * random.uniform(0.9, 1.0)
 
     async def release(self) -> bool:
-        """Makes a pass over a job that is being deleted. Returns False while its server still hands the final model to
+        """Reconciles a job that is being deleted. Returns False while its server still hands the final model to
         the silos, or may still report that there is one; then it has to be called again. Raises ApiError, AccessError
         or Unreachable."""
         controller = self.controller
         controller.cache.clear()
-        async with self._context.passes:
+        async with self._context.reconciles:
             await controller.read(replace(controller.take_stale(), clients=frozenset()))
         await controller.read_server()
         if not controller.has_ended:
@@ -164,7 +164,7 @@ class JobLoop:
                 await self._context.clients.ready()
         except TimeoutError:
             return False
-        async with self._context.passes:
+        async with self._context.reconciles:
             await controller.read(Stale(False, False, None))
         plan = controller.plan(time.time())
         if plan.lingers:
@@ -195,8 +195,8 @@ class JobLoop:
     # ---- waiting
 
     async def _wait(self, again: float, took: float) -> None:
-        """Waits for ``again`` seconds, or until the loop is woken and a burst of changes has passed. The last pass took
-        ``took`` seconds."""
+        """Waits for ``again`` seconds, or until the loop is woken and a burst of changes has passed. The last reconcile
+        took ``took`` seconds."""
         ended = time.monotonic()
         if again > timing.CLEAR_SECONDS and self.controller.is_dormant:
             if await self._is_woken(timing.CLEAR_SECONDS):

@@ -55,7 +55,7 @@ class ApiReader:
         self, job: Object, before: Observed, stale: Stale, known: Iterable[ClientName], applied: Container[Key]
     ) -> Observed:
         """Returns ``before`` with its stale parts read again. ``known``: all FederatedClients of the job. ``applied``:
-        the objects that this process has applied; the others are returned whole, for a pass to compare."""
+        the objects that this process has applied; the others are returned whole, for a reconcile to compare."""
         wanted = sorted(known if stale.clients is None else stale.clients)
         route = await self._route_version(job) if stale.objects else before.route_version
         read = await asyncio.gather(

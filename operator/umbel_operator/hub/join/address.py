@@ -1,4 +1,4 @@
-"""The ConfigMap that says where silos join and which authorities they trust. `umbel silo invite` reads it."""
+"""The ConfigMap that says where silos join and which CAs they trust. `umbel silo invite` reads it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from umbel_operator import logs, names
 from umbel_operator.access import AccessError
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.settings import HubSettings, JoinSettings
 from umbel_operator.kube import CONFIG_MAP, ApiError, Kube
 
@@ -16,18 +16,18 @@ URL, TRUST_DOMAIN, AUTHORITIES = "url", "trustDomain", "authorities"
 AGAIN_SECONDS, LOOK_SECONDS = 5.0, 600.0
 
 
-async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, authority: HubAuthority) -> None:
-    """Runs for ever. Writes the ConfigMap again when the authority changes."""
+async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, ca: HubCA) -> None:
+    """Runs for ever. Writes the ConfigMap again when the CA changes."""
     while True:
-        version = authority.version
+        version = ca.version
         try:
-            await kube.apply(config_map(settings, joining, authority.bundle), manager=names.HUB_MANAGER)
+            await kube.apply(config_map(settings, joining, ca.bundle), manager=names.HUB_MANAGER)
             wait = LOOK_SECONDS
         except (ApiError, AccessError) as error:
             logs.warning("the address of the join service was not published", error=str(error))
             wait = AGAIN_SECONDS
             await asyncio.sleep(AGAIN_SECONDS)
-        await authority.changed(version, wait)
+        await ca.changed(version, wait)
 
 
 async def withdraw(kube: Kube, settings: HubSettings) -> None:

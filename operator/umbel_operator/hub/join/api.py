@@ -49,8 +49,8 @@ class JoinApi:
         """``certificate``: the caller's, as DER. ``namespace``: the operator's."""
         found = await self._kube.get(SILO, silo)
         if found is None:
-            authority = await self._kube.get(SECRET, CA_SECRET, namespace)
-            if (refused := decisions.not_restored(certificate, authority)) is not None:
+            ca = await self._kube.get(SECRET, CA_SECRET, namespace)
+            if (refused := decisions.not_restored(certificate, ca)) is not None:
                 return refused
         return decisions.renew(found, decisions.invitation(await self._secret(silo)), key)
 

@@ -115,11 +115,11 @@ def renew(silo: Object | None, found: JoinInvitation | None, key: str) -> JoinGr
     return JoinGranted(key, register=False)
 
 
-def not_restored(certificate: bytes, authority: Object | None) -> JoinRefused | None:
+def not_restored(certificate: bytes, ca: Object | None) -> JoinRefused | None:
     """Returns the answer for the agent of an unknown silo if its certificate (DER) is older than the Secret of this
-    hub's ``authority``. Then an earlier hub has issued it, and the silo may still be restored."""
+    hub's ``ca``. Then an earlier hub has issued it, and the silo may still be restored."""
     issued = (x509.load_der_x509_certificate(certificate).not_valid_before_utc + CLOCK_SKEW).timestamp()
-    if authority is not None and issued >= seconds(authority["metadata"]["creationTimestamp"]):
+    if ca is not None and issued >= seconds(ca["metadata"]["creationTimestamp"]):
         return None
     words = f"the hub was set up anew and does not know this silo; wait for `umbel hub restore`, or {AGAIN}"
     return JoinRefused(503, joining.UNAVAILABLE, words)

@@ -1,5 +1,5 @@
-"""The join service's HTTP server. It speaks TLS and accepts expired certificates of silos, because a silo that was away
-for long has no other."""
+"""The join service's HTTP server. It speaks TLS and accepts expired certificates of silos, because a silo that was
+unreachable for long has no other."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from umbel.wire import pki
 from umbel.wire.listening import stop_accepting
 from umbel_operator import joining, logs
 from umbel_operator.access import AccessError
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.join.decisions import JoinGranted, JoinRefused
@@ -42,11 +42,9 @@ FIELDS = {"silo": joining.MAX_NAME, "token": 128, "request": 8192}
 class JoinService:
     """Answers requests to join and to renew."""
 
-    def __init__(
-        self, grants: JoinApi, authority: HubAuthority, settings: HubSettings, registry: CollectorRegistry
-    ) -> None:
+    def __init__(self, grants: JoinApi, ca: HubCA, settings: HubSettings, registry: CollectorRegistry) -> None:
         self._grants = grants
-        self._authority = authority
+        self._ca = ca
         self._settings = settings
         self._limits = RateLimits(now=time.monotonic())
         self._asked = Counter("fl_join_requests", "Requests to join or renew.", ["outcome"], registry=registry)
@@ -54,7 +52,7 @@ class JoinService:
             self._asked.labels(outcome)
 
     async def run(self, listening: socket.socket) -> None:
-        """Runs until it is cancelled. Renews the server's certificate in time, and when the authority changes, while
+        """Runs until it is cancelled. Renews the server's certificate in time, and when the CA changes, while
         the socket goes on listening."""
         app = web.Application(client_max_size=BODY_BYTES)
         app.add_routes([web.post(joining.JOIN_PATH, self._join), web.post(joining.RENEW_PATH, self._renew)])
@@ -63,8 +61,8 @@ class JoinService:
         older: tuple[web.SockSite, socket.socket] | None = None
         try:
             while True:
-                version = self._authority.version
-                context, until = server_context(self._authority, self._settings.certificate_hours)
+                version = self._ca.version
+                context, until = server_context(self._ca, self._settings.certificate_hours)
                 accepting = listening.dup()
                 fresh = web.SockSite(runner, accepting, ssl_context=context)
                 await fresh.start()
@@ -72,8 +70,8 @@ class JoinService:
                     await stop_accepting(older[1])
                     await older[0].stop()
                 older = fresh, accepting
-                while time.time() < until and self._authority.version == version:
-                    await self._authority.changed(version, min(LOOK_SECONDS, max(0.0, until - time.time())))
+                while time.time() < until and self._ca.version == version:
+                    await self._ca.changed(version, min(LOOK_SECONDS, max(0.0, until - time.time())))
         finally:
             await runner.cleanup()
             listening.close()
@@ -116,8 +114,8 @@ class JoinService:
         uri = joining.agent_id(self._settings.trust_domain, silo)
         return web.json_response(
             {
-                "certificate": self._authority.certify(granted.key, uri),
-                "authorities": self._authority.bundle,
+                "certificate": self._ca.certify(granted.key, uri),
+                "authorities": self._ca.bundle,
                 "kubeconfig": await self._grants.kubeconfig(silo),
             }
         )
@@ -150,13 +148,13 @@ async def _body(http: web.Request) -> object:
         return None
 
 
-def server_context(authority: HubAuthority, hours: float) -> tuple[ssl.SSLContext, float]:
+def server_context(ca: HubCA, hours: float) -> tuple[ssl.SSLContext, float]:
     """Returns the TLS context, and when to replace it. Callers without a certificate are accepted, because they want to
     join; so are callers whose certificate has expired."""
-    certificate, key = authority.served(joining.SERVER_NAME, hours)
+    certificate, key = ca.served(joining.SERVER_NAME, hours)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.load_verify_locations(cadata=authority.bundle)
+    context.load_verify_locations(cadata=ca.bundle)
     context.verify_mode = ssl.CERT_OPTIONAL
     context.verify_flags = ssl.VerifyFlags(int(context.verify_flags) | joining.ACCEPT_EXPIRED)
     with tempfile.TemporaryDirectory() as folder:

@@ -81,10 +81,10 @@ def _gateway(job: FederatedJob, observed: Observed, before: str) -> tuple[str | 
     host = expose.host or _chosen((each.get("value") for each in addresses), before)
     section = expose.gateway_ref.section_name if expose.gateway_ref else None
     listeners = (gateway.get("spec") or {}).get("listeners") or []
-    fitting = [entry for entry in listeners if entry.get("name") == section or (not section and _passes(entry))]
+    fitting = [entry for entry in listeners if entry.get("name") == section or (not section and _is_passthrough(entry))]
     return host, int(fitting[0]["port"]) if fitting else GATEWAY_PORT
 
 
-def _passes(listener: dict[str, object]) -> bool:
+def _is_passthrough(listener: dict[str, object]) -> bool:
     tls = listener.get("tls")
     return listener.get("protocol") == "TLS" and isinstance(tls, dict) and tls.get("mode") == "Passthrough"

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from umbel_operator.conditions import find, seconds
 from umbel_operator.hub.planning.observed import Object
 
-AWAY_SECONDS = 300.0  # a node is given up when it has not been ready for this long
+NOT_READY_SECONDS = 300.0  # a node is given up when it has not been ready for this long
 KINDS = ("ExternalIP", "InternalIP")
 
 
@@ -19,8 +19,8 @@ def addresses(nodes: Iterable[Object], endpoint: str, now: float) -> tuple[str, 
     ready = [node for node in nodes if _ready(node).get("status") == "True"]
     found = [address for kind in KINDS for node in ready for address in _addresses_of(node, kind)]
     host = urlsplit(endpoint).hostname
-    away = (node for node in nodes if node not in ready and now - _ready_since(node) < AWAY_SECONDS)
-    if host in {address for node in (*ready, *away) for kind in KINDS for address in _addresses_of(node, kind)}:
+    recent = (node for node in nodes if node not in ready and now - _ready_since(node) < NOT_READY_SECONDS)
+    if host in {address for node in (*ready, *recent) for kind in KINDS for address in _addresses_of(node, kind)}:
         return (str(host), *(address for address in found if address != host))
     return tuple(found)
 

@@ -1,4 +1,4 @@
-"""The observed state of one FederatedJob: everything that a pass is decided by, besides the job itself and the time."""
+"""The observed state of one FederatedJob: all that a reconcile depends on, besides the job itself and the time."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class ServerAnswer:
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """The certificate, key and bundle of authorities that the server's Secret is to hold."""
+    """The certificate, key and bundle of CAs that the server's Secret is to hold."""
 
     certificate: str
     key: str

@@ -1,4 +1,4 @@
-"""The plan of a pass over a FederatedJob: actions that are carried out in order and may be repeated."""
+"""The plan of a reconcile of a FederatedJob: actions that are carried out in order and may be repeated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from umbel_operator.hub.planning.observed import Key, ServerTerms
 
 Object = dict[str, Any]
 
-RESYNC_SECONDS = 600.0  # the time between two passes over a job while nothing happens
+RESYNC_SECONDS = 600.0  # the time between two reconciles of a job while nothing happens
 REST_SECONDS = 3600.0  # the same for a job that is suspended or has ended, because there may be thousands of them
 
 
@@ -74,8 +74,8 @@ class JobPlan:
 
 
 def objects_first(plan: JobPlan) -> JobPlan:
-    """Leaves only the job's objects in the plan of its first pass, if it makes any. The next pass follows at once and
-    writes the status. A job that has ended keeps its whole plan, so that its outcome is recorded."""
+    """Leaves only the job's objects in the plan of its first reconcile, if it makes any. The next reconcile follows at
+    once and writes the status. A job that has ended keeps its whole plan, so that its outcome is recorded."""
     ends = any(
         condition["type"] in ("Complete", "Failed")
         for action in plan.actions

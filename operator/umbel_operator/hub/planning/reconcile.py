@@ -1,7 +1,8 @@
 """Decides what to do about a FederatedJob, from its manifest and its observed state. Pure.
 
-A pass parses the manifest, finds out at which stage the job is, builds the objects that it is to have, and plans the
-writes that are missing. The last action is the new status. Once the plan is carried out, the next pass plans nothing.
+A reconcile parses the manifest, finds out at which stage the job is, builds the objects that it is to have, and plans
+the writes that are missing. The last action is the new status. Once the plan is carried out, the next reconcile plans
+nothing.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """How long the loop of a job waits before it does something again. Pure.
 
 An idle loop reacts to a change at once. A busy one waits a little, so that changes that come in a burst are handled by
-one pass. While nothing changes, the parts of a job that no watch reports are read again at fixed intervals.
+one reconcile. While nothing changes, the parts of a job that no watch reports are read again at fixed intervals.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.observed import Object
 
 SETTLE_SECONDS = 0.1  # one change in a cluster usually causes several events
-PASSES_AT_ONCE = 16  # a pass holds its whole job in memory, and more passes would not make the API server faster
+RECONCILES_AT_ONCE = 16  # each holds its whole job in memory, and more would not make the API server faster
 POLL_SECONDS = 1.0  # the time between two requests for a server's /status
 POLLS_A_SECOND = 50.0  # the limit for all servers together, because each request is a TLS handshake
 READ_SECONDS = 300.0  # how often the objects that no watch reports are read
 ADDRESS_SECONDS = 15.0  # the same interval while the server waits for an address, or for an earlier job
 POD_SECONDS = 60.0  # how often a pod that is not ready is read, along with its node
 NO_POD_SECONDS = 15.0  # how often a missing pod is looked for; it may have been refused
-RETRY_SECONDS = (1.0, 60.0)  # the first and the longest pause after failed passes
+RETRY_SECONDS = (1.0, 60.0)  # the first and the longest pause after failed reconciles
 CLEAR_SECONDS = 30.0  # the cache of a job without a server is cleared after this time without a change
 
 
@@ -48,8 +48,8 @@ def _pod_seconds(job: Object, pod: Object | None) -> float:
 
 
 def settle_seconds(since: float, took: float, jitter: float) -> float:
-    """Seconds from a wake-up to the next pass. The last pass ended ``since`` seconds ago and took ``took`` seconds; a
-    loop rests as long as it worked. ``jitter`` is about 1."""
+    """Seconds from a wake-up to the next reconcile. The last reconcile ended ``since`` seconds ago and took ``took``
+    seconds; a loop rests as long as it worked. ``jitter`` is about 1."""
     return max(0.0, max(SETTLE_SECONDS, took) * jitter - since)
 
 

@@ -80,15 +80,15 @@ def silo_statuses(
 def _silo_status(
     participant: Participant, namespace: str, silo: SiloState | None, client: Object | None, trouble: str, refused: bool
 ) -> SiloStatus:
-    def away(reason: str, message: str, present: bool = False) -> SiloStatus:
+    def excluded(reason: str, message: str, present: bool = False) -> SiloStatus:
         return SiloStatus(participant, present, False, False, reason, message)
 
     if silo is None:
-        return away(reasons.NO_SUCH_SILO, "the hub has no Silo of that name")
+        return excluded(reasons.NO_SUCH_SILO, "the hub has no Silo of that name")
     if not silo.admits(namespace):
-        return away(reasons.NOT_ADMITTED, f"it takes no jobs of namespace {namespace}")
+        return excluded(reasons.NOT_ADMITTED, f"it takes no jobs of namespace {namespace}")
     if silo.suspended:
-        return away(reasons.SILO_SUSPENDED, "", present=True)
+        return excluded(reasons.SILO_SUSPENDED, "", present=True)
     if client is None and trouble:
         return SiloStatus(participant, True, True, False, reasons.NOT_CREATED, trouble)
     ready = find(_conditions(client), "Ready")

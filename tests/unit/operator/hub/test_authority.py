@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from umbel.wire import pki
-from umbel_operator.hub.ca.authority import CA_SECRET, HubAuthority, load_or_create
+from umbel_operator.hub.ca.signing import CA_SECRET, HubCA, load_or_create
 from umbel_operator.hub.planning.observed import TlsFiles
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.kube import ApiError
@@ -24,8 +24,8 @@ HOUR = 3600.0
 
 
 @pytest.fixture
-def authority() -> HubAuthority:
-    return HubAuthority(MADE, SETTINGS)
+def authority() -> HubCA:
+    return HubCA(MADE, SETTINGS)
 
 
 def csr(*names: x509.GeneralName, key: Any = None) -> str:
@@ -42,7 +42,7 @@ def client(request: str | None, certificate: str | None = None, silo: str = "hos
     return {"spec": spec, "status": {"certificateRequest": request} if request else {}}
 
 
-def signed(authority: HubAuthority, request: str, now: float | None = None, **more: Any) -> str:
+def signed(authority: HubCA, request: str, now: float | None = None, **more: Any) -> str:
     found, faults = authority.certificates({"c": client(request, **more)}, now or time.time())
     assert not faults
     return found["c"]
@@ -62,7 +62,7 @@ def alternative_names(pem: str) -> list[Any]:
         [x509.DNSName("digits.default.umbel.internal")],
     ],
 )
-def test_a_silos_certificate_has_only_the_silos_name(authority: HubAuthority, asked: list[Any]) -> None:
+def test_a_silos_certificate_has_only_the_silos_name(authority: HubCA, asked: list[Any]) -> None:
     pem = signed(authority, csr(*asked))
     assert alternative_names(pem) == [x509.UniformResourceIdentifier("spiffe://umbel.local/silo/hospital-a")]
     certificate = x509.load_pem_x509_certificate(pem.encode())
@@ -101,7 +101,7 @@ def pem_of(der: bytes) -> str:
 @pytest.mark.parametrize(
     "make", [lambda: "garbage", lambda: "\x00", rsa_request, other_curve, of_another_key, unheard_of_curve]
 )
-def test_invalid_requests_are_refused(authority: HubAuthority, make: Any) -> None:
+def test_invalid_requests_are_refused(authority: HubCA, make: Any) -> None:
     good = client(csr())
     found, faults = authority.certificates({"bad": client(make()), "good": good}, time.time())
     assert set(found) == {"good"}
@@ -110,18 +110,18 @@ def test_invalid_requests_are_refused(authority: HubAuthority, make: Any) -> Non
     assert again == {"bad": found["good"]}, "what it has, it keeps"
 
 
-def test_without_a_request_nothing_is_signed(authority: HubAuthority) -> None:
+def test_without_a_request_nothing_is_signed(authority: HubCA) -> None:
     assert authority.certificates({"c": client(None)}, time.time()) == ({}, {})
 
 
-def test_a_certificate_is_renewed_after_two_thirds_of_its_life(authority: HubAuthority) -> None:
+def test_a_certificate_is_renewed_after_two_thirds_of_its_life(authority: HubCA) -> None:
     request, now = csr(), time.time()
     first = signed(authority, request, now)
     assert signed(authority, request, now + 15.9 * HOUR, certificate=first) == first
     assert signed(authority, request, now + 16.1 * HOUR, certificate=first) != first
 
 
-def test_a_new_key_or_authority_causes_a_new_certificate(authority: HubAuthority) -> None:
+def test_a_new_key_or_authority_causes_a_new_certificate(authority: HubCA) -> None:
     first = signed(authority, csr())
     request = csr()
     second = signed(authority, request, certificate=first)
@@ -139,7 +139,7 @@ def secret(tls: TlsFiles) -> dict[str, Any]:
     return {"data": {name: b64encode(text.encode()).decode() for name, text in data.items()}}
 
 
-def test_a_servers_certificate_has_its_jobs_name(authority: HubAuthority) -> None:
+def test_a_servers_certificate_has_its_jobs_name(authority: HubCA) -> None:
     tls = authority.tls("default", "digits", None, time.time())
     assert set(alternative_names(tls.certificate)) == {
         x509.UniformResourceIdentifier(pki.server_id("umbel.local", "default", "digits")),
@@ -148,7 +148,7 @@ def test_a_servers_certificate_has_its_jobs_name(authority: HubAuthority) -> Non
     assert tls.bundle == MADE.bundle.decode()
 
 
-def test_a_server_keeps_its_certificate_and_later_its_key(authority: HubAuthority) -> None:
+def test_a_server_keeps_its_certificate_and_later_its_key(authority: HubCA) -> None:
     now = time.time()
     first = authority.tls("default", "digits", None, now)
     assert authority.tls("default", "digits", secret(first), now + 15 * HOUR) == first
@@ -157,7 +157,7 @@ def test_a_server_keeps_its_certificate_and_later_its_key(authority: HubAuthorit
     assert second.key == first.key
 
 
-def test_a_server_gets_a_new_certificate_for_another_name(authority: HubAuthority) -> None:
+def test_a_server_gets_a_new_certificate_for_another_name(authority: HubCA) -> None:
     now, name = time.time(), "http.digits.default.umbel.internal"
     first = authority.tls("default", "digits", None, now)
     second = authority.tls("default", "digits", secret(first), now, [name])
@@ -167,19 +167,19 @@ def test_a_server_gets_a_new_certificate_for_another_name(authority: HubAuthorit
 
 
 @pytest.mark.parametrize("data", [{}, {"tls.crt": ""}, {"tls.crt": b64encode(b"x").decode()}])
-def test_a_damaged_secret_is_repaired(authority: HubAuthority, data: dict[str, str]) -> None:
+def test_a_damaged_secret_is_repaired(authority: HubCA, data: dict[str, str]) -> None:
     assert "BEGIN CERTIFICATE" in authority.tls("default", "digits", {"data": data}, time.time()).certificate
 
 
-def test_a_new_authority_signs_the_servers_existing_keys(authority: HubAuthority) -> None:
+def test_a_new_authority_signs_the_servers_existing_keys(authority: HubCA) -> None:
     first = authority.tls("default", "digits", None, time.time())
-    rotated = HubAuthority(pki.Authority.generate(MADE.bundle), SETTINGS)
+    rotated = HubCA(pki.Authority.generate(MADE.bundle), SETTINGS)
     second = rotated.tls("default", "digits", secret(first), time.time())
     assert second.key == first.key
     assert second.bundle.count("BEGIN CERTIFICATE") == 2
 
 
-def test_the_operators_tls_context_is_kept_until_its_renewal(authority: HubAuthority) -> None:
+def test_the_operators_tls_context_is_kept_until_its_renewal(authority: HubCA) -> None:
     now = time.time()
     context = authority.context(now)
     assert authority.context(now + 15 * HOUR) is context
@@ -226,7 +226,7 @@ async def test_the_second_of_two_operators_uses_the_first_ones_authority() -> No
     assert b64encode(found.bundle.encode()).decode() == api.secret["data"]["ca.crt"]
 
 
-def test_a_key_that_does_not_fit_the_servers_certificate_is_replaced(authority: HubAuthority) -> None:
+def test_a_key_that_does_not_fit_the_servers_certificate_is_replaced(authority: HubCA) -> None:
     now = time.time()
     right = authority.tls("default", "digits", None, now)
     _, other = pki.Authority.generate().identity("spiffe://x/y")
@@ -237,7 +237,7 @@ def test_a_key_that_does_not_fit_the_servers_certificate_is_replaced(authority: 
     assert serialization.load_pem_private_key(mended.key.encode(), None).public_key() == own
 
 
-def test_an_unreadable_key_in_the_servers_secret_does_not_stop_all_passes(authority: HubAuthority) -> None:
+def test_an_unreadable_key_in_the_servers_secret_does_not_stop_all_passes(authority: HubCA) -> None:
     now = time.time()
     right = authority.tls("default", "digits", None, now)
     data = {"tls.crt": b"", "tls.key": b"changed by hand", "ca.crt": right.bundle.encode()}

@@ -45,7 +45,7 @@ class Busy(JobLoop):
         super().__init__(JOB, context)
         self.goes_on, self.at_it, self.ended, self.passes = asyncio.Event(), asyncio.Event(), asyncio.Event(), 0
 
-    async def _guarded_pass(self) -> float:
+    async def _guarded_reconcile(self) -> float:
         self.passes += 1
         self.at_it.set()
         await self.goes_on.wait()

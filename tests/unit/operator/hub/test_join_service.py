@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from umbel.wire import pki
 from umbel_operator import joining
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.decisions import JoinRefused
 from umbel_operator.hub.join.rate_limits import RateLimits
@@ -51,7 +51,7 @@ async def asked(caller: socket.socket) -> str:
 @pytest.mark.parametrize("passes", range(-8, 8))
 async def test_a_connection_during_the_replacement_is_answered(passes: int) -> None:
     """The connection is made at different moments before and after the replacement."""
-    authority = HubAuthority(pki.Authority.generate(), HubSettings())
+    authority = HubCA(pki.Authority.generate(), HubSettings())
     listening = socket.create_server(("127.0.0.1", 0))
     address = listening.getsockname()
     service = asyncio.create_task(
@@ -80,7 +80,7 @@ async def test_a_connection_during_the_replacement_is_answered(passes: int) -> N
 async def test_silos_behind_one_address_have_limits_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only a caller that has proved its name is counted by it."""
     service = JoinService(
-        SimpleNamespace(renew=renewed), HubAuthority(pki.Authority.generate(), SETTINGS), SETTINGS, CollectorRegistry()
+        SimpleNamespace(renew=renewed), HubCA(pki.Authority.generate(), SETTINGS), SETTINGS, CollectorRegistry()
     )
     service._limits = RateLimits(each=2, now=time.monotonic())
     callers: dict[str, object] = {name: (name, "key") for name in ("a", "b")}

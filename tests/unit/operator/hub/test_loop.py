@@ -88,18 +88,18 @@ def slow(context: Any, at_once: list[int], *, answers: bool) -> JobLoop:
 
 
 async def test_few_passes_use_the_api_server_at_once() -> None:
-    context, at_once = SimpleNamespace(passes=asyncio.Semaphore(timing.PASSES_AT_ONCE), polled=set()), [0, 0]
-    loops = [slow(context, at_once, answers=True) for _ in range(10 * timing.PASSES_AT_ONCE)]
+    context, at_once = SimpleNamespace(reconciles=asyncio.Semaphore(timing.RECONCILES_AT_ONCE), polled=set()), [0, 0]
+    loops = [slow(context, at_once, answers=True) for _ in range(10 * timing.RECONCILES_AT_ONCE)]
     async with asyncio.timeout(10):
-        await asyncio.gather(*(loop._pass() for loop in loops))
-    assert at_once == [0, timing.PASSES_AT_ONCE]
+        await asyncio.gather(*(loop._reconcile_once() for loop in loops))
+    assert at_once == [0, timing.RECONCILES_AT_ONCE]
 
 
 async def test_a_pass_that_waits_for_a_server_holds_up_no_other() -> None:
-    context, at_once = SimpleNamespace(passes=asyncio.Semaphore(1), polled=set()), [0, 0]
-    waiting = asyncio.create_task(slow(context, at_once, answers=False)._pass())
+    context, at_once = SimpleNamespace(reconciles=asyncio.Semaphore(1), polled=set()), [0, 0]
+    waiting = asyncio.create_task(slow(context, at_once, answers=False)._reconcile_once())
     async with asyncio.timeout(10):
-        await slow(context, at_once, answers=True)._pass()
+        await slow(context, at_once, answers=True)._reconcile_once()
     assert not waiting.done()
     waiting.cancel()
 
@@ -129,6 +129,6 @@ async def test_the_deletion_of_a_job_that_has_not_ended_waits_for_no_watch() -> 
 
     watched = SimpleNamespace(ready=never, of=lambda _: frozenset())
     reader = SimpleNamespace(read=read)
-    loop = loop_of(job(1, 1), passes=asyncio.Semaphore(1), reader=reader, silos=watched, clients=watched)
+    loop = loop_of(job(1, 1), reconciles=asyncio.Semaphore(1), reader=reader, silos=watched, clients=watched)
     async with asyncio.timeout(10):
         assert await loop.release()

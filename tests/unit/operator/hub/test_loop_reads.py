@@ -44,12 +44,12 @@ class Watched(JobLoop):
         meta = {"name": "a", "namespace": "default", "uid": "u", "generation": 1, "resourceVersion": "1"}
         conditions = [{"type": reasons.PROGRESSING, "status": "True", "reason": reason}]
         context: Any = SimpleNamespace(
-            passes=asyncio.Semaphore(1),
+            reconciles=asyncio.Semaphore(1),
             polled=set(),
             settings=None,
             silos=SimpleNamespace(silos={}),
             clients=SimpleNamespace(of=lambda _: frozenset({("umbel-silo-a", "a")})),
-            authority=SimpleNamespace(certificates=lambda *_: ({}, {}), tls=lambda *_: None, bundle=""),
+            ca=SimpleNamespace(certificates=lambda *_: ({}, {}), tls=lambda *_: None, bundle=""),
             reader=SimpleNamespace(read=self._read),
             executor=SimpleNamespace(execute=self._execute),
         )
@@ -83,7 +83,7 @@ class Watched(JobLoop):
     async def during(self, seconds: float) -> tuple[int, int]:
         """Lets the loop run for so long, and returns the number of reads and of decisions."""
         before, end = (self.reads, self.decisions), self.now + seconds
-        while (after := await self._pass()) + self.now < end:
+        while (after := await self._reconcile_once()) + self.now < end:
             await self._wait(after, 0.0)
         self.now = end
         return self.reads - before[0], self.decisions - before[1]

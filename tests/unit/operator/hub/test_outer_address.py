@@ -16,7 +16,7 @@ from umbel.wire import pki
 from umbel_operator import silo_access
 from umbel_operator.access import Access
 from umbel_operator.cli import invitations
-from umbel_operator.cli.authorities import read_authorities
+from umbel_operator.cli.ca_option import read_ca_bundle
 from umbel_operator.hub.join import address
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.settings import HubSettings
@@ -43,14 +43,14 @@ async def test_the_outer_address_has_its_own_authority(
 def test_authorities_come_from_a_file_or_are_the_public_ones(tmp_path: Path) -> None:
     file = tmp_path / "ca.pem"
     file.write_bytes(pki.Authority.generate().bundle)
-    assert read_authorities("--api-ca", str(file)) == file.read_text()
-    assert read_authorities("--api-ca", "system") == ""
+    assert read_ca_bundle("--api-ca", str(file)) == file.read_text()
+    assert read_ca_bundle("--api-ca", "system") == ""
     for wrong in ("", "hello"):
         file.write_text(wrong)
         with pytest.raises(CliError, match=r"--api-ca .*name a PEM file with the CAs of that address"):
-            read_authorities("--api-ca", str(file))
+            read_ca_bundle("--api-ca", str(file))
     with pytest.raises(CliError, match="No such file"):
-        read_authorities("--api-ca", str(tmp_path / "none"))
+        read_ca_bundle("--api-ca", str(tmp_path / "none"))
 
 
 async def test_a_hub_without_a_join_service_withdraws_an_earlier_address() -> None:

@@ -7,7 +7,7 @@ import subprocess
 from dataclasses import replace
 
 from umbel.wire import pki
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.planning.plan import SendTerms
 from umbel_operator.hub.planning.reconcile import reconcile
 
@@ -15,7 +15,7 @@ from .world import SETTINGS, started
 
 
 def test_only_the_key_of_the_present_request_is_pinned() -> None:
-    world, authority = started(), HubAuthority(pki.Authority.generate(), SETTINGS)
+    world, authority = started(), HubCA(pki.Authority.generate(), SETTINGS)
     world.silo("hospital-a", invited=True)
     ((name, client),) = (it for it in world.clients.items() if it[1]["spec"]["silo"] == "hospital-a")
 

@@ -31,7 +31,7 @@ def phases() -> list[Keys]:
 
 
 def signed(keys: Keys) -> x509.Certificate:
-    return x509.load_pem_x509_certificate(keys.authority().identity("spiffe://umbel.local/silo/a")[0])
+    return x509.load_pem_x509_certificate(keys.ca().identity("spiffe://umbel.local/silo/a")[0])
 
 
 def test_certificates_are_trusted_in_the_phases_before_and_after() -> None:

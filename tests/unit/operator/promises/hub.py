@@ -11,7 +11,7 @@ import kopf
 
 from umbel.wire import pki
 from umbel_operator import names
-from umbel_operator.hub.ca.authority import HubAuthority
+from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control import handlers, orphans
 from umbel_operator.hub.control.executor import PlanExecutor
@@ -61,7 +61,7 @@ class Hub:
         settings, loops = HubSettings(), JobLoops()
         self._api = api
         silos, clients = SiloRegistry(kube, loops.silos_changed), ClientIndex(kube, loops.client_changed)
-        context = HubContext(kube, HubAuthority(AUTHORITY, settings), silos, clients, settings, HubMetrics("0"))
+        context = HubContext(kube, HubCA(AUTHORITY, settings), silos, clients, settings, HubMetrics("0"))
         context.admin = admin  # type: ignore[assignment]
         context.executor = PlanExecutor(kube, admin)  # type: ignore[arg-type]
         self._handlers = kopf_handlers(loops, context)

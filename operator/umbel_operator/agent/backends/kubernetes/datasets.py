@@ -29,7 +29,7 @@ def mounts(dataset: SiteDataset) -> Iterator[Object]:
 
 
 def environment(dataset: SiteDataset, plain: Mapping[str, str]) -> list[Object]:
-    """Returns a container's `env`. ``plain``: the variables that the data set's are laid over."""
+    """Returns a container's `env`. ``plain``: the variables that the data set's are merged into."""
     found: dict[str, Object] = {name: {"value": value} for name, value in {**plain, **dataset.env}.items()}
     for one in dataset.secret_env:
         found[one.name] = {"valueFrom": {"secretKeyRef": {"name": one.secret, "key": one.key or one.name}}}

@@ -9,7 +9,7 @@
     attempt.json    the last start of the client
     begun           when the client was first started
     token           of the start that is wanted
-    tls/            key, certificate, authorities, and the terms of a job that has any
+    tls/            key, certificate, CAs, and the terms of a job that has any
     state/          private parameters, and in the end the final model
     report.json     what the client reported when the job had ended; in a container: state/umbel-report.json
     tmp/            /tmp and the home directory of a client in a container
@@ -186,7 +186,7 @@ def remove_all(folder: Path) -> None:
 
 
 def install(folder: Path, certificate: str, authorities: str) -> None:
-    """Writes the certificate last, so that whoever finds it finds its authorities, too."""
+    """Writes the certificate last, so that whoever finds it finds its CAs, too."""
     for name, text in ((AUTHORITIES, authorities), (CERTIFICATE, certificate)):
         write(folder / TLS / name, text)
 

@@ -94,7 +94,7 @@ class ProcessBackend:
 
 
 def _sign(kept: ClientFolder) -> object:
-    """If the folder cannot be read, the next pass over its client says so."""
+    """If the folder cannot be read, the next reconcile of its client says so."""
     try:
         alive = launcher.is_running(kept.folder, kept.start.token) if kept.start is not None else None
     except OSError:

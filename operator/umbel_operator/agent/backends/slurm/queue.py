@@ -14,7 +14,7 @@ from umbel import backoff
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchError, BatchJob, BatchScheduler
 
 FIRST_SECONDS = 5.0
-FRESH_SECONDS = 2.0  # a result is reused this long, so that the passes of several clients share one call
+FRESH_SECONDS = 2.0  # a result is reused this long, so that the reconciles of several clients share one call
 FAILED_SECONDS = 60.0  # the longest pause after a call that has failed
 
 

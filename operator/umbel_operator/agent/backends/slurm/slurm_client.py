@@ -43,7 +43,7 @@ RUNNING, PENDING = "Running", "Pending"
 SUBMITTING, PENDING_TIMEOUT = "Submitting", "PendingTimeout"
 UNSEEN_SECONDS = 60.0  # how long a submitted job that is not in the queue may still appear there
 REFUSED_SECONDS = 300.0  # the pause before a refused job is submitted again
-LOOK_SECONDS = 5.0  # the pause between two passes; `queue` decides when the scheduler is really asked
+LOOK_SECONDS = 5.0  # the pause between two reconciles; `queue` decides when the scheduler is really asked
 TERM = "TERM"
 CANCEL_SECONDS = 60.0  # the pause before a cancellation is repeated
 # Ends that are not the client's fault. The next start follows without a growing pause.

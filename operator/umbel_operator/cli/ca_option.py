@@ -1,4 +1,4 @@
-"""Reads the options that name the authorities of an API server's outer address."""
+"""Reads the options that name the CAs of an API server's outer address."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from pathlib import Path
 from umbel.errors import CliError
 
 
-def read_authorities(option: str, named: str) -> str:
-    """Returns PEM, or "" for the public authorities. Raises CliError for a file without authorities."""
+def read_ca_bundle(option: str, named: str) -> str:
+    """Returns PEM, or "" for the public CAs. Raises CliError for a file without CAs."""
     if named == "system":
         return ""
     remedy = "name a PEM file with the CAs of that address, or write `system` for the public ones"

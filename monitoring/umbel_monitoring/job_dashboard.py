@@ -1,4 +1,4 @@
-"""The page of one job."""
+"""The dashboard of one job."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from grafana_foundation_sdk.builders import dashboard
 
 from umbel_monitoring.alerts import CERTIFICATE_HOURS
-from umbel_monitoring.pages import JOB, SELECTED, by_job, page, per_interval
+from umbel_monitoring.dashboards import JOB, SELECTED, by_job, new_dashboard, per_interval
 from umbel_monitoring.panels import BAD, GOOD, Panel, Query, graph, number, states
 
 HOUR = 3600
@@ -23,7 +23,7 @@ def build() -> dashboard.Dashboard:
         ("Members", _members()),
         ("Server", _server()),
     ]
-    return page(JOB, description, "3h", content, one_job=True)
+    return new_dashboard(JOB, description, "3h", content, one_job=True)
 
 
 def _quantile(share: float, histogram: str, label: str = "") -> str:
@@ -144,14 +144,14 @@ def _model() -> Sequence[Panel]:
             "Released means, of training and of evaluation.",
             "short",
             Query(by_job("fl_model_loss", "max", "phase"), "{{phase}}"),
-            floor=None,
+            minimum=None,
         ),
         graph(
             "Metrics",
             "Released means, as spec.metrics declares them.",
             "short",
             Query(by_job("fl_model_metric", "max", "phase", "metric"), "{{metric}} ({{phase}})"),
-            floor=None,
+            minimum=None,
         ),
         graph(
             "Update norm",

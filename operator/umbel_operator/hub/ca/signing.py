@@ -1,6 +1,6 @@
 """The federation's certificate authority.
 
-Its key is in a Secret of the hub's namespace. The authority signs the certificates of servers and silos, and the
+Its key is in a Secret of the hub's namespace. The CA signs the certificates of servers and silos, and the
 operator's own.
 """
 
@@ -32,12 +32,12 @@ from umbel_operator.kube import SECRET, ApiError, Kube
 KEEP_SECONDS = 5.0
 
 
-async def load_or_create(kube: Kube, settings: HubSettings) -> HubAuthority:
-    """Reads the hub's authority, or makes it. If two operators start at once, the second one uses the first one's."""
+async def load_or_create(kube: Kube, settings: HubSettings) -> HubCA:
+    """Reads the hub's CA, or makes it. If two operators start at once, the second one uses the first one's."""
     while True:
         live = await kube.get(SECRET, CA_SECRET, settings.namespace)
         if live is not None:
-            return HubAuthority(rotation.keys_of(live).authority(), settings)
+            return HubCA(rotation.keys_of(live).ca(), settings)
         try:
             await kube.create(rotation.new_secret_of(rotation.new_keys(), settings.namespace))
         except ApiError as error:
@@ -45,20 +45,20 @@ async def load_or_create(kube: Kube, settings: HubSettings) -> HubAuthority:
                 raise
 
 
-async def keep(kube: Kube, settings: HubSettings, authority: HubAuthority, replaced: Callable[[], None]) -> None:
-    """Runs for ever. Reads the Secret again and again, because an administrator may replace the authority, and
+async def keep(kube: Kube, settings: HubSettings, ca: HubCA, replaced: Callable[[], None]) -> None:
+    """Runs for ever. Reads the Secret again and again, because an administrator may replace the CA, and
     continues a rotation when its next phase is due. ``replaced`` is called after every change."""
     while True:
         try:
-            if await _refresh(kube, settings, authority):
+            if await _refresh(kube, settings, ca):
                 replaced()
         except (ApiError, AccessError, ValueError) as error:
             logs.warning("the CA's Secret was not read; the one before is still used", error=str(error))
         await asyncio.sleep(KEEP_SECONDS)
 
 
-async def _refresh(kube: Kube, settings: HubSettings, authority: HubAuthority) -> bool:
-    """Returns whether the authority has changed. The Secret is written only if nobody else has written it meanwhile."""
+async def _refresh(kube: Kube, settings: HubSettings, ca: HubCA) -> bool:
+    """Returns whether the CA has changed. The Secret is written only if nobody else has written it meanwhile."""
     live = await kube.get(SECRET, CA_SECRET, settings.namespace)
     if live is None:
         raise ValueError(f"Secret {CA_SECRET} is not there; restore it with `umbel hub ca restore`")
@@ -69,14 +69,14 @@ async def _refresh(kube: Kube, settings: HubSettings, authority: HubAuthority) -
         await kube.patch(SECRET, CA_SECRET, settings.namespace, body)
         logs.info("the rotation of the CA has reached its next phase", state=following.phase)
         keys = following
-    return authority.replace(keys.authority())
+    return ca.replace(keys.ca())
 
 
-class HubAuthority:
+class HubCA:
     """Signs certificates, and makes the TLS context with which the operator calls the servers."""
 
-    def __init__(self, authority: pki.Authority, settings: HubSettings) -> None:
-        self._authority = authority
+    def __init__(self, ca: pki.Authority, settings: HubSettings) -> None:
+        self._ca = ca
         self._settings = settings
         self._context: ssl.SSLContext | None = None
         self._renew_at = 0.0
@@ -85,13 +85,13 @@ class HubAuthority:
 
     @property
     def bundle(self) -> str:
-        return self._authority.bundle.decode()
+        return self._ca.bundle.decode()
 
-    def replace(self, authority: pki.Authority) -> bool:
-        """Returns False if the authority is the same as before."""
-        if (authority.bundle, authority.key_pem) == (self._authority.bundle, self._authority.key_pem):
+    def replace(self, ca: pki.Authority) -> bool:
+        """Returns False if the CA is the same as before."""
+        if (ca.bundle, ca.key_pem) == (self._ca.bundle, self._ca.key_pem):
             return False
-        self._authority, self._context = authority, None
+        self._ca, self._context = ca, None
         self.version += 1
         self._replaced.set()
         self._replaced = asyncio.Event()
@@ -106,30 +106,30 @@ class HubAuthority:
 
     def certify(self, public_key: str, uri: str) -> str:
         """Returns a certificate for the public key (PEM) of a caller that has proved to own the private one."""
-        return self._authority.certify(public_key.encode(), uri, self._settings.certificate_hours).decode()
+        return self._ca.certify(public_key.encode(), uri, self._settings.certificate_hours).decode()
 
     def served(self, dns: str, hours: float) -> tuple[bytes, bytes]:
         """Returns certificate and key of a service of the hub itself."""
-        return self._authority.identity(pki.operator_id(self._settings.trust_domain), [dns], hours)
+        return self._ca.identity(pki.operator_id(self._settings.trust_domain), [dns], hours)
 
     def tls(
         self, namespace: str, job: str, secret: Object | None, now: float, more_names: Sequence[str] = ()
     ) -> TlsFiles:
         """Returns the server's certificate, taken from its Secret if it is still good. A missing or old one, or one of
-        another authority, is replaced; the key stays. So is one without a name of ``more_names``, which the server has
+        another CA, is replaced; the key stays. So is one without a name of ``more_names``, which the server has
         besides its usual one. A key that does not fit the certificate, or cannot be read, is replaced too."""
         data = {name: b64decode(text) for name, text in ((secret or {}).get("data") or {}).items()}
         certificate, key = data.get("tls.crt", b""), data.get("tls.key", b"")
         key = key if _fits_key(certificate, key) else b""
         good = certificate and key and now < _renew_at_or_now(certificate) and _names(certificate, more_names)
-        if good and data.get("ca.crt") == self._authority.bundle:
+        if good and data.get("ca.crt") == self._ca.bundle:
             return TlsFiles(certificate.decode(), key.decode(), self.bundle)
         uri = pki.server_id(self._settings.trust_domain, namespace, job)
         dns, hours = [pki.server_name(job, namespace), *more_names], self._settings.certificate_hours
         if key:
-            certificate = self._authority.renewed(key, uri, dns, hours)
+            certificate = self._ca.renewed(key, uri, dns, hours)
         else:
-            certificate, key = self._authority.identity(uri, dns, hours)
+            certificate, key = self._ca.identity(uri, dns, hours)
         return TlsFiles(certificate.decode(), key.decode(), self.bundle)
 
     def certificates(self, clients: Mapping[str, Object], now: float) -> tuple[dict[str, str], dict[str, str]]:
@@ -154,10 +154,10 @@ class HubAuthority:
         if not request or (current and self._fits(current, request, now)):
             return current
         uri = pki.silo_id(self._settings.trust_domain, client["spec"]["silo"])
-        return self._authority.sign_request(request.encode(), uri, self._settings.certificate_hours).decode()
+        return self._ca.sign_request(request.encode(), uri, self._settings.certificate_hours).decode()
 
     def _fits(self, certificate: str, request: str, now: float) -> bool:
-        """Whether the certificate is for the request's key and was signed by this authority, and need not be renewed
+        """Whether the certificate is for the request's key and was signed by this CA, and need not be renewed
         yet."""
         try:
             have = x509.load_pem_x509_certificate(certificate.encode())
@@ -165,17 +165,13 @@ class HubAuthority:
         except ValueError:
             return False
         same_key = _public_pem(have.public_key()) == _public_pem(asked.public_key())
-        return (
-            same_key
-            and have.issuer == self._authority.certificate.subject
-            and now < _renew_at_or_now(certificate.encode())
-        )
+        return same_key and have.issuer == self._ca.certificate.subject and now < _renew_at_or_now(certificate.encode())
 
     def context(self, now: float) -> ssl.SSLContext:
         """Returns the TLS context for calls to the servers. It is replaced at two thirds of its certificate's life."""
         if self._context is None or now >= self._renew_at:
             uri = pki.operator_id(self._settings.trust_domain)
-            certificate, key = self._authority.identity(uri, hours=self._settings.certificate_hours)
+            certificate, key = self._ca.identity(uri, hours=self._settings.certificate_hours)
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.load_verify_locations(cadata=self.bundle)

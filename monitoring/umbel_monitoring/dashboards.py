@@ -1,4 +1,4 @@
-"""The names, variables and links that both pages share."""
+"""The names, variables and links that both dashboards share."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from grafana_foundation_sdk.models import dashboard as models
 
 from umbel_monitoring.panels import SOURCE, Panel
 
-JOBS, JOB = "umbel-jobs", "umbel-job"  # Grafana's uids, which appear in the pages' addresses
+JOBS, JOB = "umbel-jobs", "umbel-job"  # Grafana's uids, which appear in the dashboards' addresses
 TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job"}
 TAG = "umbel"
 KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
@@ -39,7 +39,7 @@ def increments(series: str, *labels: str) -> str:
 
 
 def to_job() -> dashboard.DashboardLink:
-    """Returns the link from a value to the page of its job."""
+    """Returns the link from a value to the dashboard of its job."""
     address = (
         f"/d/{JOB}?${{datasource:queryparam}}&var-namespace=${{__field.labels.fl_namespace}}"
         "&var-job=${__field.labels.fl_job}&${__url_time_range}"
@@ -55,7 +55,7 @@ def to_job_of_row() -> dashboard.DashboardLink:
     return dashboard.DashboardLink("The job's dashboard").url(address).target_blank(False)
 
 
-def page(uid: str, description: str, span: str, content: Rows, *, one_job: bool) -> dashboard.Dashboard:
+def new_dashboard(uid: str, description: str, span: str, content: Rows, *, one_job: bool) -> dashboard.Dashboard:
     made = (
         dashboard.Dashboard(TITLES[uid])
         .uid(uid)
