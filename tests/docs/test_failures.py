@@ -104,6 +104,10 @@ TIMES = {
         s(FROZEN["initialDelaySeconds"]),
         s(FROZEN["periodSeconds"] * FROZEN["failureThreshold"]),
     ],
+    "A job's server: It answers, but its round does not move, as when a strategy never returns.": [
+        s(job_stage.SILENT_SECONDS),
+        s(job_stage.SILENT_SECONDS),
+    ],
     "A job's server: Its node is drained, or the pod is deleted.": [s(pod.STOP_SECONDS)],
     "A job's server: Its node is silent.": [s(pod.NODE_SECONDS), s(reconcile.NODE_LOST_SECONDS)],
     "A job's server: Its disk is full or broken.": [f"**{len(SAVE_PAUSES)}**", s(sum(SAVE_PAUSES))],
