@@ -29,7 +29,7 @@ import pyarrow.csv
 import pyarrow.parquet
 
 from umbel.analytics.stock import Questions, program
-from umbel.core.programs.together import run_together
+from umbel.core.programs.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 
@@ -66,7 +66,7 @@ def statistics(path: Path) -> tuple[float, float, int]:
     formula = "y ~ " + " + ".join(f"x{index}" for index in range(COLUMNS - 1))
     context = silo(path, COLUMNS - 1, [{"describe": {"by": "y"}}, {"glm": {"formula": formula}}])
     began = time.process_time()
-    outcome = run_together(program, Questions(), [context])
+    outcome = run_in_process(program, Questions(), [context])
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
     return time.process_time() - began, peak, len(outcome.questions)
 
@@ -96,7 +96,7 @@ def federated(paths: list[Path], trees: int, bins: int) -> tuple[float, float, b
     step = {"trees": {"target": "y", "trees": trees, "depth": DEPTH, "learningRate": RATE, "bins": bins}}
     seconds: dict[str, float] = defaultdict(float)
     began = time.process_time()
-    outcome = run_together(program, timed_app(seconds), [silo(path, FEATURES, [step]) for path in paths])
+    outcome = run_in_process(program, timed_app(seconds), [silo(path, FEATURES, [step]) for path in paths])
     return max(seconds.values()), time.process_time() - began - sum(seconds.values()), outcome.files["trees-1.json"]
 
 

@@ -82,7 +82,7 @@ The runtime and the CRD refuse a combination in the same words. Each message is 
 """
 
 
-def _strategy(name: str, rule: rules.Rule) -> str:
+def _strategy(name: str, rule: rules.Profile) -> str:
     traits = "".join(f" It {trait.value}." for trait in Trait if trait in rule.traits)
     return item(f"**{name}**: {rule.summary}{traits}")
 

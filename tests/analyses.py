@@ -10,7 +10,7 @@ from typing import Any
 import pandas as pd
 
 from umbel import analytics
-from umbel.core.programs.together import run_together
+from umbel.core.programs.in_process import run_in_process
 from umbel.manifest.analysis_checks import faults
 from umbel.manifest.fields.analysis import Analysis
 from umbel.sdk.context import Dataset
@@ -53,7 +53,7 @@ def contexts(
 
 def analyse(folder: Path, pooled: pd.DataFrame, columns: dict, *steps: dict, **terms: Any) -> dict[str, Any]:
     """Returns the content of result.json. The column `silo` says where a row lies."""
-    return run_together(
+    return run_in_process(
         analytics.program, analytics.app, contexts(folder, pooled, columns, list(steps), **terms)
     ).result
 

@@ -20,12 +20,12 @@ from umbel.manifest.fields.scalars import (
     LABEL,
     DnsLabel,
     DnsName,
+    Integer,
     LabelKey,
     LabelValue,
     Part,
     Quantity,
     SiloName,
-    Whole,
 )
 from umbel.manifest.rules import OBJECT
 from umbel.manifest.translate import faults_of
@@ -69,7 +69,7 @@ class HubModel(Part):
 class MetadataModel(HubModel):
     name: DnsLabel = Field(description="Name of the FederatedClient.")
     namespace: DnsLabel = Field(description="Namespace of the silo at the hub.")
-    generation: Whole = Field(default=1, ge=0, description="Generation of the spec.")
+    generation: Integer = Field(default=1, ge=0, description="Generation of the spec.")
 
 
 class JobModel(HubModel):
@@ -97,8 +97,8 @@ class ResourcesModel(HubModel):
 
 
 class PrivacyModel(HubModel):
-    min_cohort: Whole = Field(ge=1, le=1000, description="The fewest members of anything released.")
-    min_examples: Whole = Field(ge=1, le=1_000_000_000_000, description="The fewest examples of anything released.")
+    min_cohort: Integer = Field(ge=1, le=1000, description="The fewest members of anything released.")
+    min_examples: Integer = Field(ge=1, le=1_000_000_000_000, description="The fewest examples of anything released.")
 
 
 class ServerModel(HubModel):
@@ -117,7 +117,7 @@ class SpecModel(HubModel):
     privacy: PrivacyModel = Field(description="The job's privacy thresholds.")
     terms: str = Field(default="", strict=True, max_length=TERMS_CHARACTERS, description="The job's terms, in JSON.")
     continues: EarlierJobModel | None = Field(default=None, description="The job whose state it starts with.")
-    active_deadline_seconds: Whole = Field(ge=1, le=100_000_000, description="How long the job may be active.")
+    active_deadline_seconds: Integer = Field(ge=1, le=100_000_000, description="How long the job may be active.")
     server: ServerModel | None = Field(default=None, description="Where the job's server is.")
     authorities: Pem = Field(default="", description="The certificates that the silo has to trust.")
     certificate: Pem = Field(default="", description="The silo's certificate.")

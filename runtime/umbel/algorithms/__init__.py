@@ -86,7 +86,7 @@ def create(
     Raises StrategyError if the name, a parameter or one of these settings is invalid for the strategy.
     """
     made, complete = _known(name, parameters) if name in BUILT_IN else _own(name, parameters)
-    forces = made.forces or _rule_of(made).forces
+    forces = made.forces or _profile_of(made).forces
     if weighting is None:
         weighting = forces.get("strategy.weighting", "Examples")
     settings = {"strategy.weighting": weighting, **{f"rounds.{key}": value for key, value in (rounds or {}).items()}}
@@ -109,7 +109,7 @@ def _known(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], 
 
 def _own(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
     found = _imported(name)
-    inherited = {key: it.default for key, it in _rule_of(found).parameters.items()}
+    inherited = {key: it.default for key, it in _profile_of(found).parameters.items()}
     defaults = {**inherited, **found.defaults}
     for key in parameters:
         if key not in defaults:
@@ -123,10 +123,10 @@ def _own(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Ma
     return found, {key: value for key, value in complete.items() if value is not None}
 
 
-def _rule_of(kind: type[Strategy]) -> rules.Rule:
+def _profile_of(kind: type[Strategy]) -> rules.Profile:
     """Returns the parameters and settings of the nearest built-in base class, which a subclass has too."""
     names = (name for base in kind.__mro__ for name, built_in in BUILT_IN.items() if built_in is base)
-    return next((rules.STRATEGIES[name] for name in names), rules.Rule("", {}))
+    return next((rules.STRATEGIES[name] for name in names), rules.Profile("", {}))
 
 
 def _imported(name: str) -> type[Strategy]:

@@ -60,7 +60,7 @@ class Parameter:
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class Profile:
     """A strategy's parameters, and the settings that it needs, by the path of the field below spec.
 
     ``forces``: the only value with which the strategy is correct. ``prefers``: the value that the strategy's authors
@@ -100,23 +100,23 @@ _AS_IS = {"rounds.partialUpdates": "AsIs"}
 TRIM = Parameter(0.1, 0, 0.5, below=True)
 FED_ASYNC = "FedAsync"
 
-STRATEGIES: Mapping[str, Rule] = MappingProxyType(
+STRATEGIES: Mapping[str, Profile] = MappingProxyType(
     {
-        "FedAvg": Rule("The weighted mean of the updates (McMahan 2017).", _SERVER),
-        "FedAvgM": Rule("FedAvg with momentum at the server (Hsu 2019).", {**_SERVER, "momentum": _decay(0.9)}),
-        "FedAdagrad": Rule(
+        "FedAvg": Profile("The weighted mean of the updates (McMahan 2017).", _SERVER),
+        "FedAvgM": Profile("FedAvg with momentum at the server (Hsu 2019).", {**_SERVER, "momentum": _decay(0.9)}),
+        "FedAdagrad": Profile(
             "Adagrad as the server's optimizer (Reddi 2020).",
             # It has no beta2, because v is a plain sum and does not decay.
             {name: p for name, p in _ADAPTIVE.items() if name != "beta2"} | {"beta1": _decay(0.0)},
         ),
-        "FedYogi": Rule("Yogi as the server's optimizer (Reddi 2020).", _ADAPTIVE),
-        "FedAdam": Rule("Adam as the server's optimizer (Reddi 2020).", _ADAPTIVE),
-        "FedProx": Rule(
+        "FedYogi": Profile("Yogi as the server's optimizer (Reddi 2020).", _ADAPTIVE),
+        "FedAdam": Profile("Adam as the server's optimizer (Reddi 2020).", _ADAPTIVE),
+        "FedProx": Profile(
             "A proximal term keeps local training near the global model, for non-IID data (Li 2020).",
             {**_SERVER, "mu": Parameter(0.01, 0, 1000)},
             prefers=_AS_IS,
         ),
-        "FedNova": Rule(
+        "FedNova": Profile(
             "Normalized averaging, for silos that take unequal numbers of steps (Wang 2020).",
             {
                 **_SERVER,
@@ -128,54 +128,54 @@ STRATEGIES: Mapping[str, Rule] = MappingProxyType(
             _AS_IS,
             traits=(Trait.STEP_COUNTS,),
         ),
-        "q-FedAvg": Rule(
+        "q-FedAvg": Profile(
             "Fairness: silos with a higher loss get more weight (Li 2020).",
             {**_SERVER, "q": Parameter(1.0, 0, 10), "clientLearningRate": _rate(None)},
             {"rounds.selection": "ByExamples", **_UNIFORM},
             traits=(Trait.TRAINING_LOSS,),
         ),
-        "Median": Rule(
+        "Median": Profile(
             "Byzantine-robust: the coordinate-wise median (Yin 2018).",
             _SERVER,
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.DROPS_EXTREMES),
         ),
-        "TrimmedMean": Rule(
+        "TrimmedMean": Profile(
             "Byzantine-robust: the coordinate-wise trimmed mean (Yin 2018).",
             {**_SERVER, "trim": TRIM},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.DROPS_EXTREMES),
         ),
-        "Krum": Rule(
+        "Krum": Profile(
             "Byzantine-robust: the one update that is closest to the others (Blanchard 2017).",
             {**_SERVER, "faulty": _FAULTY},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.NEIGHBOURS),
         ),
-        "MultiKrum": Rule(
+        "MultiKrum": Profile(
             "Byzantine-robust: the mean of the updates that are closest to the others (Blanchard 2017).",
             {**_SERVER, "faulty": _FAULTY, "kept": Parameter(None, 1, 10**6, integer=True)},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.NEIGHBOURS),
         ),
-        FED_ASYNC: Rule(
+        FED_ASYNC: Profile(
             "Asynchronous training, in which staleness lowers an update's weight (Xie 2019).",
             {"serverLearningRate": _rate(0.6), "a": Parameter(0.5, 0, 10)},
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.EVERY_UPDATE),
         ),
-        "SCAFFOLD": Rule(
+        "SCAFFOLD": Profile(
             "Control variates correct client drift on non-IID data (Karimireddy 2020).",
             {**_SERVER, "clientLearningRate": _rate(None)},
             {**_UNIFORM, **_AS_IS},
             traits=(Trait.SILO_STATE, Trait.MEMBER_COUNT, Trait.STEP_COUNTS, Trait.PLAIN_SGD),
         ),
-        "Ditto": Rule(
+        "Ditto": Profile(
             "Personalization: each silo also trains a model that is pulled towards the global one (Li 2021).",
             {**_SERVER, "lambda": Parameter(0.1, 0, 1000)},
             traits=(Trait.SILO_STATE, Trait.PERSONAL_MODEL),
         ),
-        "APFL": Rule(
+        "APFL": Profile(
             "Personalization: each silo learns a mixture of its own model and the global one (Deng 2020).",
             {**_SERVER, "alpha": Parameter(0.5, 0, 1)},
             traits=(Trait.SILO_STATE, Trait.PERSONAL_MODEL, Trait.STEP_COUNTS),

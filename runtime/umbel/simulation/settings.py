@@ -21,7 +21,7 @@ from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import checks, compatibility, rules
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.config import Settings as Config
-from umbel.manifest.fields.scalars import Flag, Part, Real, Text, Whole, tidy
+from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, Text, tidy
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import usual_quorum
 from umbel.manifest.translate import faults_of
@@ -85,7 +85,7 @@ class ClientState(Part):
 class SimulationSettings(Part):
     """The fields of simulation.yaml."""
 
-    population: Whole | None = Field(
+    population: Integer | None = Field(
         default=None, ge=1, le=MAX_POPULATION, description="Virtual clients. Default: the silos of the manifest."
     )
     dataset: Text | None = Field(
@@ -103,16 +103,16 @@ class SimulationSettings(Part):
     metric_spread: Flag | None = Field(
         default=None, description="Record how metrics vary over the clients. Default: with 10 or more evaluators."
     )
-    cohort: Whole | None = Field(
+    cohort: Integer | None = Field(
         default=None, ge=1, le=MAX_COHORT, description="Updates wanted in a round. Default: spec.rounds.updates."
     )
-    evaluators: Whole | None = Field(
+    evaluators: Integer | None = Field(
         default=None, ge=1, le=MAX_COHORT, description="Clients that evaluate. Default: all silos, or the cohort."
     )
-    evaluator_seed: Whole | None = Field(
+    evaluator_seed: Integer | None = Field(
         default=None, ge=0, le=2**32 - 1, description="Seed that chooses the evaluators. Default: seed."
     )
-    seed: Whole | None = Field(default=None, ge=0, le=2**32 - 1, description="Default: spec.seed.")
+    seed: Integer | None = Field(default=None, ge=0, le=2**32 - 1, description="Default: spec.seed.")
     device: Device = Field(default_factory=Device, description="How devices behave.")
     client_state: ClientState = Field(default_factory=ClientState, description="Where the clients' own state is kept.")
 

@@ -8,7 +8,7 @@ import pytest
 from analyses import MEASURES, PENGUINS, analyse, contexts, ends, penguins
 
 from umbel import analytics
-from umbel.core.programs.together import run_together
+from umbel.core.programs.in_process import run_in_process
 from umbel.sdk.questions import Refusal
 
 
@@ -142,10 +142,10 @@ def test_cross_table(tmp_path):
 def test_goes_on_after_the_last_finished_step(tmp_path):
     steps = [{"describe": {"by": "sex"}}, {"glm": {"formula": "sex ~ body_mass_g"}}]
     silos = contexts(tmp_path, penguins(), PENGUINS, steps)
-    whole = run_together(analytics.program, analytics.app, silos, keep_saved=True)
+    whole = run_in_process(analytics.program, analytics.app, silos, keep_saved=True)
     for silo in silos:
         silo.cache.clear()
-    resumed = run_together(analytics.program, analytics.app, silos, state=whole.saved[0])
+    resumed = run_in_process(analytics.program, analytics.app, silos, state=whole.saved[0])
     assert resumed.text == whole.text
     assert set(resumed.questions) == {"glm_survey", "glm_derivatives"}
 

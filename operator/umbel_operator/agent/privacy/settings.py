@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator, model_validator
 
-from umbel.manifest.fields.scalars import Part, Real, SiloName, Whole
+from umbel.manifest.fields.scalars import Integer, Part, Real, SiloName
 from umbel_operator.agent.settings.site_values import wrong
 
 Fingerprint = Annotated[str, Field(strict=True, pattern=r"^sha256:[0-9a-f]{64}$")]
@@ -24,10 +24,12 @@ def _one_fault(value: object, check: ValidatorFunctionWrapHandler) -> object:
 class PrivacyMinimum(Part):
     """The least that a job must declare in its spec.privacy."""
 
-    min_cohort: Whole = Field(
+    min_cohort: Integer = Field(
         default=0, ge=0, le=1000, description="The least spec.privacy.minCohort that a job may have."
     )
-    min_examples: Whole = Field(default=0, ge=0, description="The least spec.privacy.minExamples that a job may have.")
+    min_examples: Integer = Field(
+        default=0, ge=0, description="The least spec.privacy.minExamples that a job may have."
+    )
     secure_aggregation: Literal["Quorum", "Everyone"] | None = Field(
         default=None, description="The least spec.privacy.secureAggregation that a job may have. Default: none."
     )

@@ -12,7 +12,7 @@ from umbel.client.eligibility.rules import Rules
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, JobError, kind
 from umbel.manifest.fields.kubernetes import ResourceList, Resources
-from umbel.manifest.fields.scalars import DnsName, Flag, LabelKey, LabelValue, Part, Quantity, SiloName, Text, Whole
+from umbel.manifest.fields.scalars import DnsName, Flag, Integer, LabelKey, LabelValue, Part, Quantity, SiloName, Text
 from umbel.manifest.notation import Loader
 from umbel.manifest.translate import faults_of
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
@@ -49,7 +49,7 @@ class Policy(Part):
     )
     namespaces: Patterns = Field(default=EVERY, description="Patterns of the jobs' namespaces at the hub.")
     jobs: Patterns = Field(default=EVERY, description="Patterns of the jobs' names.")
-    max_seconds: Whole | None = Field(
+    max_seconds: Integer | None = Field(
         default=None,
         ge=1,
         description="The longest activeDeadlineSeconds that a job may have, and the longest that its client may stay.",
@@ -82,7 +82,7 @@ class Toleration(Part):
     effect: Literal["NoSchedule", "PreferNoSchedule", "NoExecute"] | None = Field(
         default=None, description="The taint's effect. Default: every effect."
     )
-    toleration_seconds: Whole | None = Field(
+    toleration_seconds: Integer | None = Field(
         default=None, description="How long a pod stays on a node with a NoExecute taint. Default: for ever."
     )
 
@@ -163,7 +163,7 @@ class ProcessSettings(Part):
     environment: Mapping[Variable, Text] = Field(
         default_factory=dict, max_length=64, description="Environment variables of clients."
     )
-    grace_seconds: Annotated[Whole, Field(ge=1, le=3600)] = Field(
+    grace_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=15,
         description="Time from TERM to KILL for a client. It has two thirds of it to send what it has.",
     )

@@ -10,7 +10,7 @@ from pydantic import Field, model_validator
 
 from umbel.analytics.tables.settings import TableSettings
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.scalars import DnsName, Flag, Part, Text, Whole
+from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Text
 from umbel_operator.agent.privacy.settings import Budget
 from umbel_operator.agent.settings.site_values import (
     EVERY,
@@ -110,7 +110,7 @@ class SiteDataset(Part):
     service_account_name: DnsName | None = Field(
         default=None, description="ServiceAccount of its pods, for workload identity. Its API token is not mounted."
     )
-    supplemental_groups: tuple[Annotated[Whole, Field(ge=0, le=2**31 - 1)], ...] = Field(
+    supplemental_groups: tuple[Annotated[Integer, Field(ge=0, le=2**31 - 1)], ...] = Field(
         default=(), max_length=32, description="Further group ids of its pods, for files that only a group can read."
     )
     egress: tuple[Egress, ...] = Field(

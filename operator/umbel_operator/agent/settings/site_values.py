@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import shown
-from umbel.manifest.fields.scalars import Whole
+from umbel.manifest.fields.scalars import Integer
 
 
 def wrong(fault: str, remedy: str) -> PydanticCustomError:
@@ -59,7 +59,7 @@ SecretKey = Annotated[str, Field(strict=True, max_length=253), AfterValidator(_k
 Pattern = Annotated[str, Field(strict=True, min_length=1, max_length=512), AfterValidator(_pattern)]
 Patterns = Annotated[tuple[Pattern, ...], Field(max_length=256)]
 Cidr = Annotated[str, Field(strict=True, max_length=64), AfterValidator(_network)]
-Port = Annotated[Whole, Field(ge=1, le=65535)]
+Port = Annotated[Integer, Field(ge=1, le=65535)]
 SubPath = Annotated[str, Field(strict=True, max_length=1024), AfterValidator(_inside)]
 Variable = Annotated[str, Field(strict=True, min_length=1, max_length=253), AfterValidator(_variable)]
 Folder = Annotated[str, Field(strict=True, min_length=1, max_length=4096), AfterValidator(_absolute)]

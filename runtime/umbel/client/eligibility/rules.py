@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, model_validator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import shown
-from umbel.manifest.fields.scalars import Flag, Part, Real, Whole
+from umbel.manifest.fields.scalars import Flag, Integer, Part, Real
 
 Day = Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]
 DAYS: tuple[Day, ...] = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
@@ -92,7 +92,7 @@ class Rules(Part):
         default=None,
         description="Largest share of the machine's CPU time that others may have used in the last minute.",
     )
-    idle_seconds: Annotated[Whole, Field(ge=1, le=604_800)] | None = Field(
+    idle_seconds: Annotated[Integer, Field(ge=1, le=604_800)] | None = Field(
         default=None, description="How long nobody may have typed at a terminal of the machine."
     )
     charging: Flag = Field(default=False, description="Take part only while the machine is on mains power.")

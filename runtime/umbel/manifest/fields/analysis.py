@@ -13,7 +13,7 @@ from pydantic import Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind, shown
-from umbel.manifest.fields.scalars import Flag, Part, Real, ShortKey, Whole, tidy
+from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, ShortKey, tidy
 
 MAX_COLUMNS = 256
 MAX_LEVELS = 64
@@ -89,7 +89,7 @@ class Describe(_Rows):
     percentiles: tuple[Annotated[Real, Field(ge=5, le=95)], ...] = Field(
         default=(), max_length=16, description="Further percentiles besides 5, 25, 50, 75 and 95."
     )
-    bins: Whole = Field(default=20, ge=2, le=MAX_BINS, description="The most bins of a histogram.")
+    bins: Integer = Field(default=20, ge=2, le=MAX_BINS, description="The most bins of a histogram.")
     crosstabs: tuple[Crosstab, ...] = Field(default=(), max_length=MAX_CROSSTABS, description="Cross tables.")
     correlations: Flag = Field(default=False, description="Also Pearson's correlations of the columns of numbers.")
 
@@ -126,7 +126,7 @@ class EarlyStopping(Part):
     """Stops when the loss on held-out rows no longer falls."""
 
     held_out: Real = Field(default=0.2, gt=0, le=0.5, description="The share of the rows that is held out.")
-    patience: Whole = Field(default=10, ge=1, le=1000, description="Trees without a lower loss after which it stops.")
+    patience: Integer = Field(default=10, ge=1, le=1000, description="Trees without a lower loss after which it stops.")
 
 
 class Trees(_Rows):
@@ -139,10 +139,10 @@ class Trees(_Rows):
     kind: Literal["Classification", "Regression"] | None = Field(
         default=None, description="Default: Classification if the target has levels."
     )
-    trees: Whole = Field(default=100, ge=1, le=2000, description="Boosting rounds.")
-    depth: Whole = Field(default=6, ge=1, le=10, description="The greatest depth of a tree.")
+    trees: Integer = Field(default=100, ge=1, le=2000, description="Boosting rounds.")
+    depth: Integer = Field(default=6, ge=1, le=10, description="The greatest depth of a tree.")
     learning_rate: Real = Field(default=0.1, gt=0, le=1, description="The factor of each tree's values.")
-    bins: Whole = Field(default=64, ge=2, le=MAX_BINS, description="The most bins of a feature.")
+    bins: Integer = Field(default=64, ge=2, le=MAX_BINS, description="The most bins of a feature.")
     l2: Real = Field(default=1.0, ge=0, alias="l2", description="The L2 penalty on the values of leaves.")
     min_gain: Real = Field(default=0.0, ge=0, description="The least fall of the loss for which a node is split.")
     min_child_weight: Real = Field(default=1.0, ge=0, description="The least sum of hessians in a leaf.")
@@ -180,7 +180,7 @@ class Analysis(Part):
         min_length=1, max_length=MAX_COLUMNS, description="The columns that the steps may use, by name."
     )
     steps: tuple[Step, ...] = Field(min_length=1, max_length=MAX_STEPS, description="What is computed, in this order.")
-    digits: Whole = Field(
+    digits: Integer = Field(
         default=6, ge=2, le=14, description="The most significant digits of a bin's edge in describe and survival."
     )
 

@@ -17,12 +17,12 @@ from umbel.manifest.fields.scalars import (
     BalancerClass,
     DnsLabel,
     DnsName,
+    Integer,
     LabelKey,
     LabelValue,
     Part,
     Quantity,
     SiloName,
-    Whole,
 )
 
 SCHEMES = {"grpc": "grpcs", "http": "https"}  # the URL scheme that clients dial, by transport
@@ -61,13 +61,13 @@ class Pool(Part):
     """Devices that come and go, such as phones. One key for all of them proves that they belong to the pool."""
 
     name: DnsLabel = Field(description="Name of the pool, as in `umbel pool create`.")
-    waiting: Whole = Field(
+    waiting: Integer = Field(
         default=2000,
         ge=1,
         le=100_000,
         description="The most devices that stay connected without a task. Others are told when to come back.",
     )
-    rest_seconds: Whole = Field(
+    rest_seconds: Integer = Field(
         default=0, ge=0, le=10**7, description="How long a device stays away after a round in which it was selected."
     )
 

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from umbel.manifest.fields.scalars import METRIC, Flag, Part, Real, Whole
+from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, Real
 
 MAX_SILOS = 1000
 MAX_METRICS = 16
@@ -22,7 +22,7 @@ FINAL_MODEL_ROUNDS = 4  # timeouts of a round, to download the final model: it i
 class Plateau(Part):
     """Ends the job when a metric no longer improves. If neither direction is `better`, any change is an improvement."""
 
-    patience: Whole = Field(
+    patience: Integer = Field(
         ge=1, le=10_000, description="The job ends after so many evaluations in a row without an improvement."
     )
     min_delta: Real = Field(
@@ -42,29 +42,29 @@ class StopWhen(Part):
 class Rounds(Part):
     """The rounds of a job."""
 
-    total: Whole = Field(
+    total: Integer = Field(
         default=50, ge=0, le=100_000, description="Number of committed rounds; 0: evaluate the initial model and end."
     )
     mode: Literal["Synchronous", "Buffered"] = Field(
         default="Synchronous",
         description="Buffered: silos that still train when a round closes go on. Their updates count in a later round.",
     )
-    updates: Whole | None = Field(
+    updates: Integer | None = Field(
         default=None,
         ge=1,
         le=MAX_SILOS,
         description="A round closes early with so many updates. Default: the number of silos; half of it if Buffered.",
     )
-    quorum: Whole | None = Field(
+    quorum: Integer | None = Field(
         default=None,
         ge=1,
         le=MAX_SILOS,
         description="The fewest updates for a commit. Default: 2/3 of `updates`, at least privacy.minCohort.",
     )
-    timeout_seconds: Whole = Field(
+    timeout_seconds: Integer = Field(
         default=600, ge=1, le=7 * DAY, description="Time from the opening of a round to its deadline."
     )
-    gather_seconds: Whole = Field(
+    gather_seconds: Integer = Field(
         default=60,
         ge=0,
         le=DAY,
@@ -90,7 +90,7 @@ class Rounds(Part):
         default=None,
         description="Chances to be invited: equal, or by examples. Default: Uniform; ByExamples under q-FedAvg.",
     )
-    max_consecutive_abandoned: Whole = Field(
+    max_consecutive_abandoned: Integer = Field(
         default=3, ge=1, le=1000, description="The job fails after so many failed attempts in a row."
     )
     stop_when: StopWhen = Field(default_factory=StopWhen, description="Ends the job before `total` rounds.")
@@ -99,10 +99,10 @@ class Rounds(Part):
 class Evaluation(Part):
     """Evaluation rounds."""
 
-    every_rounds: Whole = Field(
+    every_rounds: Integer = Field(
         default=1, ge=0, le=100_000, description="Number of rounds from one evaluation to the next; 0: never evaluate."
     )
-    timeout_seconds: Whole = Field(
+    timeout_seconds: Integer = Field(
         default=120, ge=1, le=7 * DAY, description="Time from the opening of an evaluation to its deadline."
     )
 
@@ -144,10 +144,10 @@ class DifferentialPrivacy(Part):
 class Privacy(Part):
     """Thresholds below which nothing is released, secure aggregation, and differential privacy."""
 
-    min_cohort: Whole = Field(
+    min_cohort: Integer = Field(
         default=3, ge=1, le=MAX_SILOS, description="The fewest members behind anything that is released."
     )
-    min_examples: Whole = Field(
+    min_examples: Integer = Field(
         default=11, ge=1, le=10**12, description="The fewest examples behind anything that is released."
     )
     allow_small_cohort: Flag = Field(
@@ -169,7 +169,7 @@ class Privacy(Part):
 class Limits(Part):
     """Limits on what one member sends."""
 
-    max_examples: Whole = Field(
+    max_examples: Integer = Field(
         default=10**9, ge=1, le=10**12, description="The most examples that one member may declare."
     )
     max_abs: Real = Field(

@@ -54,7 +54,7 @@ PATTERN_WORDS = {
     MANAGER: ("is not a controller's name", "write it like example.org/controller"),
 }
 
-Whole = Annotated[int, Field(strict=True)]
+Integer = Annotated[int, Field(strict=True)]
 Flag = Annotated[bool, Field(strict=True)]
 Text = Annotated[str, Field(strict=True)]
 

@@ -12,7 +12,7 @@ from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Metadata, Model
 from umbel.manifest.fields.config import Settings
 from umbel.manifest.fields.kubernetes import SCHEMES, Pool, Server, Silo, SiloSelector
 from umbel.manifest.fields.rounds import MAX_METRICS, MAX_SILOS, Evaluation, Limits, Metric, Privacy, Rounds
-from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Part, Real, ShortKey, Whole
+from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
 
 API_VERSION = "umbel.dev/v1alpha1"
@@ -57,7 +57,7 @@ class Spec(Part):
         default=None, description="Statistics and models of the silos' tables in place of training, without code."
     )
     # The generators of numpy, scikit-learn and torch all accept 32 bits.
-    seed: Whole = Field(
+    seed: Integer = Field(
         default=0,
         ge=0,
         le=2**32 - 1,
@@ -100,10 +100,10 @@ class Spec(Part):
         default=False,
         description="While true, no round opens. The open one is abandoned, which does not count as a failure.",
     )
-    active_deadline_seconds: Whole = Field(
+    active_deadline_seconds: Integer = Field(
         default=604_800, ge=1, le=10**8, description="The job fails after it was active for so many seconds."
     )
-    ttl_seconds_after_finished: Whole | None = Field(
+    ttl_seconds_after_finished: Integer | None = Field(
         default=None,
         ge=0,
         le=2**31 - 1,

@@ -11,7 +11,7 @@ from umbel import files
 from umbel.client.loader import LoadError, imports_from
 from umbel.core.programs.answering import QUESTION_FAILED
 from umbel.core.programs.asking import reason_of
-from umbel.core.programs.together import Outcome, run_together
+from umbel.core.programs.in_process import Outcome, run_in_process
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.programs.loading import load_app, load_program
@@ -93,4 +93,4 @@ def _run(run: RunDirectory, job: FederatedJob, progress: Callable[[str], None]) 
     with imports_from(facts.source):
         app = load_app(spec.app.client, [facts.source])
         program = load_program(str(spec.app.program), [facts.source], spec.seed)
-        return run_together(program, app, silos, config=copied(spec.app.config), progress=progress)
+        return run_in_process(program, app, silos, config=copied(spec.app.config), progress=progress)

@@ -18,7 +18,7 @@ from sklearn.metrics import log_loss, roc_auc_score
 from umbel.analytics import stock
 from umbel.analytics.trees import growing, learner
 from umbel.analytics.trees.silo import TreeQuestions
-from umbel.core.programs.together import run_together
+from umbel.core.programs.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal
 
@@ -62,7 +62,7 @@ def train(contexts, between=lambda name: None, **options):
             between(name)
             return self._silos.sum(name, **payload)
 
-    outcome = run_together(lambda silos, ctx: stock.program(Watched(silos), ctx), stock.app, contexts, **options)
+    outcome = run_in_process(lambda silos, ctx: stock.program(Watched(silos), ctx), stock.app, contexts, **options)
     return replace(outcome, text=json.dumps(outcome.result["steps"][-1]))
 
 

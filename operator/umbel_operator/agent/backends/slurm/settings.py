@@ -9,7 +9,7 @@ from typing import Annotated
 from pydantic import AfterValidator, Field, field_validator, model_validator
 
 from umbel.manifest.errors import shown
-from umbel.manifest.fields.scalars import DnsName, Part, Text, Whole
+from umbel.manifest.fields.scalars import DnsName, Integer, Part, Text
 from umbel_operator.agent.backends.slurm.relay.settings import RelaySettings
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, site_fault
 from umbel_operator.agent.settings.site_values import Folder, Variable, wrong
@@ -53,18 +53,18 @@ class SlurmSettings(Part):
         max_length=32,
         description="More options of sbatch, written without dashes, such as constraint.",
     )
-    time_limit_seconds: Annotated[Whole, Field(ge=60, le=31_536_000)] = Field(
+    time_limit_seconds: Annotated[Integer, Field(ge=60, le=31_536_000)] = Field(
         default=86_400,
         description="Time limit of one Slurm job, rounded up to minutes. Another one follows while the job goes on.",
     )
-    term_seconds: Annotated[Whole, Field(ge=1, le=3600)] = Field(
+    term_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=180,
         description="Time between TERM and the time limit, for sending what is done. Less than timeLimitSeconds.",
     )
-    pending_timeout_seconds: Annotated[Whole, Field(ge=60, le=31_536_000)] = Field(
+    pending_timeout_seconds: Annotated[Integer, Field(ge=60, le=31_536_000)] = Field(
         default=86_400, description="After this time in the queue, the hub is told PendingTimeout."
     )
-    poll_seconds: Annotated[Whole, Field(ge=1, le=3600)] = Field(
+    poll_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=60, description="Time between two calls of squeue while nothing happens."
     )
     python: Folder | None = Field(

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, model_validator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import shown
-from umbel.manifest.fields.scalars import DnsName, Part, Whole
+from umbel.manifest.fields.scalars import DnsName, Integer, Part
 from umbel.wire.address import split
 
 ENDPOINT = re.compile(r"(?:[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?|\[(?P<v6>[0-9a-f:.]+)\]):(?P<port>[0-9]{1,5})\Z")
@@ -46,7 +46,7 @@ class RelaySettings(Part):
     address: DnsName | None = Field(
         default=None, description="Name by which compute nodes reach that host. Default: the host of listen."
     )
-    connections: Annotated[Whole, Field(ge=1, le=4096)] = Field(
+    connections: Annotated[Integer, Field(ge=1, le=4096)] = Field(
         default=64, description="The most connections at a time."
     )
 

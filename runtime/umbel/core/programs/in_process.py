@@ -48,7 +48,7 @@ class _InMemory:
         self.tell(text)
 
 
-def run_together(
+def run_in_process(
     program: Program,
     app: object,
     silos: Sequence[QuestionContext],

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.core.programs.together import Outcome, run_together
+from umbel.core.programs.in_process import Outcome, run_in_process
 from umbel.sdk.questions import Program
 
 
@@ -38,7 +38,7 @@ class App:
 
 
 def run(program: Program) -> Outcome:
-    return run_together(program, App(), [umbel.QuestionContext(name) for name in "abc"])
+    return run_in_process(program, App(), [umbel.QuestionContext(name) for name in "abc"])
 
 
 def test_each_silo_has_its_own_cache_and_the_result_is_strict_json() -> None:
