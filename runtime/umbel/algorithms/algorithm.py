@@ -7,7 +7,6 @@ arrays have one row for each client: a real silo has one row, and a simulation m
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Protocol
 
@@ -18,6 +17,8 @@ from umbel.aggregation.strategy import Aggregate, Floats, StrategyError
 from umbel.algorithms.fedavg import FedAvg
 
 AfterStep = Callable[[int, Floats], Floats | None]
+
+EMPTIED = "umbel/emptied"  # in a state, in place of the constructor's arrays once all of them are removed
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +79,8 @@ class Algorithm(FedAvg):
     ``kept``: the server's arrays, which go into each checkpoint. ``broadcasts``: those among them that travel with the
     model; each is zero until it is set. ``replies``: the vectors that `train` returns. ``trainings``: how often `train`
     calls the client's `fit`. ``needs_steps``: a client that does not count its steps is refused. ``plain_rate``: the
-    parameter with the learning rate, if the algorithm is right only for plain SGD.
+    parameter with the learning rate, if the algorithm is right only for plain SGD. ``records``: `train` asks for
+    `Fit.paths`, so a simulation passes fewer clients at once.
     """
 
     broadcasts: ClassVar[tuple[str, ...]] = ()
@@ -86,11 +88,12 @@ class Algorithm(FedAvg):
     trainings: ClassVar[int] = 1
     needs_steps: ClassVar[bool] = False
     plain_rate: ClassVar[str] = ""
+    records: ClassVar[bool] = False
+    _prefilled: bool | None = None  # whether a constructor has put something into ``kept``
 
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)
         self.kept: dict[str, Any] = {}
-        self._first: dict[str, Any] | None = None  # what a subclass's constructor has left in ``kept``
         self._change: Floats = np.zeros(0)
 
     # ---- in the silo
@@ -125,9 +128,12 @@ class Algorithm(FedAvg):
         return self._change[where]
 
     def state(self) -> dict[str, NDArray[Any]]:
-        return {name: np.asarray(value) for name, value in self.kept.items()}
+        arrays = {name: np.asarray(value) for name, value in self.kept.items()}
+        return arrays or ({EMPTIED: np.zeros(1)} if self._prefilled else {})
 
     def restore(self, state: Mapping[str, NDArray[Any]]) -> None:
-        if self._first is None:  # it is called before the first round too
-            self._first = self.kept
-        self.kept = deepcopy(self._first) | {name: np.array(array) for name, array in state.items()}
+        """A new job is restored from no state. Then what a constructor has put into ``kept`` stays."""
+        if self._prefilled is None:
+            self._prefilled = bool(self.kept)
+        if state or not self._prefilled:
+            self.kept = {name: np.array(array) for name, array in state.items() if name != EMPTIED}

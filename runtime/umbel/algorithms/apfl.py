@@ -22,6 +22,7 @@ class Apfl(Algorithm):
 
     trainings = 2
     needs_steps = True
+    records = True
 
     def train(self, silo: Silo) -> None:
         paths = silo.fit(record=True).paths

@@ -50,8 +50,7 @@ def build_command(
     default = recipe.default_base(containerfile, reference["repository"])
     if default and not (base or push):
         raise CliError(f"{containerfile}: needs Umbel's client image; name it with --base, or give --push")
-    if recipe.copies_everything(containerfile):
-        credentials.refuse_in(manifest.parent)
+    credentials.refuse_in(containerfile, builder.program)
     builder.build(image, containerfile, manifest.parent, {"BASE": base or default, "UMBEL_APP": check.app_of(job)})
     if not no_check:
         measured = check.try_initial(builder, image, job)

@@ -22,7 +22,7 @@ PATH_STEPS = 512
 
 HIDDEN = (
     "cannot see the weights after each local step, so it differs from the published algorithm; train the NumPy arrays "
-    "in `parameters` inside `ctx.steps`, or use a torch optimizer"
+    "in `parameters` inside `ctx.steps`, or use one optimizer of torch.optim"
 )
 TOO_LONG = (
     "keeps the weights of at most {} local steps of this model, so it acts once a round, unlike the published "
@@ -58,32 +58,32 @@ class Recorder(_Watcher):
         self._dtype = query.dtype
         self._most = min(PATH_STEPS, PATH_BYTES // max(1, query.size * query.dtype.itemsize))
         self._paths: list[list[Floats]] = [[] for _ in range(count)]
-        self._too_long: set[int] = set()
+        self._gaps: dict[int, str] = {}  # why a client's steps are not kept
 
     def __call__(self, place: int, arrays: Mapping[str, Any]) -> bool:
-        path = self._paths[place]
-        if len(path) == self._most:
-            self._too_long.add(place)
-            path.clear()
-        with np.errstate(all="ignore"):
-            if place not in self._too_long and (weights := self._read(arrays)) is not None:
+        if place not in self._gaps:
+            path = self._paths[place]
+            with np.errstate(all="ignore"):
+                weights = self._read(arrays)
+            if weights is None or len(path) == self._most:
+                self._gaps[place] = HIDDEN if weights is None else TOO_LONG.format(self._most)
+                path.clear()
+            else:
                 path.append(weights.astype(self._dtype))
         return False
 
-    def path(self, place: int) -> list[Floats]:
-        """Returns no steps if they were hidden or too many."""
-        path = self._paths[place]
-        return path if any((it != self.weights[place]).any() for it in path) else []
-
-    def gap(self, place: int, steps: int, end: Floats) -> str:
-        """Returns why the path does not show a training that made ``steps`` and ended at ``end``; empty if it does.
-        The last step of a loop that was left early is not seen, and need not be."""
-        if steps <= 1 or np.array_equal(end, self.weights[place]):
-            return ""
-        if place in self._too_long:
-            return TOO_LONG.format(self._most)
-        path = self.path(place)
-        return "" if path and (len(path) < steps or np.array_equal(path[-1], end)) else HIDDEN
+    def path(self, place: int, end: Floats | None) -> tuple[list[Floats], str]:
+        """Returns a client's path; or no steps, and why. ``end``: the trained weights, if they are known. A tensor that
+        has changed only there was trained out of sight."""
+        path, start = self._paths[place], self.weights[place]
+        moved = np.zeros(len(start), bool)
+        for weights in path:
+            moved |= weights != start
+        seen = moved.any()
+        if seen and end is not None:
+            firsts = np.cumsum([0, *(view.size for view in self._views.values() if view.size)])[:-1]
+            seen = (np.logical_or.reduceat(moved, firsts) >= np.logical_or.reduceat(end != start, firsts)).all()
+        return (path, "") if seen else ([], self._gaps.get(place, HIDDEN))
 
 
 class Steering(_Watcher):

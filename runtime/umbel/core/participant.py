@@ -29,6 +29,11 @@ class Participant:
         self._algorithm = _algorithm(job) if job.whole_replies else None
         self._difference = Difference(job.model, job.query.up)
 
+    @property
+    def records(self) -> bool:
+        """Whether a training keeps the weights of each step."""
+        return self._algorithm is not None and self._algorithm.records
+
     def train(self, work: Work) -> Trained:
         query = self._job.query
         wanted = work.training_loss and self._job.noise is None  # that number has no noise, whatever a task asks for

@@ -109,10 +109,13 @@ class SiloHalf:
         return fit if recorder is None else replace(fit, paths=self._paths(recorder, trained, fit))
 
     def _paths(self, recorder: Recorder, trained: Trained, fit: Fit) -> list[list[Floats]]:
-        for place, silo in enumerate(() if self._caller.follows else self._work.silos):
-            if gap := recorder.gap(place, int(fit.steps[place, 0]), vector_of(self._down, trained.models[place])):
+        paths, follows = [], self._caller.follows
+        for place, silo in enumerate(self._work.silos):
+            path, gap = recorder.path(place, None if follows else vector_of(self._down, trained.models[place]))
+            if gap and not follows and fit.steps[place, 0] > 1 and fit.change[place].any():
                 self._caller.remark(silo, MODEL, f"{self._job.algorithm} {gap}", gap)
-        return [recorder.path(place) for place in range(self._count)]
+            paths.append(path)
+        return paths
 
     def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
         starts, work = self._personal_models(start), self._work

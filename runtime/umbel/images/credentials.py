@@ -11,6 +11,8 @@ from pathlib import Path
 
 from umbel.errors import CliError
 
+Parts = Sequence[str]  # of a path or a pattern
+
 HEAD_BYTES = 64 * 1024
 KINDS = {
     "a private key": rb"^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]",
@@ -20,31 +22,58 @@ KINDS = {
 }
 
 
-def refuse_in(folder: Path) -> None:
-    """Raises CliError. A file that a line of ``.dockerignore`` names or covers is the author's decision."""
-    ignore = folder / ".dockerignore"
-    lines = ignore.read_text("utf-8", "replace").splitlines() if ignore.is_file() else []
-    patterns = [os.path.normpath(line.strip().lstrip("!/")).split("/") for line in lines if not line.startswith("#")]
-    found = [f"{path.relative_to(folder)} is {kind}" for path in _files(folder, patterns) if (kind := _kind(path))]
+def refuse_in(containerfile: Path, program: str) -> None:
+    """Raises CliError, unless a line like ``!name`` in the ignore file lets that very file in. ``program``: the
+    builder."""
+    folder = containerfile.parent
+    ignore = folder / ".containerignore"
+    if program == "docker" or not ignore.is_file():
+        ignore = folder / ".dockerignore"
+    lines = [line.strip() for line in _text(ignore).splitlines() if line.strip() and not line.startswith("#")]
+    sources = list(_sources(_text(containerfile)))
+    found = [
+        f"{path} is {kind}"
+        for path in _context(folder, [(line.startswith("!"), _parts(line.lstrip("!"))) for line in lines])
+        if f"!{path}" not in lines and any(_covers(it, path.parts) for it in sources) and (kind := _kind(folder / path))
+    ]
     if found:
-        remedy = "move such files out of the folder, or list them in .dockerignore"
+        remedy = f"move such files out of the folder, or list them in {ignore.name}"
         raise CliError(f"{folder}: {', '.join(found)}, and every silo could read the image; {remedy}")
 
 
-def _files(folder: Path, patterns: Sequence[Sequence[str]]) -> Iterator[Path]:
+def _text(path: Path) -> str:
+    return path.read_text("utf-8", "replace") if path.is_file() else ""
+
+
+def _parts(pattern: str) -> Parts:
+    return Path(os.path.normpath(pattern.lstrip("/") or ".")).parts
+
+
+def _sources(containerfile: str) -> Iterator[Parts]:
+    for line in re.findall(r"(?im)^\s*(?:COPY|ADD)\s(.*)", containerfile.replace("\\\n", " ")):
+        if "--from=" not in line:
+            yield from map(_parts, re.findall(r'[^\s",]+', line.replace('["', '"').replace('"]', '"'))[:-1])
+
+
+def _context(folder: Path, rules: Sequence[tuple[bool, Parts]]) -> Iterator[Path]:
+    """Yields the files that the builder gets. ``rules``: whether each pattern lets files in; the last one counts."""
+
+    def is_in(path: Path, *, or_below: bool) -> bool:
+        return next((lets for lets, it in reversed(rules) if _covers(it, path.parts, lets and or_below)), True)
+
     for parent, folders, files in os.walk(folder):
-        above = Path(parent).relative_to(folder).parts
-        for names in (folders, files):
-            names[:] = sorted(name for name in names if not any(_matches((*above, name), it) for it in patterns))
-        yield from (Path(parent, name) for name in files)
+        above = Path(parent).relative_to(folder)
+        folders[:] = sorted(name for name in folders if is_in(above / name, or_below=True))
+        yield from (above / name for name in sorted(files) if is_in(above / name, or_below=False))
 
 
-def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
-    if not pattern:
-        return not path
+def _covers(pattern: Parts, path: Parts, or_below: bool = False) -> bool:
+    """Whether the pattern matches the path or a folder above it. ``or_below``: or may match something in it."""
+    if not pattern or not path:
+        return not pattern or or_below
     if pattern[0] == "**":
-        return any(_matches(path[skipped:], pattern[1:]) for skipped in range(len(path) + 1))
-    return bool(path) and fnmatchcase(path[0], pattern[0]) and _matches(path[1:], pattern[1:])
+        return _covers(pattern[1:], path, or_below) or _covers(pattern, path[1:], or_below)
+    return fnmatchcase(path[0], pattern[0]) and _covers(pattern[1:], path[1:], or_below)
 
 
 def _kind(path: Path) -> str:

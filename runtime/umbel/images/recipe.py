@@ -32,11 +32,6 @@ def _template(path: Path) -> bytes:
     return (resources.files("umbel.images") / f"{path.name.lstrip('.')}.template").read_bytes()
 
 
-def copies_everything(containerfile: Path) -> bool:
-    text = containerfile.read_text("utf-8", "replace")
-    return re.search(r"^\s*(COPY|ADD)\s+(--(?!from)\S+\s+)*\./?\s", text, re.MULTILINE | re.IGNORECASE) is not None
-
-
 def default_base(containerfile: Path, repository: str) -> str:
     """Returns the client image that `make release` has pushed beside ``repository``; "" if the Containerfile names a
     base of its own."""

@@ -31,19 +31,7 @@ class Risk:
 
 def risks(job: FederatedJob) -> list[Risk]:
     """Returns the risks of a resolved job, in the order of the manifest."""
-    finders = (
-        _app,
-        _model,
-        _client_rate,
-        _trim,
-        _compression,
-        _keep,
-        _rounds,
-        _evaluation,
-        _plateau,
-        _privacy,
-        _deadline,
-    )
+    finders = (_app, _model, _strategy, _trim, _compression, _keep, _rounds, _evaluation, _plateau, _privacy, _deadline)
     if job.spec.app.program:
         return [risk for find in (_app, _model, _privacy) for risk in find(job.spec)]
     return [risk for find in finders for risk in find(job.spec)]
@@ -51,7 +39,7 @@ def risks(job: FederatedJob) -> list[Risk]:
 
 def ineffective(job: FederatedJob) -> list[Risk]:
     """Returns the risks of settings that do not do what they seem to. Every run shows these at its start."""
-    return [risk for find in (_client_rate, _trim, _compression, _keep) for risk in find(job.spec)]
+    return [risk for find in (_strategy, _trim, _compression, _keep) for risk in find(job.spec)]
 
 
 def _app(spec: Spec) -> Iterator[Risk]:
@@ -66,7 +54,12 @@ def _model(spec: Spec) -> Iterator[Risk]:
         )
 
 
-def _client_rate(spec: Spec) -> Iterator[Risk]:
+def _strategy(spec: Spec) -> Iterator[Risk]:
+    if spec.strategy.name == "APFL":
+        remedy = (
+            "code that keeps master weights of its own must read them back before each step, or the result is wrong"
+        )
+        yield Risk("spec.strategy.name", f"APFL sets the weights between local steps; {remedy}")
     assumed = spec.strategy.parameters.get("clientLearningRate")
     for key, used in spec.app.config.items() if assumed else ():
         if key in RATE_KEYS and isinstance(used, float | int) and used != assumed:

@@ -20,7 +20,6 @@ from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import Plan
 from umbel.tensors.layout import Layout
 
-BATCH_BYTES = 4 << 20  # size of the stacked models, so that they fit into the processor's cache
 MOST = 256
 
 
@@ -29,7 +28,7 @@ class Batched(OneByOne):
 
     def __init__(self, app: ManyClients, plan: Plan, job: JoinedJob) -> None:
         super().__init__(cast(Client, app), plan, job)
-        self.batch = max(1, min(MOST, BATCH_BYTES // max(1, job.model.nbytes)))
+        self.batch = self._batch_size(MOST)
         self._many = app
 
     def count(self, silos: Sequence[str]) -> list[int]:

@@ -31,7 +31,8 @@ from umbel.simulation.counting import Counting
 from umbel.simulation.settings import Plan
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
-BATCH_BYTES = 4 << 20  # size of the updates that are added in one call
+BATCH_BYTES = 4 << 20  # size of a batch's models, so that they fit into the processor's cache
+RECORDED = 16  # a batch is so many times smaller if its paths are kept, which then take 128 MiB at most
 MOST = 64
 
 
@@ -43,10 +44,10 @@ class OneByOne(Clients, Caller):
     def __init__(self, app: Client, plan: Plan, job: JoinedJob, *, lasting: bool = False) -> None:
         Clients.__init__(self, plan, job)
         Caller.__init__(self, job, job.model.empty())
-        self.batch = max(1, min(MOST, BATCH_BYTES // max(1, job.model.nbytes)))
         self.app = app
         self._new_app = copier(app)
         self._participant = Participant(self)
+        self.batch = self._batch_size(MOST)
         self._told: set[str] = set()
         self._remarks: list[str] = []
         self._rounds = plan.job.spec.rounds.total
@@ -56,6 +57,10 @@ class OneByOne(Clients, Caller):
         self._lasting = lasting or bool(plan.silos)
         self._counts_first = True  # until it is seen that counting leaves nothing on the object
         self._counting = Counting(self._count, self.job.seed, repeatable=not self._lasting)
+
+    def _batch_size(self, most: int) -> int:
+        nbytes = self.job.model.nbytes * (RECORDED if self._participant.records else 1)
+        return max(1, min(most, BATCH_BYTES // max(1, nbytes)))
 
     def _app(self, silo: str) -> Client:
         if silo in self._copies:

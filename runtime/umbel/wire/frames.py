@@ -78,7 +78,8 @@ def longest(length: int, *, quick: bool) -> int:
     ``quick``: the last transfer took less than `QUICK_SECONDS`. Then a short one is not divided, which would make its
     round a third slower.
     """
-    return SHORT_BYTES if quick and length <= SHORT_BYTES else max(SHORTEST_FRAME_BYTES, length // 12)
+    part = min(max(SHORTEST_FRAME_BYTES, length // 12), FRAME_BYTES)
+    return SHORT_BYTES if quick and length <= SHORT_BYTES else part
 
 
 def shortest(length: int) -> int:

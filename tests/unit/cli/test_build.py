@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 import umbel
 from umbel.cli.main import run
 from umbel.errors import CliError
-from umbel.images import check, pinning, probe, recipe, requirements
+from umbel.images import check, credentials, pinning, probe, recipe, requirements
 from umbel.images.probe import Measured
 from umbel.job import load
 from umbel.wire import pki
@@ -154,3 +155,25 @@ def test_credentials_stay_out_of_the_image(
     with job.with_name(".dockerignore").open("a") as ignored:
         ignored.write("/admin/\n")
     assert run(["build", str(job), "--base", "base"]) == 0
+
+
+@pytest.mark.parametrize(
+    ("copy", "ignored", "refused"),
+    [
+        ("COPY . /app", "*\n!src", True),
+        ("COPY . /app", "src\n!src/*.yaml", True),
+        ('COPY [".", "/app"]', "", True),
+        ("copy --chown=1 a \\\n s* /app/", "", True),
+        ("COPY client.py /src", "", False),
+        ("COPY --from=first . /app", "", False),
+        ("COPY . /app", "!src\n**/*.yaml", False),
+        ("COPY . /app", "!src/left.yaml", False),
+    ],
+)
+def test_only_what_the_image_gets_is_searched(tmp_path: Path, copy: str, ignored: str, refused: bool) -> None:
+    (tmp_path / "src").mkdir()
+    (tmp_path / "src/left.yaml").write_text(f"kind: {BUNDLE_KIND}\n")
+    (tmp_path / "Containerfile").write_text(f"FROM base\n{copy}\n")
+    (tmp_path / ".containerignore").write_text(ignored)
+    with pytest.raises(CliError, match="is an invitation") if refused else contextlib.nullcontext():
+        credentials.refuse_in(tmp_path / "Containerfile", "podman")

@@ -152,6 +152,15 @@ def test_what_a_constructor_keeps_is_there_in_the_first_round(tmp_path):
     assert weight(simulated(tmp_path, body, "umbel.Algorithm")) == 11 + 12
 
 
+def test_what_an_algorithm_has_removed_stays_removed_after_a_restart():
+    before, after = (umbel.Algorithm({"serverLearningRate": 1.0}) for _ in range(2))
+    before.kept["warmup"] = after.kept["warmup"] = 0.5
+    before.restore({})
+    assert before.kept.pop("warmup") == 0.5
+    after.restore(before.state())
+    assert after.kept == {}
+
+
 @pytest.mark.process
 def test_a_state_that_no_checkpoint_can_hold_is_named(tmp_path, capsys):
     body = "def aggregate(self, total): self.kept['last'] = None; return total.update"

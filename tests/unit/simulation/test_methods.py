@@ -142,13 +142,38 @@ class Copies(Quadratic):
 
 app = Copies()
 """
+PARTLY = f"""
+class Partly(Quadratic):
+    def initial(self, ctx):
+        return {{"w": np.zeros(1), "b": np.zeros(1)}}
+    def fit(self, parameters, ctx):
+        (curvature, centre, steps), w, b = WHAT[ctx.silo], parameters["w"], parameters["b"]
+        for step in ctx.steps(range(1, 10)):
+            w -= {RATE} * curvature * (w - centre)
+            b = b - {RATE} * curvature * (b - centre)
+            if step == steps:
+                return umbel.Update({{"w": w, "b": b}})
+    def evaluate(self, parameters, ctx):
+        return super().evaluate({{"w": np.concatenate([*parameters.values()])}}, ctx)
+
+app = Partly()
+"""
+OWN_OPTIMIZER = """
+torch.optim.SGD([torch.zeros(1)], 0.1)  # from now on, the step of this class calls the hooks too
+
+class Own(torch.optim.SGD):
+    def step(self):
+        return super().step()
+"""
 
 
 def apfl(tmp_path: Path, client: str) -> tuple[float, list[str]]:
     """Returns the last loss, and the notices that name APFL."""
     notes, job = Notes(), silos(Strategy(name="APFL", parameters={"alpha": 0.4}))
     made, _ = run(tmp_path, prepare(job, {}, {}), QUADRATIC + client, notes)
-    return history(made)[-1]["evaluate"]["loss"], [note for note in notes.notes if ": APFL " in note]
+    return history(made)[-1]["evaluate"]["loss"], [
+        note for note in notes.notes if ": APFL " in note and "spec." not in note
+    ]
 
 
 def mixed_loss(alpha: list[float], own: list[float], x: float) -> Any:
@@ -178,8 +203,15 @@ def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str
 
 @pytest.mark.parametrize(
     ("client", "most", "said"),
-    [(HIDDEN, 512, "cannot see the weights after each local step"), ("app = Many()", 2, "at most 2 local steps")],
-    ids=["hidden", "too many"],
+    [
+        (HIDDEN, 512, "cannot see the weights"),
+        (PARTLY, 512, "cannot see the weights"),
+        pytest.param(
+            TORCH.replace("torch.optim.SGD", "Own") + OWN_OPTIMIZER, 512, "cannot see", marks=pytest.mark.frameworks
+        ),
+        ("app = Many()", 2, "at most 2 local steps"),
+    ],
+    ids=["hidden", "partly hidden", "another optimizer", "too many"],
 )
 def test_apfl_says_when_it_adapts_only_once_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, most: int, said: str

@@ -127,6 +127,8 @@ def test_joined_fields_of_a_sweep_move_together(tmp_path: Path, capsys: pytest.C
     rows = umbel.compare(job, sweep={both: [0.1, 0.5]}, out=tmp_path / "both").rows
     assert [[row[field] for field in both.split("+")] for row in rows] == [[0.1, 0.1], [0.5, 0.5]]
     assert "the rate that the clients use" not in capsys.readouterr().err
+    with pytest.raises(CliError, match="lr: is given twice"):
+        umbel.compare(job, sweep={both: [0.1], "app.config.lr": [0.5]}, out=tmp_path / "twice")
     umbel.compare(job, sweep={"app.config.lr": [0.1, 0.5]}, out=tmp_path / "one")
     assert "clientLearningRate: is 0.1, but spec.app.config.lr is 0.5" in capsys.readouterr().err
 

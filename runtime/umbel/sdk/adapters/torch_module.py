@@ -154,9 +154,10 @@ class Module:
         keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
         return {t: _as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
 
-    def show(self, to: Callable[[Mapping[str, Any]], bool]) -> None:
-        """Passes on the values that `load` has set, and takes them back if they were written to."""
-        tensors = {key: self._tensors[name] for name, key in self._keys.items() if key is not None}
+    def show(self, to: Callable[[Mapping[str, Any]], bool], settable: bool) -> None:
+        """Passes on the values that `load` has set, and takes them back if they were written to. Unless they are
+        ``settable``, it passes on none."""
+        tensors = {key: self._tensors[name] for name, key in self._keys.items() if key is not None and settable}
         arrays = {key: as_sent(tensor) for key, tensor in tensors.items()}
         if to(arrays):
             for key, tensor in tensors.items():

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import inspect
 import math
+import sys
+import traceback
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -31,6 +33,13 @@ def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
     )
 
 
+def _is_inside_a_step() -> bool:
+    """For a hook: whether this step was called by another, as ``super().step()`` is. torch calls the hooks for both."""
+    calling = sys._getframe(2)
+    above = (frame.f_code for frame, _ in traceback.walk_stack(calling.f_back))
+    return calling.f_globals.get("__name__") == "torch.optim.optimizer" and any(it is calling.f_code for it in above)
+
+
 class OptimizerSteps:
     """While this context is active, it counts the optimiser steps on a module's parameters, and adds the strategy's
     terms to the gradients.
@@ -38,7 +47,7 @@ class OptimizerSteps:
     The proximal term is μ·(w − x), where x are the parameters' values at the beginning (Li et al. 2020, arXiv
     1812.06127), or those of ``anchor``. ``correction``: what is added as it is. ``foreign``: the parameters that were
     stepped but are not the module's. ``plain_rate``: the learning rate, if the strategy assumes plain SGD.
-    ``after_step``: is called after each step on the module.
+    ``after_step``: is called after each step on the module, with whether its weights may be set then.
     """
 
     def __init__(
@@ -48,10 +57,9 @@ class OptimizerSteps:
         anchor: Mapping[torch.Tensor, torch.Tensor] | None = None,
         correction: Mapping[torch.Tensor, torch.Tensor] | None = None,
         plain_rate: float | None = None,
-        after_step: Callable[[], None] | None = None,
+        after_step: Callable[[bool], None] | None = None,
     ) -> None:
         self._after_step = after_step
-        self._shown = 0  # the steps that were done at its last call
         self._plain_rate = plain_rate
         self.done = 0
         self._by_first: Counter[int] = Counter()
@@ -77,15 +85,17 @@ class OptimizerSteps:
         for handle in self._handles:
             handle.remove()
 
-    def _stepped(self, *_: object) -> None:
-        """An optimiser that wraps another one gives two calls for one step."""
-        if self._after_step is not None and self._shown < self.done:
-            self._shown = self.done
-            self._after_step()
+    def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
+        """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
+        held = (p for group in optimizer.param_groups for p in group["params"])
+        if self._after_step is not None and not self._parameters.isdisjoint(held):
+            self._after_step(type(optimizer).step.__module__.startswith("torch.optim.") and len(self._by_first) == 1)
 
     def _before_step(self, optimizer: torch.optim.Optimizer, arguments: Any, named: Any) -> Any:
         """Called by torch before each optimiser step. If the step gets a closure, it computes the gradients within the
         step, maybe several times. Then the term is added in the closure."""
+        if _is_inside_a_step():
+            return None
         held = [p for group in optimizer.param_groups for p in group["params"]]
         stepped = [p for p in held if p in self._parameters]
         if len(stepped) < len(held):
