@@ -65,7 +65,7 @@ def test_each_silo_has_its_own_cache_and_the_result_is_strict_json() -> None:
         (lambda _, ctx: ctx.save({"a": {"b": object()}}), "ctx.save: a.b is a object"),
         (lambda _, ctx: ctx.write("../a.txt", ""), "cannot be a result's file"),
         (lambda _, ctx: ctx.write("run.json", ""), "cannot be a result's file"),
-        (lambda *_: 1 / 0, "the program raised ZeroDivisionError: division by zero (test_together.py, line"),
+        (lambda *_: 1 / 0, "the program raised ZeroDivisionError: division by zero (test_in_process.py, line"),
         (lambda *_: None, "the program returned a NoneType"),
         (lambda *_: {"a": [{1}]}, "the program's result.a is a set"),
     ],
