@@ -27,7 +27,7 @@ from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds.events import UpdateArrived
 from umbel.tensors.difference import segments
-from umbel.tensors.layout import DTYPES, HALVES, Array, Layout, is_float
+from umbel.tensors.layout import HALVES, STATE_DTYPES, Array, Layout, is_float
 
 MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights that have a float32 master
 
@@ -105,7 +105,7 @@ class GlobalModel:
     def unstorable(self) -> str:
         """Returns why a checkpoint could not hold the strategy's state; empty if it can."""
         for name, array in self.strategy.state().items():
-            if (dtype := np.asarray(array).dtype.name) not in (*DTYPES, "uint64"):
+            if (dtype := np.asarray(array).dtype.name) not in STATE_DTYPES:
                 return f"a checkpoint cannot hold {name!r}, of dtype {dtype}; keep only numbers and arrays of them"
         return ""
 

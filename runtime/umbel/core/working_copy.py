@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from umbel.sdk.api import ReturnError, Update
 from umbel.sdk.arrays import as_array
-from umbel.tensors.layout import DTYPES, FLOATS, Array, Layout, LayoutError, Region, is_float, matches
+from umbel.tensors.layout import FLOATS, STATE_DTYPES, Array, Layout, LayoutError, Region, is_float, matches
 
 Flat = NDArray[np.uint8]
 
@@ -121,7 +121,7 @@ def kept_arrays(state: Mapping[Any, Any]) -> dict[str, Array]:
     """Returns copies of what the user's code has left in ``ctx.state``. Raises ReturnError."""
     kept = {name: np.array(_array(name, value)) for name, value in state.items()}
     for name, array in kept.items():
-        if not isinstance(name, str) or array.dtype.name not in (*DTYPES, "uint64"):
+        if not isinstance(name, str) or array.dtype.name not in STATE_DTYPES:
             raise ReturnError(f"ctx.state[{name!r}] cannot be kept; use a text as the name, and numbers or an array")
     return kept
 

@@ -26,6 +26,7 @@ FLOATS = ("float32", "float64", *HALVES)
 HALF_PRECISION = "half-precision"  # the feature in Hello of clients that support HALVES
 INTEGERS = ("int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "bool")
 DTYPES = FLOATS + INTEGERS
+STATE_DTYPES = (*DTYPES, "uint64")  # of arrays that are stored and never sent
 
 FILE_METADATA = {"format": "pt"}  # in every model file: transformers needs it, others ignore it
 WRAPPERS = re.compile(r"(?<![^.])(_orig_mod|module)\.")  # parts that torch's wrappers add to names
