@@ -29,7 +29,7 @@ class Examples:
     def __init__(self, examples: ExamplesOf, applies_hooks: bool = False) -> None:
         self._applies_hooks = applies_hooks  # of a LightningDataModule
         self._returned: Any = None
-        self._examples = examples
+        self._examples, self._takes_context = examples, takes_positional(examples)
         self._loaded: tuple[Loader, Loader] | None = None
         self._counted: dict[int, int] = {}  # only for streams, by id; they are read once to be counted
 
@@ -61,7 +61,7 @@ class Examples:
 
     def _both(self, ctx: Context) -> tuple[Loader, Loader]:
         if self._loaded is None:
-            returned = self._examples(ctx) if takes_positional(self._examples) else self._examples()
+            returned = self._examples(ctx) if self._takes_context else self._examples()
             train, test = map(_as_whole, _pair(splits_of(returned, self._applies_hooks)))
             if length_of(train) == 0:
                 log.warning("there is not one batch to train on; does the loader drop an incomplete last batch?")

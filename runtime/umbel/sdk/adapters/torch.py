@@ -7,7 +7,7 @@ import importlib.util
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy, deepcopy
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 import numpy as np
@@ -85,8 +85,12 @@ class TorchClient(Adapter):
 
     def share_with(self, another: Self) -> None:
         """Virtual clients share the module, which is restored for each, and gets other weights."""
-        if isinstance(self._source, torch.nn.Module) or not takes_context(self._source):
+        if self._same_for_all:
             another._made, another._guest = self._made, object()
+
+    @cached_property
+    def _same_for_all(self) -> bool:
+        return isinstance(self._source, torch.nn.Module) or not takes_context(self._source)
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         return self._module(self._same_context(ctx)).initial()

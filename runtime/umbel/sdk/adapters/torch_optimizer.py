@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import math
 import sys
-import traceback
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -36,8 +35,10 @@ def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
 def _is_inside_a_step() -> bool:
     """For a hook: whether this step was called by another, as ``super().step()`` is. torch calls the hooks for both."""
     calling = sys._getframe(2)
-    above = (frame.f_code for frame, _ in traceback.walk_stack(calling.f_back))
-    return calling.f_globals.get("__name__") == "torch.optim.optimizer" and any(it is calling.f_code for it in above)
+    above = calling.f_back
+    while above is not None and above.f_code is not calling.f_code:  # `traceback` would also compute line numbers
+        above = above.f_back
+    return above is not None and calling.f_globals.get("__name__") == "torch.optim.optimizer"
 
 
 class OptimizerSteps:

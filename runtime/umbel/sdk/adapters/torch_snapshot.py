@@ -108,7 +108,8 @@ class Part:
         object.__setattr__(self._module, "__class__", self._kind)  # a traced module would pass it on
         _refill(vars(self._module), self._made)
         for name, content in self._contents.items():
-            _refill(self._made[name], content)
+            if content or self._made[name]:  # most are torch's tables of hooks, and empty
+                _refill(self._made[name], content)
         for tensor, value in self._values or ():
             if tensor._version:  # it was changed in place
                 tensor.data = value.clone()
@@ -118,8 +119,9 @@ class Part:
         self._known = set(self._made)
 
     def changed_numbers(self) -> list[str]:
-        numbers = {name: value for name, value in vars(self._module).items() if type(value) in (int, float)}
-        return [name for name, value in numbers.items() if name[0] != "_" and repr(value) != repr(self._made.get(name))]
+        made = self._made.get
+        numbers = [(n, it) for n, it in vars(self._module).items() if it is not made(n) and type(it) in (int, float)]
+        return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(made(name))]
 
 
 def _refill(container: Any, content: Any) -> None:
