@@ -165,6 +165,21 @@ class Own(torch.optim.SGD):
     def step(self):
         return super().step()
 """
+TWO_OPTIMIZERS = f"""
+def train(module, batches, ctx):
+    curvature, centre, _ = WHAT[ctx.silo]
+    optimizers = [torch.optim.SGD([part], {RATE}) for part in module]
+    for _ in batches:
+        for part, optimizer in zip(module, optimizers):
+            optimizer.zero_grad()
+            (curvature / 2 * (part - centre) ** 2).sum().backward()
+            optimizer.step()
+
+def evaluate(module, batches, ctx):
+    return Quadratic().evaluate({{"w": torch.cat([*module]).numpy(force=True)}}, ctx).metrics
+
+app = umbel.torch.federate(lambda: torch.nn.ParameterList([*torch.zeros(2, 1).double()]), train, evaluate, examples)
+"""
 
 
 def apfl(tmp_path: Path, client: str) -> tuple[float, list[str]]:
@@ -209,9 +224,10 @@ def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str
         pytest.param(
             TORCH.replace("torch.optim.SGD", "Own") + OWN_OPTIMIZER, 512, "cannot see", marks=pytest.mark.frameworks
         ),
+        pytest.param(TORCH + TWO_OPTIMIZERS, 512, "cannot see", marks=pytest.mark.frameworks),
         ("app = Many()", 2, "at most 2 local steps"),
     ],
-    ids=["hidden", "partly hidden", "another optimizer", "too many"],
+    ids=["hidden", "partly hidden", "another optimizer", "two optimizers", "too many"],
 )
 def test_apfl_says_when_it_adapts_only_once_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, most: int, said: str

@@ -46,6 +46,20 @@ def test_the_central_test_set_measures_the_global_model(tmp_path: Path, strategy
     assert "central test set" in run.report.read_text()
 
 
+def test_the_central_test_set_gets_no_noise_under_dp_sgd(tmp_path: Path) -> None:
+    """The client only claims to train by DP-SGD."""
+    fit = "setattr(ctx._dp_sgd, 'noise_multiplier', 1.0) or umbel.Update(dict(w=w + 1))"
+    client(tmp_path, fit=fit, metrics="loss=w, accuracy=w / 4")
+    with (tmp_path / "steady.py").open("a") as file:
+        file.write("Steady.check_dp_sgd = lambda self, ctx: ''")
+    privacy = {"differentialPrivacy": {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}}
+    metrics = [{"name": "accuracy", "min": 0, "max": 1}]
+    last = simulate(manifest(tmp_path, privacy=privacy, metrics=metrics), test="held-0").history[-1]
+    assert (last["test loss"], last["test accuracy"]) == pytest.approx((2, 0.5))
+    assert last["accuracy"] != pytest.approx(0.5)
+    assert "loss" not in last
+
+
 def test_a_comparison_has_both_for_its_baselines(tmp_path: Path) -> None:
     client(tmp_path, fit="umbel.Update(dict(w=w + number(ctx)))", metrics="loss=w**2")
     settings: dict[str, Any] = {"central": "all-5", "test": "held-0", "metricSpread": True}
