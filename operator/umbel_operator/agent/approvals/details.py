@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 
 import yaml
@@ -18,11 +18,13 @@ REVEALING = (
 )
 
 
-def details(request: ApprovalRequest) -> Iterator[str]:
-    """Yields lines. The terms are the hub's text, so all but ASCII is escaped: it cannot control the terminal."""
+def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> Iterator[str]:
+    """Yields lines. ``known``: all requests that the silo has. The terms are the hub's text, so all but ASCII is
+    escaped: it cannot control the terminal."""
     if request.continues:
         earlier = f"{request.namespace}/{request.continues} ({request.continues_uid[:8]})"
         yield f"It continues {earlier}, and reads the state that that job has left in this silo."
+        yield _earlier_data(request, known)
     if not request.terms:
         return
     try:
@@ -34,3 +36,17 @@ def details(request: ApprovalRequest) -> Iterator[str]:
         yield REVEALING
     said = {to_camel(name): value for name, value in asdict(terms).items() if value not in (None, "", [], {})}
     yield from yaml.safe_dump({"terms": said}, sort_keys=False, default_flow_style=None, width=118).splitlines()
+
+
+def _earlier_data(request: ApprovalRequest, known: Iterable[ApprovalRequest]) -> str:
+    """Says which data the inherited state may come from, as far as the silo still has the earlier requests."""
+    jobs = {other.uid: other for other in known if other.trust_domain == request.trust_domain}
+    used, uid = set(), request.continues_uid
+    while (earlier := jobs.pop(uid, None)) is not None:
+        used.add(earlier.dataset)
+        uid = earlier.continues_uid
+    if others := sorted(used - {request.dataset}):
+        return f"That state comes from OTHER DATA than {request.dataset}: {', '.join(others)}."
+    if uid:
+        return "That state may come from other data: this silo has no request of an earlier job (any more)."
+    return f"That state comes from the same data set, {request.dataset}."

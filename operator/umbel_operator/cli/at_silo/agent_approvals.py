@@ -6,7 +6,7 @@ from __future__ import annotations
 import datetime
 import getpass
 import os
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -25,9 +25,7 @@ from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
 from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.approvals.store import ApprovalStore, FolderStore, stores_of
-from umbel_operator.agent.backends import selection
-from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_state import SiloNamespace, silo_options, with_state
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
 
 TRIES = 5
@@ -44,18 +42,20 @@ def pending(everything: bool, **where: Any) -> None:
         documents = [await store.read() for store in stores]
         return [(one, _answers(found.answers)) for found in documents for one in _requests(found.requests).values()]
 
+    state = AgentState.of(**where)
+    known = _with_approvals(work, state)
     shown = [
         (request, answers)
-        for request, answers in _with_approvals(work, **where)
+        for request, answers in known
         if everything or approval_state(request, answers) in ("Waiting", "Changed")
     ]
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
     show([[*head, "MINEXAMPLES", "STANDS"], *(_row(request, answers) for request, answers in shown)])
     for request, _ in shown:
-        if lines := list(details(request)):
+        if lines := list(details(request, [other for other, _ in known])):
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     try:
-        _shown_requests(where).show(request for request, _ in shown)
+        ShownRequests(state.folder).show(request for request, _ in shown)
     except OSError as error:
         words = f"what was shown cannot be recorded ({error.strerror}): `approve` will not notice when it is changed"
         click.echo(f"umbel: {words}", err=True)
@@ -66,7 +66,7 @@ def pending(everything: bool, **where: Any) -> None:
 @silo_options
 def approve(names: tuple[str, ...], **where: Any) -> None:
     """Approve requests as `pending` has shown them to you. A request that changes later has to be approved again."""
-    _answer(names, "Approved", "", where)
+    _answer(names, "Approved", "", AgentState.of(**where))
 
 
 @click.command("deny")
@@ -75,7 +75,7 @@ def approve(names: tuple[str, ...], **where: Any) -> None:
 @silo_options
 def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
     """Refuse requests, or withdraw approvals. Clients that run are stopped."""
-    _answer(names, "Denied", note, where)
+    _answer(names, "Denied", note, AgentState.of(**where))
 
 
 def _user() -> str:
@@ -85,9 +85,9 @@ def _user() -> str:
         return str(os.getuid())
 
 
-def _answer(names: tuple[str, ...], verdict: Verdict, note: str, where: dict[str, Any]) -> None:
+def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState) -> None:
     moment = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    by, seen = _user(), _shown_requests(where)
+    by, seen = _user(), ShownRequests(state.folder)
 
     async def answer(store: ApprovalStore, asked: Collection[str]) -> dict[str, ApprovalRequest]:
         for _ in range(TRIES):
@@ -116,19 +116,15 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, where: dict[str
                 requests |= await answer(store, asked)
         return requests
 
-    requests = _with_approvals(work, **where)
+    requests = _with_approvals(work, state)
     for name in names:
         request = requests[name]
         what = f"{request.namespace}/{request.job}, {request.image}, {request.code}, {request.amounts()}"
         click.echo(f"{verdict.lower()} {name}: {what}")
 
 
-def _shown_requests(where: Mapping[str, Any]) -> ShownRequests:
-    return ShownRequests(where["state_dir"] or selection.default_directory(site.load(where["site_file"]).silo))
-
-
-def _with_approvals(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], **where: Any) -> Result:
-    if site.load(where["site_file"], where["backend"]).policy.approval == "Auto":
+def _with_approvals(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], state: AgentState) -> Result:
+    if state.site.policy.approval == "Auto":
         raise CliError("policy.approval: is Auto, so that nobody is asked; write Manual to be asked")
 
     async def run(silo: str, place: Path | SiloNamespace) -> Result:
@@ -140,7 +136,7 @@ def _with_approvals(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]]
             click.echo(f"umbel: silo {silo} has stored no requests in namespace {place.name}; {remedy}", err=True)
         return await work(stores)
 
-    return with_state(run, **where)
+    return state.run(run)
 
 
 def _agents_folder(folder: Path) -> Path:
@@ -169,5 +165,5 @@ def _answers(text: str) -> Answers:
     try:
         return read_answers(text)
     except ValueError as error:
-        place = "approvals/answers.json in the state directory, or the ConfigMap umbel-answers-…"
+        place = "approvals/answers.json in the state directory, or all of the silo's ConfigMaps umbel-answers-…"
         raise CliError(f"the answers given so far cannot be read: {error}; remove {place}, and answer again") from None

@@ -15,8 +15,7 @@ from umbel.privacy.endorsement import fingerprint
 from umbel_operator.agent.privacy import store
 from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name
 from umbel_operator.agent.privacy.settings import Budget
-from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_state import SiloNamespace, silo_options, with_state
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
 
 
@@ -27,7 +26,8 @@ def fingerprint_command(**where: Any) -> None:
 
     Give it to their administrators by a way that does not pass the hub.
     """
-    click.echo(fingerprint(with_state(lambda *place: store.signing_key(_store(*place)), **where).public_key()))
+    key = AgentState.of(**where).run(lambda *place: store.signing_key(_store(*place)))
+    click.echo(fingerprint(key.public_key()))
 
 
 @click.command("ledger")
@@ -42,8 +42,8 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
     """
     if (opened is None) != (spent is None):
         raise CliError("--open and --spent go together; write --spent 0 for a data set that no job has used")
-    datasets = site.load(where["site_file"], where["backend"]).datasets
-    budgets = {name: it.budget for name, it in datasets.items() if it.budget is not None}
+    state = AgentState.of(**where)
+    budgets = {name: it.budget for name, it in state.site.datasets.items() if it.budget is not None}
     if not budgets or (opened is not None and opened not in budgets):
         raise CliError(f"{where['site_file']}: has no datasets.{opened or 'NAME'}.budget; add one")
 
@@ -55,7 +55,7 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
             raise CliError(f"--open {opened}: it has a ledger already; to allow more, raise the budget's epsilon")
         return grants.with_ledger(name, Ledger.opened(budgets[opened], spent or 0.0, time.time()))
 
-    ledgers = with_state(lambda *place: store.update_grants(_store(*place), change), **where).ledgers
+    ledgers = state.run(lambda *place: store.update_grants(_store(*place), change)).ledgers
     found = [(name, budget, ledgers.get(ledger_name(name, budget))) for name, budget in budgets.items()]
     show([["DATASET", "UNIT", "DELTA", "BUDGET", "SPENT"], *(_total(*each) for each in found)])
     if debits := [row for name, budget, ledger in found if ledger for row in _debits(name, budget, ledger)]:

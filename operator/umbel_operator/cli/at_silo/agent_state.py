@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, get_args
 
@@ -13,7 +14,7 @@ from umbel.errors import CliError
 from umbel_operator import access, kube
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.privacy.store import DamagedRecord
-from umbel_operator.agent.settings import site
+from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 
 Result = TypeVar("Result")
 
@@ -31,7 +32,7 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
             ),
             click.option(
                 "--backend",
-                type=click.Choice(get_args(site.BackendName)),
+                type=click.Choice(get_args(BackendName)),
                 default="kubernetes",
                 show_default=True,
                 help="As the agent's.",
@@ -45,34 +46,45 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def with_state(
-    work: Callable[[str, Path | SiloNamespace], Awaitable[Result]],
-    site_file: Path,
-    backend: site.BackendName,
-    state_dir: Path | None,
-    kubeconfig: Path | None,
-    namespace: str,
-) -> Result:
-    """Runs ``work`` with the silo's name and the place that `silo_options` name. Raises CliError."""
-    silo = site.load(site_file, backend).silo
-    selection.check_options(backend, {"--kubeconfig": kubeconfig, "--namespace": namespace})
-    if backend == "kubernetes" and state_dir is not None:
-        raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
+@dataclass(frozen=True, slots=True)
+class AgentState:
+    """The place that `silo_options` name, and the site file that was read for it."""
 
-    async def run() -> Result:
-        if backend != "kubernetes":
-            return await work(silo, state_dir or selection.default_directory(silo))
-        api = kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig())
+    site: SiteFile
+    backend: BackendName
+    state_dir: Path | None
+    kubeconfig: Path | None
+    namespace: str
+
+    @classmethod
+    def of(cls, site_file: Path, backend: BackendName, **where: Any) -> AgentState:
+        """Raises SiteError or CliError."""
+        state = cls(load(site_file, backend), backend, **where)
+        selection.check_options(backend, {"--kubeconfig": state.kubeconfig, "--namespace": state.namespace})
+        if backend == "kubernetes" and state.state_dir is not None:
+            raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
+        return state
+
+    @property
+    def folder(self) -> Path:
+        return self.state_dir or selection.default_directory(self.site.silo)
+
+    def run(self, work: Callable[[str, Path | SiloNamespace], Awaitable[Result]]) -> Result:
+        """Runs ``work`` with the silo's name and the place. Raises CliError."""
         try:
-            return await work(silo, SiloNamespace(api, namespace or api.access.namespace))
+            return asyncio.run(self._run(work))
+        except (access.AccessError, DamagedRecord) as error:
+            raise CliError(str(error)) from None
+        except kube.ApiError as error:
+            raise CliError(f"the silo's API server: {error}") from None
+        except OSError as error:
+            raise CliError(f"--state-dir: cannot be used ({error.strerror})") from None
+
+    async def _run(self, work: Callable[[str, Path | SiloNamespace], Awaitable[Result]]) -> Result:
+        if self.backend != "kubernetes":
+            return await work(self.site.silo, self.folder)
+        api = kube.Kube.from_kubeconfig(self.kubeconfig or access.default_kubeconfig())
+        try:
+            return await work(self.site.silo, SiloNamespace(api, self.namespace or api.access.namespace))
         finally:
             await api.close()
-
-    try:
-        return asyncio.run(run())
-    except (access.AccessError, DamagedRecord) as error:
-        raise CliError(str(error)) from None
-    except kube.ApiError as error:
-        raise CliError(f"the silo's API server: {error}") from None
-    except OSError as error:
-        raise CliError(f"--state-dir: cannot be used ({error.strerror})") from None

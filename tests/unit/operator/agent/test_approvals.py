@@ -202,6 +202,30 @@ async def test_a_request_that_changed_since_it_was_shown_is_not_approved(
     assert approval_state(more, read_answers((await store.read()).answers)) == "Approved"
 
 
+@pytest.mark.parametrize(
+    ("used", "words"),
+    [
+        (["named"], "the same data set, named."),
+        (["chest-ct"], "OTHER DATA than named: chest-ct."),
+        (["chest-ct", "named"], "OTHER DATA than named: chest-ct."),
+        ([None], "may come from other data"),
+        ([None, "named"], "may come from other data"),
+    ],
+)
+def test_the_data_of_inherited_state_is_shown(
+    asked: Callable[..., Result], tmp_path: Path, used: list[str | None], words: str
+) -> None:
+    """``used``: by the jobs that continue one another, the oldest first. None: the silo has no such request."""
+    requests, earlier = {}, None
+    for number, dataset in enumerate([*used, "named"]):
+        if dataset is not None:
+            request = request_of(client(uid=f"uid-{number}", dataset=dataset, continues=earlier))
+            requests[f"job-{number}"] = replace(request, name=f"job-{number}")
+        earlier = {"name": "before", "uid": f"uid-{number}"}
+    asyncio.run(FolderStore(tmp_path / "state").write_requests(requests_text(requests)))
+    assert words in asked("pending").output.splitlines()[-1]
+
+
 def test_damaged_answers_are_removed_and_given_again(asked: Callable[..., Result], tmp_path: Path) -> None:
     asyncio.run(FolderStore(tmp_path / "state").write_requests(requests_text({NAME: request_of(client())})))
     answers = tmp_path / "state/approvals/answers.json"
