@@ -124,7 +124,8 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
             **_credentials(user),
         )
     except FileNotFoundError as error:
-        raise AccessError(f"{error.filename}: no such file; name a kubeconfig, or set KUBECONFIG") from None
+        otherwise = "" if isinstance(paths, Path) else ", or set KUBECONFIG"  # a named file overrides the variable
+        raise AccessError(f"{error.filename}: no such file; name a kubeconfig{otherwise}") from None
     except OSError as error:
         raise AccessError(f"{told}: cannot be read ({error.strerror}); name a kubeconfig") from None
     except JobError as error:

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
+import yaml
 from umbel_cluster.tools import ClusterError
 
 from umbel_operator.agent.join.decisions import HubMembership, JoinError
@@ -61,6 +62,41 @@ def test_a_silo_with_a_stolen_kubeconfig_is_removed_and_added_again(hub: Hub, si
     assert not is_admitted(hub, stolen)
 
 
+def test_a_silo_goes_to_another_hub_once_its_membership_is_removed(hub: Hub, silo: str, agent: Agent) -> None:
+    agent.join(hub.invite(silo))
+    agent.rewrite(trust_domain="earlier.example.org")
+    bundle = hub.invite(silo)
+    assert f"to go there, remove {agent.state / 'membership.json'}" in agent.join(bundle, fails=True)
+    (agent.state / "membership.json").unlink()
+    with running(agent, "--join", bundle):
+        until(lambda: hub.condition(silo, "Ready").get("status") == "True", "alive", told=agent.log)
+    assert agent.membership["trust_domain"] == "umbel.local"
+
+
+def test_a_bundle_that_was_lost_or_damaged_is_replaced(hub: Hub, silo: str, agent: Agent) -> None:
+    assert "invite again" in hub.umbel("silo", "invite", silo, "-o", agent.folder, fails=True)
+    bundle = hub.invite(silo)
+    whole = yaml.safe_load(bundle.read_text())
+    bundle.write_text(yaml.safe_dump({name: part for name, part in whole.items() if name != "token"}))
+    assert "invite the silo again" in agent.join(bundle, fails=True)
+    agent.join(hub.invite(silo))
+    assert is_admitted(hub, agent.kubeconfig())
+
+
+def test_a_missing_key_is_added_to_the_secret_of_a_data_set(hub: Hub, tmp_path: Path) -> None:
+    rows = {"secretEnv": [{"name": "PASSWORD", "secret": "rows"}]}
+    site = {"silo": "a", "policy": {"images": ["*"]}, "datasets": {"rows": rows}}
+    (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
+    check = ("agent", "check", "--site", tmp_path / "site.yaml", "--volumes", "--namespace=default")
+    hub.api.kubectl("create", "secret", "generic", "rows", "--from-literal=USER=a")
+    try:
+        hub.umbel(*check, fails=True)
+        hub.api.kubectl("patch", "secret", "rows", "--type=merge", "-p", json.dumps({"stringData": {"PASSWORD": "b"}}))
+        assert "a Secret of data set rows: good" in hub.umbel(*check)
+    finally:
+        hub.api.kubectl("delete", "secret", "rows")
+
+
 def test_a_stolen_ca_is_replaced_at_once_and_silos_are_invited_again(hub: Hub, silo: str, agent: Agent) -> None:
     def trusted() -> str:
         published = hub.api.kubectl("get", "configmap", "umbel-join", "-n", "umbel-system", "-o", "json")
@@ -68,6 +104,8 @@ def test_a_stolen_ca_is_replaced_at_once_and_silos_are_invited_again(hub: Hub, s
 
     agent.join(hub.invite(silo))
     before, stolen = HubMembership(**agent.membership), trusted()
+    hub.umbel("hub", "ca", "rotate")
+    assert "give --overlap 0 if a key was stolen" in hub.umbel("hub", "ca", "rotate", fails=True)
     hub.umbel("hub", "ca", "rotate", "--overlap", "0")
     until(lambda: stolen not in trusted(), "the stolen CA is not trusted", told=hub.log)
     with pytest.raises(JoinError):

@@ -48,6 +48,24 @@ def run_jobs(hub: Hub) -> None:
         )
 
 
+def add_a_team(hub: Hub) -> None:
+    """Adds a silo that was not invited, and a job in a namespace of its own."""
+    hub.umbel("silo", "add", "added")
+    hub.api.kubectl("create", "namespace", "team")
+    hub.api.kubectl("apply", "-f", "-", input=json.dumps(manifest("theirs", ["a", "b", "c"], "team", suspend=True)))
+    until(lambda: hub.api.kubectl("get", "fj", "theirs", "-n", "team", "-o", "jsonpath={.status}"), "its status")
+
+
+def clear_the_way(hub: Hub, backup: Path) -> None:
+    """Provokes the other obstacles of a restore, and removes them as their messages say."""
+    hub.api.kubectl("apply", "-f", "-", input=json.dumps(manifest("ended", ["x", "y", "z"])))
+    refused = hub.umbel("hub", "restore", backup, fails=True)
+    assert "team/theirs: its namespace is missing; create it" in refused
+    assert "default/ended: the hub has another job of this name; delete that" in refused
+    hub.api.kubectl("create", "namespace", "team")
+    hub.api.kubectl("delete", "fj", "ended")
+
+
 def test_jobs_and_agents_go_on_in_a_restored_hub(tmp_path: Path) -> None:
     port, agent, backup = free_port(), Agent("kept", tmp_path), tmp_path / "hub.json"
     with ExitStack() as stack:
@@ -56,6 +74,7 @@ def test_jobs_and_agents_go_on_in_a_restored_hub(tmp_path: Path) -> None:
             old.start(port)
             agent.join(old.invite("kept"))
             stack.enter_context(running(agent))
+            add_a_team(old)
             run_jobs(old)
             old.umbel("hub", "backup", backup)
             old.umbel("hub", "ca", "backup", tmp_path / "ca.pem")
@@ -77,11 +96,16 @@ def test_jobs_and_agents_go_on_in_a_restored_hub(tmp_path: Path) -> None:
 
         hub.stop()
         hub.api.kubectl("delete", "lease", "--all", "-n", "umbel-system")  # instead of waiting until it is old
-        assert "1 silos and 1 jobs are restored" in hub.umbel("hub", "restore", backup, "--skip", "default/going")
+        clear_the_way(hub, backup)
+        said = hub.umbel("hub", "restore", backup, "--skip", "default/going")
+        assert "2 silos and 2 jobs are restored" in said
+        assert "needs a new kubeconfig: `umbel silo add added`" in said
+        (tmp_path / "added").write_text(hub.umbel("silo", "add", "added"))
+        assert not hub.api.kubectl("get", "fc", "-o", "name", "--kubeconfig", str(tmp_path / "added"))
         bare = {**claim, "apiVersion": "v1", "metadata": {"name": claim["metadata"]["name"]}}
         hub.api.kubectl("create", "-f", "-", input=json.dumps(bare))
         for _ in range(2):
-            assert "1 silos and 2 jobs are restored" in hub.umbel("hub", "restore", backup)
+            assert "2 silos and 3 jobs are restored" in hub.umbel("hub", "restore", backup)
         hub.start(port)
 
         (again,) = until(lambda: of_kind(hub, "going", "StatefulSet"), "the server", told=hub.log)

@@ -76,7 +76,8 @@ def warnings(seen: HubState) -> Iterator[str]:
     if seen.keys is not None:
         ends = pki.expiry(seen.keys.bundle)
         if ends - seen.now < CA_WARNING_SECONDS:
-            yield f"the CA expires at {timestamp(ends)}: `umbel hub ca rotate`"
+            remedy = "`umbel hub ca rotate`" if seen.keys.phase == "Settled" else "its rotation is under way"
+            yield f"the CA expires at {timestamp(ends)}: {remedy}"
     yield from _listed(
         f"silo {item['metadata']['name']}: {found['message']}"
         for item in seen.silos

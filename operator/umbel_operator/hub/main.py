@@ -105,7 +105,9 @@ async def _when_reachable(kube: Kube, settings: HubSettings, stop: asyncio.Event
             await kube.request("GET", FEDERATED_JOB.path(), params={"limit": "1"})
             return await signing.load_or_create(kube, settings)
         except (ApiError, ValueError) as error:
-            missing = "the CustomResourceDefinitions, or the namespace, are not there: apply crds/"
+            missing = (
+                f"the definitions or the namespace are missing: apply crds/, and create namespace {settings.namespace}"
+            )
             logs.warning(
                 "waiting for the hub's API", error=missing if getattr(error, "status", 0) == 404 else str(error)
             )

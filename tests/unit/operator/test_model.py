@@ -23,7 +23,7 @@ from umbel.energy.settings import Energy
 from umbel.errors import CliError
 from umbel.server.released_rounds import ReleasedRounds
 from umbel_operator import names
-from umbel_operator.cli.results import job_report, model, volume_reader, volumes
+from umbel_operator.cli.results import job_report, job_results, model, volume_reader, volumes
 from umbel_operator.kube import ApiError
 
 from .api_fake import Api
@@ -127,6 +127,22 @@ async def test_no_file_is_written_without_the_right_model(api: Any, mounted: Pat
     await refused("the model sha256:0 is damaged or missing", replace(volume, digest="sha256:0"))
     file.write_bytes(b"changed")
     await refused("its model is damaged; restore")
+
+
+async def test_damaged_results_are_restored_and_copied(api: Any, mounted: Path) -> None:
+    volume, file = replace(await finished(api), digest=digest(b"{}")), mounted / "job/results/result.json"
+    file.parent.mkdir(parents=True)
+    file.write_bytes(b"{")
+    with pytest.raises(CliError, match="restore the volume from a backup"):
+        await job_results.read(api, volume, "image")
+    file.write_bytes(b"{}")
+    results = await job_results.read(api, volume, "image")
+    with pytest.raises(CliError, match="`umbel model get` copies it"):
+        job_results.page("digits", results)
+    with pytest.raises(CliError, match="name a folder"):
+        job_results.save(results, file)
+    job_results.save(results, mounted / "copy")
+    assert (mounted / "copy/result.json").read_bytes() == b"{}"
 
 
 @pytest.mark.parametrize("name", ["model.safetensors", "state.json"])

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from umbel.wire import pki
 from umbel_operator.cli import overview
 from umbel_operator.cli.overview import HubState
 from umbel_operator.hub.ca import rotation
@@ -53,6 +54,12 @@ def test_a_healthy_hub_has_no_warnings() -> None:
     assert "silos      1 Invited, 2 Ready, 1 Suspended" in text
     assert "jobs       1 Complete, 1 Training" in text
     assert "warning" not in text
+
+
+def test_no_second_rotation_is_advised_for_a_ca_that_expires() -> None:
+    late = pki.expiry(KEYS.bundle) - 3 * DAY
+    assert "`umbel hub ca rotate`" in said(now=late)
+    assert ": its rotation is under way" in said(now=late, keys=rotation.started(KEYS, DAY, late))
 
 
 def test_a_new_hub() -> None:

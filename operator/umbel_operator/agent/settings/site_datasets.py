@@ -153,7 +153,7 @@ def _not_for_pods(dataset: SiteDataset) -> Iterator[tuple[str, object, str]]:
 def _only_for_pods(dataset: SiteDataset, contained: bool) -> Iterator[tuple[str, object, str]]:
     yield "volumeClaim", dataset.volume_claim, "give path"
     yield "serviceAccountName", dataset.service_account_name, "take it out"
-    yield "supplementalGroups", dataset.supplemental_groups, "add the agent's user to these groups"
+    yield "supplementalGroups", dataset.supplemental_groups, "take it out, and add the agent's user to these groups"
     yield "egress", dataset.egress, "take it out"
     for number, variable in enumerate(dataset.secret_env):
         yield f"secretEnv[{number}].secret", variable.secret, "give file"

@@ -104,9 +104,11 @@ def new_secret_of(keys: Keys, namespace: str) -> dict[str, Any]:
 
 
 def started(keys: Keys, overlap: float, now: float, to: Keys | None = None) -> Keys:
-    """Starts a rotation, by default to a new root. Raises ValueError while another one is under way."""
-    if keys.phase != "Settled":
-        raise ValueError(f"a rotation is under way since {timestamp(keys.since)} ({keys.phase}); wait for its end")
+    """Starts a rotation, by default to a new root. Raises ValueError while another one is under way, unless there
+    is no overlap: a stolen key cannot wait."""
+    if keys.phase != "Settled" and overlap:
+        remedy = "wait for its end, or give --overlap 0 if a key was stolen"
+        raise ValueError(f"a rotation is under way since {timestamp(keys.since)} ({keys.phase}); {remedy}")
     following = to or new_keys()
     if following.key == keys.key:
         raise ValueError("the hub has this key already; `umbel hub ca restore` takes a renewed certificate for it")

@@ -55,7 +55,7 @@ def _differences(job: FederatedJob, earlier: Object) -> Iterator[Fault]:
     try:
         old, new = parse({**head, "spec": earlier["spec"]}).spec, job.spec
     except JobError:
-        yield Fault(FIELD, f"job {name} has an invalid spec", "correct that first")
+        yield Fault(FIELD, f"job {name} has an invalid spec", "start a new job without it")
         return
     for field, same in (
         ("strategy.name", old.strategy.name == new.strategy.name),

@@ -18,6 +18,7 @@ ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it doe
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
 SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server was silent or stuck this long
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
+APPLY_ANEW = "a failed job stays failed, so delete it and apply it anew"
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +123,10 @@ def _reached(obj: Object, observed: Observed, pod: PodState, now: float) -> JobO
     if has_begun(obj, observed):
         return None
     if (others := foreign_objects(observed)) is not None:
-        return JobOutcome("Failed", reasons.NAME_TAKEN, others, now)
-    return JobOutcome("Failed", reasons.INVALID_SPEC, observed.invalid, now) if observed.invalid else None
+        return JobOutcome("Failed", reasons.NAME_TAKEN, f"{others}; {APPLY_ANEW}", now)
+    if observed.invalid:
+        return JobOutcome("Failed", reasons.INVALID_SPEC, f"{observed.invalid}; {APPLY_ANEW}", now)
+    return None
 
 
 def has_begun(obj: Object, observed: Observed) -> bool:

@@ -22,7 +22,7 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning import earlier_job, objects, server_pod, status
 from umbel_operator.hub.planning.endpoint import endpoint
-from umbel_operator.hub.planning.job_stage import has_begun, job_stage, lingers, recorded_outcome
+from umbel_operator.hub.planning.job_stage import APPLY_ANEW, has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.observed import Object, Observed, ServerTerms, key
 from umbel_operator.hub.planning.pinned_keys import pinned_keys
@@ -191,7 +191,7 @@ def _invalid(
         conditions = merge(before.get("conditions") or (), [waits, refused], generation, now)
         return _with_status(obj, {"observedGeneration": generation, "conditions": conditions})
     failed = [
-        Condition(reasons.PROGRESSING, "False", reasons.FAILED, reasons.INVALID_SPEC),
+        Condition(reasons.PROGRESSING, "False", reasons.FAILED, f"{reasons.INVALID_SPEC}; {APPLY_ANEW}"),
         Condition(reasons.FAILED, "True", reasons.INVALID_SPEC, fault),
     ]
     after = {

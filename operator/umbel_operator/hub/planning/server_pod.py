@@ -147,10 +147,11 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
     if ends and "running" not in state:
         last = ends[0]
         if last.get("reason") == "OOMKilled":
-            return (
-                "OOMKilled",
-                "the server used more memory than its limit; apply a new job with more spec.server.resources",
+            remedy = (
+                "apply a new job with more spec.server.resources. To keep the rounds, name this job in its "
+                "spec.continueFrom, and end this job by lowering spec.activeDeadlineSeconds"
             )
+            return "OOMKilled", f"the server used more memory than its limit; {remedy}"
         if last.get("exitCode") == exit_codes.UNUSABLE_DISK:
             words = "its volume is full, unavailable, or in use by an earlier server"
             return "VolumeNotUsable", f"{words}; the server is started again until it can use it"

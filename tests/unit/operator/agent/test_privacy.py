@@ -259,6 +259,7 @@ def test_nothing_starts_without_its_debit_or_with_another_state(
     shutil.rmtree(silo.started.pop("job").folder / "state")
     assert (silo.run("job", noisy(4)), silo.started) == ("StateLost", {})
     assert silo.run("later", noisy(1), continues={"name": "job", "uid": UID}) == "ContinuingNotAllowed"
+    assert silo.run("new", noisy(1)) == "PolicyAllows", "a new job, as the message advises"
     (silo.state / "privacy/ledgers.json").write_text("{")
     with pytest.raises(BackendError, match="ledgers"):
         silo.run("other", noisy(1))

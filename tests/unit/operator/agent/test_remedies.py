@@ -39,3 +39,16 @@ def test_damaged_ledgers_are_removed_and_opened_again(agent: Callable[..., str],
     assert "all: no ledger is open" in agent("ledger")
     _, scans, *_ = agent("ledger", "--open=scans", "--spent=3").splitlines()
     assert float(scans.split()[-1]) == pytest.approx(3, abs=0.01)
+
+
+def test_a_budget_is_added_and_raised(agent: Callable[..., str], tmp_path: Path) -> None:
+    site = yaml.safe_load((tmp_path / "site.yaml").read_text())
+    assert "has no datasets.rows.budget; add one" in agent("ledger", "--open=rows", "--spent=2", fails=True)
+    site["datasets"]["rows"] = {"budget": {"unit": "Example", "epsilon": 2, "delta": 1e-5}}
+    (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
+    agent("ledger", "--open=rows", "--spent=2")
+    assert "raise the budget's epsilon" in agent("ledger", "--open=rows", "--spent=0", fails=True)
+    site["datasets"]["rows"]["budget"]["epsilon"] = 6
+    (tmp_path / "site.yaml").write_text(yaml.safe_dump(site))
+    *_, budget, spent = agent("ledger").splitlines()[1].split()
+    assert (budget, float(spent)) == ("6", pytest.approx(2, abs=0.01))

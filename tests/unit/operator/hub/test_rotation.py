@@ -70,6 +70,16 @@ def test_a_second_rotation_is_refused() -> None:
         rotation.started(rotation.started(SETTLED, OVERLAP, NOW), OVERLAP, NOW)
 
 
+def test_stolen_keys_are_replaced_at_once_in_every_phase() -> None:
+    for stolen in phases():
+        keys = rotation.started(stolen, 0, NOW)
+        while following := rotation.next_phase(keys, NOW):
+            keys = following
+        assert keys.key not in (stolen.key, stolen.next_key)
+        assert keys.bundle.count(b"BEGIN CERTIFICATE") == 1
+        assert keys.bundle not in stolen.bundle
+
+
 def stored(keys: Keys, before: dict[str, Any]) -> dict[str, Any]:
     """Returns the Secret as a merge patch leaves it."""
     body = rotation.secret_of(keys, "umbel-system")

@@ -99,7 +99,7 @@ WAITING: tuple[tuple[str, str, str, bool], ...] = (
     (
         r"PartitionTimeLimit|.*MaxWall.*|TimeLimit",
         "TimeLimitTooLong",
-        "the job asks for more time than its partition or account may have at once; ask for less",
+        "the job asks for more time than its partition or account may have at once; lower slurm.timeLimitSeconds",
         True,
     ),
     (
@@ -204,7 +204,7 @@ ENDS: dict[str, tuple[str, str]] = {
     "RECONFIG_FAIL": ("LaunchFailed", "the nodes of the job could not be made ready"),
     "TIMEOUT": ("TimeLimit", "the job reached its time limit"),
     "DEADLINE": ("DeadlinePassed", "the job could not have ended before its deadline"),
-    "OUT_OF_MEMORY": ("OutOfMemory", "the job used more memory than it asked for; ask for more"),
+    "OUT_OF_MEMORY": ("OutOfMemory", "the job used more memory than it asked for; raise it in spec.silos[].resources"),
 }
 
 
