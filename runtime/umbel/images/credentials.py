@@ -14,31 +14,38 @@ from umbel.errors import CliError
 Parts = Sequence[str]  # of a path or a pattern
 
 HEAD_BYTES = 64 * 1024
-KINDS = {
-    "a private key": rb"^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]",
-    "a backup of a hub": rb'\A\s*\{\s*"kind":\s*"HubBackup"',
-    "an invitation of a silo": rb"^kind: JoinBundle\s",
-    "a kubeconfig": rb"^kind: Config\s(?s:.*)^\s+(?:client-key-data|token): \S",
+KEY = rb"(?:^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]|PRIVATE KEY-----(?:\s|\\r|\\n)+[\w+/]{40})"
+# Objects by their `kind`, with the field that makes them secret. They may be JSON or YAML, also inside Helm's values.
+OBJECTS = {
+    "a backup of a hub": (b"HubBackup", rb"\w+"),
+    "an invitation of a silo": (b"JoinBundle", rb"\w+"),
+    "a kubeconfig": (b"Config", rb"client-key-data|token|password"),
+    "a Secret": (b"Secret", rb"data|stringData"),
 }
+PROSE = (".md", ".rst", ".py")  # these may quote such an object
 
 
 def refuse_in(containerfile: Path, program: str) -> None:
     """Raises CliError, unless a line like ``!name`` in the ignore file lets that very file in. ``program``: the
     builder."""
-    folder = containerfile.parent
-    ignore = folder / ".containerignore"
-    if program == "docker" or not ignore.is_file():
-        ignore = folder / ".dockerignore"
-    lines = [line.strip() for line in _text(ignore).splitlines() if line.strip() and not line.startswith("#")]
-    sources = list(_sources(_text(containerfile)))
-    found = [
-        f"{path} is {kind}"
-        for path in _context(folder, [(line.startswith("!"), _parts(line.lstrip("!"))) for line in lines])
-        if f"!{path}" not in lines and any(_covers(it, path.parts) for it in sources) and (kind := _kind(folder / path))
-    ]
-    if found:
-        remedy = f"move such files out of the folder, or list them in {ignore.name}"
-        raise CliError(f"{folder}: {', '.join(found)}, and every silo could read the image; {remedy}")
+    folder, sources = containerfile.parent, list(_sources(_text(containerfile)))
+    for ignore in _ignore_files(containerfile, program):
+        lines = [line.strip() for line in _text(ignore).splitlines() if line.strip() and not line.startswith("#")]
+        rules = [(line.startswith("!"), _parts(line.lstrip("!"))) for line in lines]
+        copied = (path for path in _context(folder, rules) if any(_covers(it, path.parts) for it in sources))
+        found = [f"{it} is {kind}" for it in copied if (True, it.parts) not in rules and (kind := _kind(folder / it))]
+        if found:
+            remedy = f"move such files out of the folder, or list them in {ignore.name}"
+            raise CliError(f"{folder}: {', '.join(found)}, and every silo could read the image; {remedy}")
+
+
+def _ignore_files(containerfile: Path, program: str) -> list[Path]:
+    """Returns those that the builder may use. Only some versions prefer the one that is named like the
+    Containerfile."""
+    names = [".dockerignore"] if program == "docker" else [".containerignore", ".dockerignore"]
+    usual = [path for name in names if (path := containerfile.with_name(name)).is_file()]
+    special = [path for name in names if (path := containerfile.with_name(containerfile.name + name)).is_file()]
+    return [*special, usual[0] if usual else containerfile.with_name(".dockerignore")]
 
 
 def _text(path: Path) -> str:
@@ -46,13 +53,18 @@ def _text(path: Path) -> str:
 
 
 def _parts(pattern: str) -> Parts:
+    """Also translates Docker's ``**.key`` and ``[^a]`` for fnmatch."""
+    pattern = re.sub(r"(^|/)\*\*(?=[^/])", r"\1**/*", pattern).replace("[^", "[!")
     return Path(os.path.normpath(pattern.lstrip("/") or ".")).parts
 
 
 def _sources(containerfile: str) -> Iterator[Parts]:
-    for line in re.findall(r"(?im)^\s*(?:COPY|ADD)\s(.*)", containerfile.replace("\\\n", " ")):
+    """A source with a variable may be the whole folder."""
+    joined = re.sub(r"\\[ \t]*\n\s*", " ", re.sub(r"(?m)^\s*#.*\n", "", containerfile))
+    for line in re.findall(r"(?im)^\s*(?:COPY|ADD)\s(.*)", joined):
         if "--from=" not in line:
-            yield from map(_parts, re.findall(r'[^\s",]+', line.replace('["', '"').replace('"]', '"'))[:-1])
+            words = re.findall(r'[^\s",]+', line.replace('["', '"').replace('"]', '"'))[:-1]
+            yield from (_parts("." if "$" in word else word) for word in words if not word.startswith("--"))
 
 
 def _context(folder: Path, rules: Sequence[tuple[bool, Parts]]) -> Iterator[Path]:
@@ -81,4 +93,8 @@ def _kind(path: Path) -> str:
     if path.is_file() and not path.is_symlink():  # the image gets a link as a link
         with contextlib.suppress(OSError), path.open("rb") as file:  # the builder reports what it cannot read
             head = file.read(HEAD_BYTES)
-    return next((kind for kind, pattern in KINDS.items() if re.search(pattern, head, re.MULTILINE)), "")
+    if path.suffix not in PROSE:
+        for what, (kind, field) in OBJECTS.items():
+            if re.search(rb'\bkind"?:\s*"?%b\b' % kind, head) and re.search(rb'(?<![\w-])(?:%b)"?:\s*\S' % field, head):
+                return what
+    return "a private key" if re.search(KEY, head, re.MULTILINE) else ""

@@ -137,6 +137,10 @@ def test_the_image_of_a_program_is_checked_by_importing_it(
         ('{"kind":"HubBackup","authority":{}}', "a backup of a hub"),
         (f"kind: {BUNDLE_KIND}\nsilo: a\n", "an invitation of a silo"),
         ("apiVersion: v1\nkind: Config\nusers:\n- name: a\n  user:\n    token: abc\n", "a kubeconfig"),
+        ('{"users": [{"user": {"client-key-data": "LS0t"}}], "kind": "Config"}', "a kubeconfig"),
+        (f"join:\n  bundle: |\n    kind: {BUNDLE_KIND}\n    silo: a\n", "an invitation of a silo"),
+        ("apiVersion: v1\ndata:\n  tls.key: LS0t\nkind: Secret\n", "a Secret"),
+        (f'{{"private_key": "-----BEGIN PRIVATE KEY-----\\n{64 * "A"}\\n"}}', "a private key"),
     ],
 )
 def test_credentials_stay_out_of_the_image(
@@ -164,6 +168,12 @@ def test_credentials_stay_out_of_the_image(
         ("COPY . /app", "src\n!src/*.yaml", True),
         ('COPY [".", "/app"]', "", True),
         ("copy --chown=1 a \\\n s* /app/", "", True),
+        ("COPY a \\ \n# the rest\n  . /app/", "", True),
+        ("ARG SRC=.\nCOPY ${SRC} /app", "", True),
+        ("COPY . /app", "[^s]*", True),
+        ("COPY . /app", "**.yaml", False),
+        ("COPY . /app", "!./src/left.yaml", False),
+        ("COPY --chown=$UID client.py /app", "", False),
         ("COPY client.py /src", "", False),
         ("COPY --from=first . /app", "", False),
         ("COPY . /app", "!src\n**/*.yaml", False),
@@ -177,3 +187,27 @@ def test_only_what_the_image_gets_is_searched(tmp_path: Path, copy: str, ignored
     (tmp_path / ".containerignore").write_text(ignored)
     with pytest.raises(CliError, match="is an invitation") if refused else contextlib.nullcontext():
         credentials.refuse_in(tmp_path / "Containerfile", "podman")
+
+
+def test_the_containerfiles_own_ignore_file_counts_too(tmp_path: Path) -> None:
+    files = {"Containerfile": "COPY . /app", ".dockerignore": "left", "Containerfile.dockerignore": "*.pyc"}
+    for name, text in (files | {"left": f"kind: {BUNDLE_KIND}\n"}).items():
+        (tmp_path / name).write_text(text)
+    with pytest.raises(CliError, match=r"list them in Containerfile\.dockerignore"):
+        credentials.refuse_in(tmp_path / "Containerfile", "docker")
+
+
+def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) -> None:
+    files = {
+        "Containerfile": "COPY . /app",
+        "README.md": "kind: Secret\ndata:\n  password: yours\n",
+        "keys.py": 'HEAD = "-----BEGIN PRIVATE KEY-----\\n"',
+        "issuer.yaml": "kind: ConfigMap\ndata:\n  token: none\n",
+        "store.yaml": "kind: SecretStore\nmetadata:\n  name: a\n",
+    }
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    credentials.refuse_in(tmp_path / "Containerfile", "docker")
+    (tmp_path / "README.md").rename(tmp_path / "secret.yaml")
+    with pytest.raises(CliError, match=r": secret\.yaml is a Secret, and"):
+        credentials.refuse_in(tmp_path / "Containerfile", "docker")
