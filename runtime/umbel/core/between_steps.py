@@ -22,7 +22,7 @@ PATH_STEPS = 512
 
 HIDDEN = (
     "cannot see the weights after each local step, so it differs from the published algorithm; train the NumPy arrays "
-    "in `parameters` inside `ctx.steps`, or use one optimizer of torch.optim"
+    "in `parameters` inside `ctx.steps`, or change them only by one optimizer of torch.optim"
 )
 TOO_LONG = (
     "keeps the weights of at most {} local steps of this model, so it acts once a round, unlike the published "
@@ -72,15 +72,15 @@ class Recorder(_Watcher):
                 path.append(weights.astype(self._dtype))
         return False
 
-    def path(self, place: int, end: Floats | None) -> tuple[list[Floats], str]:
-        """Returns a client's path; or no steps, and why. ``end``: the trained weights, if they are known. A tensor that
-        has changed only there was trained out of sight."""
+    def path(self, place: int, end: Floats) -> tuple[list[Floats], str]:
+        """Returns a client's path; or no steps, and why. ``end``: the trained weights. A tensor that has changed only
+        there was trained out of sight."""
         path, start = self._paths[place], self.weights[place]
         moved = np.zeros(len(start), bool)
         for weights in path:
             moved |= weights != start
         seen = moved.any()
-        if seen and end is not None:
+        if seen:
             firsts = np.cumsum([0, *(view.size for view in self._views.values() if view.size)])[:-1]
             seen = (np.logical_or.reduceat(moved, firsts) >= np.logical_or.reduceat(end != start, firsts)).all()
         return (path, "") if seen else ([], self._gaps.get(place, HIDDEN))

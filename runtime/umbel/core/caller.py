@@ -6,6 +6,7 @@ from, and who is told about a fault.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
@@ -116,6 +117,10 @@ class Caller(ABC):
             self.remark(silo, MODEL, text, about)
         if not self.follows:
             self._take(update, context, work, place, into)
+        elif self.job.algorithm and isinstance(update, Update):  # it has to decide as on the first rank
+            into.gradients[place] = update.gradients
+            with contextlib.suppress(ReturnError):
+                self._copy.take(update, silo_state.private(work.state(place)))
         into.done[place], into.planned[place] = progress.done, progress.planned
         if progress.partial and not progress.planned:
             into.cut_short.add(place)

@@ -101,7 +101,8 @@ class SiloHalf:
         updates = self._query.update_in(self._replies)
         self._difference.rows(trained.models, work.model, trained.gradients, updates, buffer_values=work.buffer_values)
         fit = self._outcome(trained, vector_of(self._query.up, updates))
-        if self._algorithm.needs_steps and set(np.flatnonzero(fit.steps == 0).tolist()) - self._failed.keys():
+        uncounted = set(np.flatnonzero(fit.steps == 0).tolist()) - self._failed.keys()
+        if self._algorithm.needs_steps and uncounted and not self._caller.follows:
             remedy = "count them with `ctx.steps`"
             raise Unsuitable(f"{self._job.algorithm} needs the number of steps of each training; {remedy}")
         if sparse:
@@ -111,7 +112,7 @@ class SiloHalf:
     def _paths(self, recorder: Recorder, trained: Trained, fit: Fit) -> list[list[Floats]]:
         paths, follows = [], self._caller.follows
         for place, silo in enumerate(self._work.silos):
-            path, gap = recorder.path(place, None if follows else vector_of(self._down, trained.models[place]))
+            path, gap = recorder.path(place, vector_of(self._down, trained.models[place]))
             if gap and not follows and fit.steps[place, 0] > 1 and fit.change[place].any():
                 self._caller.remark(silo, MODEL, f"{self._job.algorithm} {gap}", gap)
             paths.append(path)

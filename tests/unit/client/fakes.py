@@ -49,6 +49,7 @@ class FakeServer:
         self.down.pack(model, self.model)
         self.local, self.config = local, config
         self.epoch = 1
+        self.algorithm: pb.Algorithm | None = None
         self.sessions: asyncio.Queue[FakeSession] = asyncio.Queue()
         self.updates: asyncio.Queue[tuple[pb.UpdateHeader, dict[str, np.ndarray]]] = asyncio.Queue()
         self.evaluations: asyncio.Queue[pb.Evaluation] = asyncio.Queue()
@@ -80,6 +81,7 @@ class FakeServer:
                 local_parameters=self.local,
                 model_layout=wire_layout(self.down),
                 update_layout=wire_layout(self.up),
+                algorithm=self.algorithm,
             )
         )
 

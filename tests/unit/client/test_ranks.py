@@ -213,6 +213,29 @@ async def test_private_parameters_reach_every_rank(tmp_path: Path) -> None:
     assert seen == {(4, 0): [0, 1, 2], (4, 1): [0, 1, 2], (5, 0): [1, 2, 3], (5, 1): [1, 2, 3]}
 
 
+@pytest.mark.parametrize("gradients", [False, True], ids=["a tensor out of sight", "gradients"])
+async def test_an_algorithm_does_the_same_on_every_rank(tmp_path: Path, gradients: bool) -> None:
+    """APFL trains twice. It cannot follow these steps, so it sets no weights between them."""
+    seen: dict[int, list[float]] = {0: [], 1: []}
+
+    class Unseen(Client):
+        def num_examples(self, ctx: Context) -> int:
+            return 1
+
+        def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+            for _ in () if gradients else ctx.steps(range(2)):
+                parameters["p"] += 1
+                seen[ctx.rank].append(float(parameters["p"][0]))
+            seen[ctx.rank].append(-1)
+            return Update({"p": parameters["p"], "q": parameters["q"] + 1}, gradients=gradients)
+
+    async with ranks(Unseen(), 2, tmp_path) as made:
+        made.server = FakeServer({"p": np.zeros(1), "q": np.zeros(1)})
+        made.server.algorithm = pb.Algorithm(name="APFL", parameters={"alpha": 0.4, "serverLearningRate": 1})
+        assert (await made.perform()).update is not None
+    assert seen[0] == seen[1] == 2 * ([-1] if gradients else [1, 2, -1])
+
+
 class Faulty(App):
     def __init__(self, bad: int) -> None:
         super().__init__(2)

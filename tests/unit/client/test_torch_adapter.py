@@ -308,11 +308,39 @@ def test_the_proximal_term_has_the_scale_of_the_gradients():
     assert fit(app, strategy="FedProx", strategy_parameters={"mu": 2.0}) == pytest.approx(-0.1 - 0.1 * (1 - 0.2))
 
 
-def test_the_proximal_term_is_added_if_the_step_computes_the_gradients():
+class Subclass(torch.optim.SGD):
+    def step(self, *arguments, **named):
+        return super().step(*arguments, **named)
+
+
+class Wrapper(torch.optim.Optimizer):
+    def __init__(self, parameters, lr):
+        self.inner = torch.optim.SGD(parameters, lr)
+        super().__init__(self.inner.param_groups, {})
+
+    def step(self, *arguments, loss=None, **named):
+        if loss is not None:
+            loss.backward()
+        return self.inner.step(*arguments, **named)
+
+
+def test_the_proximal_term_is_added_if_a_wrapper_gets_the_loss():
+    def train(module, batches):
+        optimizer = Wrapper(module.parameters(), lr=0.1)
+        for _ in range(2):
+            optimizer.zero_grad()
+            optimizer.step(loss=module.weight.sum())
+
+    weight = fit(federate(train), strategy="FedProx", strategy_parameters={"mu": 2.0})
+    assert weight == pytest.approx(-0.1 - 0.1 * (1 - 0.2))
+
+
+@pytest.mark.parametrize("kind", [torch.optim.SGD, Subclass, Wrapper])
+def test_the_proximal_term_is_added_if_the_step_computes_the_gradients(kind):
     """Trainers that pass their loss to the optimiser as a closure do this."""
 
     def train(module, batches):
-        optimizer = torch.optim.SGD(module.parameters(), lr=0.1)
+        optimizer = kind(module.parameters(), lr=0.1)
 
         def closure():
             optimizer.zero_grad()

@@ -165,6 +165,9 @@ class Own(torch.optim.SGD):
     def step(self):
         return super().step()
 """
+SECOND_HALF = f"""
+        module["w"].data -= {RATE / 2} * module["w"].grad
+"""
 TWO_OPTIMIZERS = f"""
 def train(module, batches, ctx):
     curvature, centre, _ = WHAT[ctx.silo]
@@ -224,10 +227,15 @@ def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str
         pytest.param(
             TORCH.replace("torch.optim.SGD", "Own") + OWN_OPTIMIZER, 512, "cannot see", marks=pytest.mark.frameworks
         ),
+        pytest.param(
+            TORCH.replace(f"(), {RATE})", f"(), {RATE / 2})").replace(".step()\n", f".step(){SECOND_HALF}"),
+            *(512, "cannot see"),
+            marks=pytest.mark.frameworks,
+        ),
         pytest.param(TORCH + TWO_OPTIMIZERS, 512, "cannot see", marks=pytest.mark.frameworks),
         ("app = Many()", 2, "at most 2 local steps"),
     ],
-    ids=["hidden", "partly hidden", "another optimizer", "two optimizers", "too many"],
+    ids=["hidden", "partly hidden", "another optimizer", "changed after the step", "two optimizers", "too many"],
 )
 def test_apfl_says_when_it_adapts_only_once_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, most: int, said: str

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import math
 import sys
 from collections import Counter
@@ -41,6 +40,12 @@ def _is_inside_a_step() -> bool:
     return above is not None and calling.f_globals.get("__name__") == "torch.optim.optimizer"
 
 
+def _closure_in(arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Callable[..., Any] | None:
+    """Finds the closure among the arguments of a step. The signature of a wrapper does not name it."""
+    given = (named.get("closure"), *arguments[1:], *named.values())
+    return next((it for it in given if callable(it) and not isinstance(it, torch.nn.Module)), None)
+
+
 class OptimizerSteps:
     """While this context is active, it counts the optimiser steps on a module's parameters, and adds the strategy's
     terms to the gradients.
@@ -48,7 +53,8 @@ class OptimizerSteps:
     The proximal term is μ·(w − x), where x are the parameters' values at the beginning (Li et al. 2020, arXiv
     1812.06127), or those of ``anchor``. ``correction``: what is added as it is. ``foreign``: the parameters that were
     stepped but are not the module's. ``plain_rate``: the learning rate, if the strategy assumes plain SGD.
-    ``after_step``: is called after each step on the module, with whether its weights may be set then.
+    ``after_step``: is called after each step on the module, with whether its weights may be set then, and with False
+    if something else has changed them since.
     """
 
     def __init__(
@@ -70,6 +76,8 @@ class OptimizerSteps:
         trained = [p for p in self._parameters if p.requires_grad]
         self._received = {p: (anchor or {}).get(p, p).detach().clone() for p in trained} if mu else {}
         self._correction = dict(correction or {})
+        self._without_gradient: list[torch.Tensor] = []  # when the running step began
+        self._after_last_step: dict[torch.Tensor, torch.Tensor] = {}  # only for ``after_step``
 
     @property
     def deepest(self) -> int:
@@ -85,18 +93,29 @@ class OptimizerSteps:
     def __exit__(self, *_: object) -> None:
         for handle in self._handles:
             handle.remove()
+        self._notice_other_changes()
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
         held = (p for group in optimizer.param_groups for p in group["params"])
         if self._after_step is not None and not self._parameters.isdisjoint(held):
             self._after_step(type(optimizer).step.__module__.startswith("torch.optim.") and len(self._by_first) == 1)
+            self._after_last_step = {p: p.detach().clone() for p in self._parameters if p.requires_grad}
+
+    def _notice_other_changes(self) -> None:
+        """A clamp or a mask after the optimiser's step is a part of the step that ``after_step`` has not seen."""
+        before, self._after_last_step = self._after_last_step, {}
+        if self._after_step is not None and not all(torch.equal(p, then.to(p)) for p, then in before.items()):
+            self._after_step(False)
 
     def _before_step(self, optimizer: torch.optim.Optimizer, arguments: Any, named: Any) -> Any:
         """Called by torch before each optimiser step. If the step gets a closure, it computes the gradients within the
         step, maybe several times. Then the term is added in the closure."""
-        if _is_inside_a_step():
+        if _is_inside_a_step():  # the outer step may have computed the gradients itself
+            self._add_terms(self._without_gradient, getattr(optimizer, "grad_scale", None))
+            self._without_gradient = [p for p in self._without_gradient if p.grad is None]
             return None
+        self._notice_other_changes()
         held = [p for group in optimizer.param_groups for p in group["params"]]
         stepped = [p for p in held if p in self._parameters]
         if len(stepped) < len(held):
@@ -108,18 +127,21 @@ class OptimizerSteps:
         if not (self._received or self._correction):
             return None
         changed = [p for p in stepped if p in self._received or p in self._correction]
-        given = inspect.signature(type(optimizer).step).bind_partial(*arguments, **named) if changed else None
-        if given is None or (closure := given.arguments.get("closure")) is None:
+        closure = _closure_in(arguments, named) if changed else None
+        self._without_gradient = [p for p in changed if p.grad is None and closure is None]
+        if closure is None:
             self._add_terms(changed, getattr(optimizer, "grad_scale", None))
             return None
 
-        def with_terms() -> Any:
-            loss = closure()
+        def with_terms(*given: Any, **by_name: Any) -> Any:
+            loss = closure(*given, **by_name)
             self._add_terms(changed, None)
             return None if loss is None else loss + self._mu / 2 * self._distance(changed)
 
-        given.arguments["closure"] = with_terms
-        return given.args, given.kwargs
+        return (
+            tuple(with_terms if it is closure else it for it in arguments),
+            {name: with_terms if it is closure else it for name, it in named.items()},
+        )
 
     def _add_terms(self, parameters: list[torch.Tensor], scale: torch.Tensor | None) -> None:
         """``scale``: the factor by which a fused optimiser will divide the gradients."""
