@@ -16,7 +16,20 @@ from umbel_operator.hub.planning.observed import ServerTerms
 
 SECONDS = 3.0
 # The fields of /status that a reconcile reads. The others change all the time.
-READ = ("uid", "epoch", "phase", "reason", "message", "round", "history", "metrics", "model", "output", "privacy")
+READ = (
+    "uid",
+    "epoch",
+    "phase",
+    "reason",
+    "message",
+    "round",
+    "attempt",
+    "history",
+    "metrics",
+    "model",
+    "output",
+    "privacy",
+)
 
 
 class Unreachable(UmbelError):

@@ -95,10 +95,20 @@ def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
     which it did not run, so its count takes precedence, unless it is silent or its open round does not move."""
     if server.status is None:
         return server.silent_since + SILENT_SECONDS
-    timeouts = {"Training": job.spec.rounds.timeout_seconds, "Evaluating": job.spec.evaluation.timeout_seconds}
-    if (timeout := {**timeouts, "Closing": 0, "Releasing": 0}.get(server.status["phase"])) is None:
+    if (timeout := _longest_phases(job).get(server.status["phase"])) is None:
         return now + SILENT_SECONDS
     return server.unchanged_since + timeout + SILENT_SECONDS
+
+
+def _longest_phases(job: FederatedJob) -> dict[str, float]:
+    """Returns for how many seconds a healthy server's answer may stay the same, for the phases that have a limit."""
+    spec = job.spec
+    # A program's question and the computing after it have a timeout each.
+    steps = 2 if spec.analysis is not None or spec.app.program is not None else 1
+    longest = {"Training": steps * spec.rounds.timeout_seconds, "Evaluating": spec.evaluation.timeout_seconds}
+    # A job that has ended is Releasing until its model is uploaded, which may take any time.
+    uploads = spec.tracking is not None or bool(spec.model.output.uri)
+    return {**longest, "Closing": 0, **({} if uploads else {"Releasing": 0})}
 
 
 def recorded_outcome(status: Object) -> JobOutcome | None:

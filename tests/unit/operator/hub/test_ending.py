@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 from unit.operator.hub.world import NOW, World, started
@@ -142,6 +143,33 @@ def test_the_operator_ends_a_job_whose_server_hangs_after_its_deadline(phase: st
     assert f"the server hangs in phase {phase}" in world.condition("Failed")["message"]
     assert (world.replicas, set(world.desired().values())) == (0, {"Finished"})
     assert (world.status["model"]["round"], VOLUME in world.objects) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "spec", [{"model": {"output": {"uri": "s3://models/m"}}}, {"tracking": {"mlflow": "https://mlflow.example.org"}}]
+)
+def test_a_long_upload_of_the_final_model_is_not_a_hang(spec: dict[str, Any]) -> None:
+    world = started(activeDeadlineSeconds=100, **spec)
+    world.serve("Releasing", rounds=2)
+    world.now = NOW + 10_000
+    world.settle()
+    assert (world.has("Failed"), world.replicas) == (False, 1)
+    world.serve("Complete", rounds=2)
+    world.settle()
+    assert world.has("Complete")
+
+
+def test_a_program_has_time_for_a_question_and_for_computing_in_each_attempt() -> None:
+    app = {"image": "registry.example.org/digits:1", "client": "client:app", "program": "program:main"}
+    world = started(activeDeadlineSeconds=100, app=app, rounds={"timeoutSeconds": 600})
+    world.serve(round=1, attempt=1)
+    first = world.server
+    world.serve(round=1, attempt=2)
+    assert world.server != first, "the operator sees that it moves"
+    for seconds, failed in ((1500, False), (1501, True)):
+        world.now = NOW + seconds
+        world.settle()
+        assert world.has("Failed") == failed
 
 
 def test_the_operator_ends_a_job_whose_server_is_silent_after_its_deadline() -> None:
