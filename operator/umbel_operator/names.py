@@ -13,6 +13,7 @@ JOB, JOB_NAMESPACE, JOB_UID = f"{PREFIX}/job", f"{PREFIX}/job-namespace", f"{PRE
 SILO, COMPONENT = f"{PREFIX}/silo", f"{PREFIX}/component"
 DIGEST = f"{PREFIX}/digest"  # annotation: the digest of the object as it was applied
 MODEL, IMAGE, FINISHED = f"{PREFIX}/model", f"{PREFIX}/image", f"{PREFIX}/finished"  # annotations of a model volume
+FAILURE = f"{PREFIX}/failure"  # another one, if its job has failed
 READER = f"{PREFIX}/reader"  # annotation of a model volume: pull secrets and placement for a pod that reads it
 AGENT_REPORT = f"{PREFIX}/agent"  # annotation of an agent's Lease
 INVITED_UNTIL = f"{PREFIX}/invited-until"  # annotation of a Silo: when its invitation ends

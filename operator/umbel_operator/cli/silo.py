@@ -104,7 +104,7 @@ def remove(name: str, timeout: float, kubeconfig: Path | None, context: str | No
         remedy = "a job without a quorum waits until you add a silo to spec.silos or invite this one again"
         click.echo(f"{name}: has left {', '.join(jobs)}; {remedy}", err=True)
     if left:
-        raise CliError(f"{name}: {left} is still there after {timeout:.0f} s; its access is gone. Try again later")
+        raise CliError(f"{name}: {left} is still there after {timeout:.0f} s; its access is gone, and the rest follows")
 
 
 @silo.command("add")

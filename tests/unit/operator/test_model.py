@@ -8,12 +8,14 @@ import hashlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -127,6 +129,63 @@ async def test_no_file_is_written_without_the_right_model(api: Any, mounted: Pat
     await refused("the model sha256:0 is damaged or missing", replace(volume, digest="sha256:0"))
     file.write_bytes(b"changed")
     await refused("its model is damaged; restore")
+
+
+async def test_recorded_models_need_no_intact_state(api: Any, mounted: Path) -> None:
+    store, out, best = disk.store(mounted / "job/checkpoints"), mounted / "out", mounted / "job/best/model-3"
+    final = [store.save(number, disk.model(number), disk.LAYOUT, {}, {"board": {}}).path for number in (6, 7)][-1]
+    final.with_name("state.json").write_text("{")
+    best.parent.mkdir()
+    best.write_bytes(b"best")
+    kept = {"round": 3, "digest": digest(b"best"), "path": "job/best/model-3"}
+    last = {"round": 7, "digest": digest(final.read_bytes()), "path": str(final.relative_to(mounted))}
+    volume = replace(await finished(api), best=kept, **last)
+    assert await volumes.fetch(api, volume, out, "image", best=False) == (7, last["digest"])
+    assert await volumes.fetch(api, volume, out, "image", best=True) == (3, kept["digest"])
+
+
+async def test_only_checkpoints_that_a_server_would_load_are_read(api: Any, mounted: Path) -> None:
+    folder = mounted / "job/checkpoints"
+    store = disk.store(folder)
+    older, newest = (store.save(number, disk.model(number), disk.LAYOUT, {}, {}).path for number in (6, 7))
+    shutil.copytree(newest.parent, folder / "checkpoint-000007.bak")
+    (folder / "checkpoint-000008").touch()
+    state = newest.with_name("state.json")
+    state.write_text(state.read_text().replace('"round": 7', '"round": 9'))
+    found = await volumes.fetch(api, await finished(api), mounted / "out", "image", best=False)
+    assert found == (6, digest(older.read_bytes()))
+
+
+async def test_the_volume_of_a_deleted_job_says_that_it_failed(api: Any, mounted: Path) -> None:
+    world = started(rounds={"total": 9})
+    world.serve("Failed", rounds=2, reason="Diverged")
+    world.settle()
+    volume = next(volumes._volume(obj) for obj in world.objects.values() if obj["kind"] == "PersistentVolumeClaim")
+    assert "Failed" in model._row(volume)
+    (mounted / "job").mkdir()
+    (mounted / "job/history.jsonl").write_text('{"round": 2, "outcome": "Committed"}\n')
+    made = await job_report.read_report(api, volume, None, "", Energy())
+    assert (made.outcome, made.reason, made.total) == ("Failed", "Diverged", 9)
+
+
+async def test_a_volume_that_is_mounted_is_not_called_removed(api: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    volume = await finished(api)
+    with monkeypatch.context() as protected:
+        protected.setattr(api, "delete", AsyncMock())
+        assert await model._remove(api, volume) == "is removed as soon as no pod has it mounted"
+    assert await model._remove(api, volume) == "removed"
+
+
+def test_a_reading_pod_without_its_image_is_reported_and_deleted_at_sigterm(capsys: pytest.CaptureFixture[str]) -> None:
+    async def waiting(*_: object) -> dict[str, Any]:
+        if "cannot pull its image" in capsys.readouterr().err:
+            signal.raise_signal(signal.SIGTERM)
+        return {"status": {"containerStatuses": [{"name": "reader", "state": {"waiting": {"reason": "ErrImagePull"}}}]}}
+
+    kube = AsyncMock(get=waiting)
+    with pytest.raises(KeyboardInterrupt):
+        asyncio.run(volume_reader.read_files(kube, volume_reader.Claim("claim", "default", "image"), "log"))
+    assert kube.delete.await_args.args[1] == kube.create.await_args.args[0]["metadata"]["name"]
 
 
 async def test_damaged_results_are_restored_and_copied(api: Any, mounted: Path) -> None:

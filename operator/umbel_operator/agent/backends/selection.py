@@ -103,7 +103,7 @@ async def _local(site: SiteFile, directory: StateDirectory) -> AsyncIterator[Bac
                 relay = await stack.enter_async_context(listener.open_relay(wanted, directory))
             except OSError as error:
                 words = f"slurm.relay.listen: cannot listen at {wanted.listen} ({error.strerror or error})"
-                raise CliError(f"{words}; name an address of this machine") from error
+                raise CliError(f"{words}; name an address of this machine, and a free port or 0") from error
         yield SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds, relay=relay)
 
 

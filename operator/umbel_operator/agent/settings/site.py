@@ -205,6 +205,10 @@ def load(path: Path, backend: BackendName | None = None) -> SiteFile:
     except JobError as error:
         raise SiteError(error.faults) from None
     is_values = isinstance(data, dict) and "silo" not in data and isinstance(data.get("site"), dict)
+    if is_values and not data["site"].get("silo"):
+        raise SiteError(
+            [Fault("site.silo", "is missing", "add the silo's name; only the chart takes it from a bundle")]
+        )
     found = parse(data["site"] if is_values else data)
     if backend is not None:
         check_backend(found, backend)

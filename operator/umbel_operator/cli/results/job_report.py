@@ -24,11 +24,14 @@ async def read_report(kube: Kube, volume: Volume, live: Object | None, image: st
     text = (await read_files(kube, volume, image, HISTORY)).decode()
     rounds = records.parse_all(text, f"{volume.name}: {HISTORY}")
     job = await _manifest(kube, volume) if live else None
-    total = job.spec.rounds.total if job else max((it.round for it in rounds if it.committed), default=0)
+    last = max((it.round for it in rounds if it.committed), default=0)
+    total = job.spec.rounds.total if job else volume.failure.get("total", last)
     return Report(volume.job, outcome, reason, total, dict(settings(job)) if job else {}, rounds, energy)
 
 
 def _outcome(volume: Volume, live: Object | None) -> tuple[str, str]:
+    if live is None and volume.failure:
+        return "Failed", volume.failure["reason"]
     if live is None:
         return ("Complete" if volume.has_final_model else ""), ""
     conditions: list[Any] = (live.get("status") or {}).get("conditions") or []

@@ -22,6 +22,7 @@ from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true
 from umbel_operator.kube import FEDERATED_JOB, PVC, Kube, Object
 
+REMOVE_SECONDS = 5.0
 RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and then needs time to end
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
@@ -97,7 +98,8 @@ def report(
 
 
 def _row(v: volumes.Volume) -> list[object]:
-    return [v.namespace, v.job, v.uid[:8], *(_or_dash(x) for x in (v.round, v.finished, v.digest[:19])), v.name]
+    finished = "Failed" if v.failure else v.finished
+    return [v.namespace, v.job, v.uid[:8], *(_or_dash(x) for x in (v.round, finished, v.digest[:19])), v.name]
 
 
 def _or_dash(value: object) -> object:
@@ -212,16 +214,24 @@ def _conditions(job: Object | None) -> list[Object]:
 def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None, context: str | None) -> None:
     """Remove the model volume of JOB, for good."""
 
-    async def work(kube: Kube) -> volumes.Volume:
+    async def work(kube: Kube) -> str:
         found = await volume_of(kube, namespace or kube.access.namespace, job, uid)
         live = await job_of(kube, found)
         if live is not None and not any(is_true(_conditions(live), end) for end in ("Complete", "Failed")):
             raise CliError(f"{job}: has not ended; delete it first, or wait")
-        await kube.delete(PVC, found.name, found.namespace)
-        return found
+        return f"{found.name}: {await _remove(kube, found)}"
 
-    found = with_hub(kubeconfig, context, work)
-    click.echo(f"{found.name}: removed")
+    click.echo(with_hub(kubeconfig, context, work))
+
+
+async def _remove(kube: Kube, volume: volumes.Volume) -> str:
+    await kube.delete(PVC, volume.name, volume.namespace)
+    end = time.monotonic() + REMOVE_SECONDS
+    while await kube.get(PVC, volume.name, volume.namespace) is not None:
+        if time.monotonic() >= end:
+            return "is removed as soon as no pod has it mounted"
+        await asyncio.sleep(LOOK_SECONDS)
+    return "removed"
 
 
 async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> volumes.Volume:

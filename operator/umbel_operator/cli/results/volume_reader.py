@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Mapping
+import signal
+from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
+
+import click
 
 from umbel.errors import CliError
 from umbel_operator import names, restricted
@@ -111,14 +114,25 @@ async def _reader(kube: Kube, claim: Claim) -> AsyncIterator[str]:
         # The pod's fixed user may be the reason: OpenShift chooses the users of each namespace itself.
         await kube.create(_pod(claim, name, fixed_user=False))
     try:
-        await _running(kube, claim.namespace, name)
-        yield name
+        with _term_as_interrupt():
+            await _running(kube, claim.namespace, name)
+            yield name
     finally:
         await kube.delete(POD, name, claim.namespace, grace_seconds=0)
 
 
+@contextlib.contextmanager
+def _term_as_interrupt() -> Iterator[None]:
+    """Lets SIGTERM end the command as Ctrl-C does, so that the pod is deleted."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
 async def _running(kube: Kube, namespace: str, name: str) -> None:
-    reason = "Pending"
+    reason, told = "Pending", False
     try:
         async with asyncio.timeout(START_SECONDS):
             while True:
@@ -128,6 +142,9 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
                 if "running" in state:
                     return
                 reason = (state.get("waiting") or {}).get("reason") or status.get("phase") or reason
+                if reason in PULL_ERRORS and not told:
+                    click.echo(f"pod {name} cannot pull its image; waiting up to {START_SECONDS:.0f} s", err=True)
+                    told = True
                 await asyncio.sleep(LOOK_SECONDS)
     except TimeoutError:
         remedy = "check that the volume is bound and available, and that a node has room"

@@ -18,46 +18,55 @@ from umbel_operator.cli.results import volume_reader
 from umbel_operator.cli.results.volume_reader import ROOT, Claim
 from umbel_operator.kube import POD, PVC, Kube
 
-# Prints a line of JSON about the last or the best model, and then its file. Like the server, it skips a checkpoint that
-# is damaged. It runs in the job's image, which may have any version of Umbel. A running server deletes old checkpoints
-# meanwhile, which does no harm once the file is open.
+# Prints a line of JSON about the last or the best model, and then its file. That is the recorded one if it is intact.
+# Else it searches the checkpoints, and like the server skips those that are damaged. It runs in the job's image, which
+# may have any version of Umbel. A running server deletes old checkpoints meanwhile, which does no harm once the file is
+# open.
 PRINT_MODEL = """
-import hashlib, json, pathlib, shutil, sys
-root, which = pathlib.Path(sys.argv[1]), sys.argv[2]
-def checked(about, path):
-    file = open(path, "rb")
+import errno, hashlib, json, pathlib, re, shutil, sys
+root, which, recorded = pathlib.Path(sys.argv[1]), sys.argv[2], json.loads(sys.argv[3])
+def or_none(read, *arguments):
+    try:
+        return read(*arguments)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return None
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EIO):
+            raise
+def checked(about):
+    parts = pathlib.Path(about["path"]).parts
+    file = root.joinpath(*parts[-3 if which == "last" else -2:]).open("rb")
     if "sha256:" + hashlib.file_digest(file, "sha256").hexdigest() != about["digest"]:
-        raise ValueError(path)
+        raise ValueError(file)
     file.seek(0)
     return about, file
 def model_in(folder, text):
     state = json.loads(text)
+    if state.pop("seal") != hashlib.sha256(json.dumps(state).encode()).hexdigest():
+        raise ValueError(folder)
     if not state["round"]:
         return {"fault": "untrained"}, None
     if which == "last":
-        about = {"round": state["round"], "digest": "sha256:" + state["sha256"]["model.safetensors"]}
-        return checked(about, folder / "model.safetensors")
-    if best := state["state"]["board"].get("best"):
-        return checked(best, root / "best" / pathlib.Path(best["path"]).name)
-    return {"fault": "no best"}, None
+        digest, path = "sha256:" + state["sha256"]["model.safetensors"], str(folder / "model.safetensors")
+        return checked({"round": state["round"], "digest": digest, "path": path})
+    best = state["state"]["board"].get("best")
+    return checked(best) if best else ({"fault": "no best"}, None)
 def states():
-    for folder in sorted(root.glob("checkpoints/checkpoint-*"), key=lambda path: -int(path.name.split("-")[1])):
-        try:
-            yield folder, (folder / "state.json").read_bytes()
-        except FileNotFoundError:
-            yield folder, b""
+    folders = [it for it in root.glob("checkpoints/*") if re.fullmatch("checkpoint-[0-9]{6,}", it.name)]
+    for folder in sorted(folders, key=lambda path: -int(path.name.split("-")[1])):
+        yield folder, or_none((folder / "state.json").read_bytes)
 def opened():
     if (root / "program").is_dir():
         return {"fault": "no results"}, None
+    if recorded.get("path") and (model := or_none(checked, recorded)):
+        return model
     found = list(states())
     for skipped, (folder, text) in enumerate(found):
-        try:
-            about, file = model_in(folder, text)
-            if file or not skipped:
-                return {**about, "skipped": skipped}, file
-        except (FileNotFoundError, ValueError, KeyError, TypeError):
-            if (folder, text) not in states():  # the server has gone on meanwhile
-                return opened()
+        about, file = or_none(model_in, folder, text) or (None, None)
+        if file or (about and not skipped):
+            return {**about, "skipped": skipped}, file
+        if not about and (folder, text) not in states():  # the server has gone on meanwhile
+            return opened()
     return {"fault": "damaged" if found else "untrained"}, None
 about, file = opened()
 print(json.dumps(about), flush=True)
@@ -77,7 +86,7 @@ FAULTS = {
 class Volume:
     """``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the
     final model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none.
-    ``pod``: as in `Claim`."""
+    ``pod``: as in `Claim`. ``failure``: reason and planned total of rounds, if the job has failed."""
 
     name: str
     namespace: str
@@ -90,6 +99,7 @@ class Volume:
     path: str = ""
     best: Mapping[str, Any] = field(default_factory=dict)
     pod: Mapping[str, Any] = field(default_factory=dict)
+    failure: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def has_final_model(self) -> bool:
@@ -119,14 +129,16 @@ def _volume(item: dict[str, Any]) -> Volume:
         path=model.get("path", ""),
         best=model.get("best") or {},
         pod=json.loads(notes.get(names.READER) or "{}"),
+        failure=json.loads(notes.get(names.FAILURE) or "{}"),
     )
 
 
 async def fetch(kube: Kube, volume: Volume, out: Path, image: str, *, best: bool) -> tuple[int, str]:
     """Copies the last or the best model to ``out``, as a whole and with the right digest, or not at all. Returns its
     round and digest. Raises CliError or ApiError."""
-    command = ["python3", "-c", PRINT_MODEL, f"{ROOT}/job", "best" if best else "last"]
-    recorded = volume.best.get("digest") if best else volume.digest
+    model = dict(volume.best) if best else {"round": volume.round, "digest": volume.digest, "path": volume.path}
+    command = ["python3", "-c", PRINT_MODEL, f"{ROOT}/job", "best" if best else "last", json.dumps(model)]
+    recorded = model.get("digest")
     try:
         with writing(out) as file:
             async with volume_reader.output(kube, await claim(kube, volume, image), command) as blocks:
@@ -140,8 +152,9 @@ async def fetch(kube: Kube, volume: Volume, out: Path, image: str, *, best: bool
                 raise CliError(f"{volume.name}: the copy does not have the digest {about['digest']}; try again")
     except OSError as error:
         raise CliError(f"--output {out}: cannot be written: {error.strerror}") from None
-    if about["skipped"]:
-        click.echo(f"{volume.job}: the newest checkpoint is damaged, so the one before it was read", err=True)
+    if about.get("skipped"):
+        damaged = "the newest checkpoint or its best model" if best else "the newest checkpoint"
+        click.echo(f"{volume.job}: {damaged} is damaged, so the checkpoint before it was read", err=True)
     return about["round"], digest
 
 

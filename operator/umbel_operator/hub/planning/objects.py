@@ -83,10 +83,12 @@ def _for_readers(server_pod: Object) -> Mapping[str, str]:
 def _on_the_volume(view: JobView) -> Mapping[str, str]:
     """Returns the annotations from which `umbel model` finds the final model. They are written before the job's status
     says Complete, because the job may be deleted at any time from then on. If the server has not reported its final
-    model, they say only that there is one."""
+    model, they say only that there is one. Of a failed job they say why it failed."""
     outcome, model = view.stage.outcome, view.model
-    if outcome is None or outcome.type != "Complete":
+    if outcome is None:
         return {}
+    if outcome.type == "Failed":
+        return {names.FAILURE: json.dumps({"reason": outcome.reason, "total": view.job.spec.rounds.total})}
     finished = {names.FINISHED: timestamp(outcome.at)}
     if not model:
         return finished

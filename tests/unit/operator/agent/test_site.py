@@ -229,3 +229,6 @@ def test_the_charts_values_are_read_as_the_site_file_in_them(tmp_path: Path) -> 
     (tmp_path / "values.yaml").write_text(yaml.safe_dump({"site": yaml.safe_load(WHOLE), "fixedUser": True}))
     (tmp_path / "site.yaml").write_text(WHOLE)
     assert site.load(tmp_path / "values.yaml") == site.load(tmp_path / "site.yaml")
+    (tmp_path / "values.yaml").write_text("site: {silo: '', datasets: {}}")
+    with pytest.raises(site.SiteError, match=r"site\.silo: is missing; add the silo's name"):
+        site.load(tmp_path / "values.yaml")
