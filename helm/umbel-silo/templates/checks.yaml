@@ -24,6 +24,9 @@
 {{- end }}
 {{- with .Values.site.policy }}
 {{- $policy := . }}
+{{- if and (eq (.approval | default "Manual") "Manual") (hasKey . "requireDigest") (not .requireDigest) }}
+{{- fail "site.policy has requireDigest false under approval Manual: a tag may be another image than the one approved; leave it out, or write approval Auto" }}
+{{- end }}
 {{- range list "clients" "namespaces" "jobs" }}
 {{- if and (eq ($policy.approval | default "Manual") "Auto") (not (hasKey $policy .)) }}
 {{- fail (printf "site.policy has approval Auto and no %s: write out what runs unasked, ['*'] for everything" .) }}
