@@ -12,6 +12,8 @@ from umbel.client.session import Timing
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds.members import membership
 from umbel.runner import restarts as of_a_run
+from umbel.runner.supervisor import SLOW_START_SECONDS
+from umbel.server.initial_model import INITIAL_SECONDS
 from umbel.server.storage.state_saver import SAVE_PAUSES
 from umbel.wire import pki
 from umbel.wire.grpc import keepalive as grpc_keepalive
@@ -104,6 +106,7 @@ TIMES = {
         s(FROZEN["initialDelaySeconds"]),
         s(FROZEN["periodSeconds"] * FROZEN["failureThreshold"]),
     ],
+    "A job's server: The client's `initial` never returns.": [s(INITIAL_SECONDS), s(SLOW_START_SECONDS)],
     "A job's server: It answers, but its round does not move, as when a strategy never returns.": [
         s(job_stage.SILENT_SECONDS),
         s(job_stage.SILENT_SECONDS),

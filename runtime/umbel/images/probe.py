@@ -62,6 +62,7 @@ def main(app: str) -> int:
         model = Path(scratch, "initial.safetensors")
         command = [sys.executable, "-m", "umbel.client.initial", *words, f"--out={model}"]
         environment = {**os.environ, "HOME": scratch, "OMP_NUM_THREADS": "1"}  # a pod's home is empty
+        print("calling `initial`", file=sys.stderr)
         code = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, env=environment)
         if code == 0:
             print(json.dumps(measure(model)))

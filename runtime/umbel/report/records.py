@@ -111,7 +111,7 @@ def parse_all(text: str, name: str) -> list[Record]:
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             if number == len(lines):
                 break
-            raise CliError(f"{name}, line {number}: is not the record of a round") from error
+            raise CliError(f"{name}, line {number}: is not the record of a round; remove that line") from error
         found[record.round, record.attempt] = record
     return [found[key] for key in sorted(found)]
 

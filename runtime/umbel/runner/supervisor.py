@@ -34,6 +34,7 @@ START_POLL_SECONDS = 0.02  # until the server listens, because the clients are s
 STORE_SECONDS = 30.0  # for the clients to store the final model after the server has ended
 STOP_SECONDS = 15.0  # between TERM and KILL
 OVERDUE_SECONDS = 120.0  # after the job's deadline, for the server to store the round that it is closing
+SLOW_START_SECONDS = 60.0  # after which a message says what the run waits for
 SERVER_DONE = frozenset({exit_codes.DONE, exit_codes.FAILED})
 CLIENT_DONE = frozenset({exit_codes.DONE})
 TERMINAL = ("Complete", "Failed")  # phases
@@ -101,7 +102,7 @@ class Supervisor:
         self._run.endpoints.unlink(missing_ok=True)
         due = self._identities.issue()
         self._list_awaited()
-        watchers = [asyncio.create_task(self._poll()), asyncio.create_task(self._renew(due))]
+        watchers = [asyncio.create_task(it) for it in (self._poll(), self._renew(due), self._note_slow_start())]
         server = asyncio.create_task(self._keep_server())
         clients = [asyncio.create_task(self._keep_client(name)) for name in self._silos]
         try:
@@ -223,6 +224,12 @@ class Supervisor:
                 await asyncio.sleep(POLL_SECONDS if admin else START_POLL_SECONDS)
         finally:
             await reader.close()
+
+    async def _note_slow_start(self) -> None:
+        await asyncio.sleep(SLOW_START_SECONDS)
+        if not self._ready.is_set():
+            see = processes.see(self._run.server_log)
+            self._presenter.note(f"the server still waits for the client's `initial`, or reads its model{see}")
 
     def _end_without_enough_examples(self, status: Status) -> None:
         """End the job if all silos are connected and have too few examples for a round, since waiting does not help.

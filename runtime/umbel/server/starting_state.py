@@ -42,9 +42,11 @@ async def starting_state(
     Raises InitialModelError, LayoutError, CheckpointError or ModelUriError, each with one line for the user.
     """
     loaded = store.load()
+    skipped = loaded.skipped if loaded else ()
     if loaded is None and job.spec.continue_from is not None:
         earlier = earlier_job.last_checkpoint(job)
         earlier_job.take_over(job, (await _initial_state(job, store, paths, folders)).down, *earlier, store)
+        skipped = earlier[0].skipped
         del earlier  # so that the model is not in memory twice
         loaded = store.load()
     if loaded is not None:
@@ -57,7 +59,7 @@ async def starting_state(
             loaded.info,
             loaded.strategy_state,
             loaded.state,
-            loaded.skipped,
+            skipped,
         )
     return await _initial_state(job, store, paths, folders)
 

@@ -237,3 +237,14 @@ async def test_a_server_that_outlives_the_deadline_is_ended(run: RunDirectory, m
     result = await stage.supervisor(deadline=0.01).run()
     assert (result.outcome, result.reason.partition(":")[0]) == ("Failed", "DeadlineExceeded")
     assert all(process.returncode is not None for process in stage.processes)
+
+
+async def test_a_run_says_what_it_waits_for_if_the_server_is_slow_to_start(
+    run: RunDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(supervisor, "SLOW_START_SECONDS", 0.0)
+    stage, notes = Stage(run, monkeypatch, server="", client=WAIT), []
+    stage.server, watching = WAIT, stage.supervisor()
+    monkeypatch.setattr(Quiet, "note", lambda _, text: (notes.append(text), watching.interrupt()))
+    assert (await watching.run()).outcome == "Stopped"
+    assert "waits for the client's `initial`" in notes[0]

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 from pathlib import Path
 
 import numpy as np
+import pytest
 
 import umbel
 from umbel.rounds.saved_state import SavedState
@@ -21,3 +23,19 @@ def test_early_stopping_begins_anew_since_it_may_watch_another_metric(tmp_path: 
     earlier.save(3, layout.empty(), layout, {}, {"engine": saved.to_json()})
     earlier_job.take_over(umbel.Job("client:app").manifest, layout, earlier.load(), tmp_path / "earlier", own)
     assert SavedState.from_json(own.load().state["engine"]) == SavedState(committed=3)
+
+
+@pytest.mark.parametrize("content", [b"best", b"damaged", None])
+def test_only_an_intact_best_model_is_taken_over(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], content: bytes | None
+) -> None:
+    layout, file = Layout.of({"w": np.zeros(1)}, ()), tmp_path / "earlier/best/model-000002.safetensors"
+    earlier, own = (CheckpointStore(tmp_path / name / "checkpoints", name, 1) for name in ("earlier", "own"))
+    best = {"path": f"/state/best/{file.name}", "digest": f"sha256:{hashlib.sha256(b'best').hexdigest()}"}
+    earlier.save(3, layout.empty(), layout, {}, {"engine": SavedState(committed=3).to_json(), "board": {"best": best}})
+    file.parent.mkdir()
+    if content:
+        file.write_bytes(content)
+    earlier_job.take_over(umbel.Job("client:app").manifest, layout, earlier.load(), tmp_path / "earlier", own)
+    assert own.load().state["board"]["best"] == (best if content == b"best" else {})
+    assert ("the best model is damaged" in capsys.readouterr().err) == (content != b"best")

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shutil
 import sys
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from umbel import files
 from umbel.continuing import EarlierJob
 from umbel.job import FederatedJob
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import Stopping
+from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, Loaded
 from umbel.tensors.layout import Layout
 
@@ -45,7 +48,15 @@ def take_over(job: FederatedJob, layout: Layout, loaded: Loaded, earlier: Path, 
     saved = replace(SavedState.from_json(loaded.state["engine"]), edits={}, stopping=Stopping())
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json()}
+    if (best := state.get("board", {}).get("best")) and not _is_intact(own / "best", best):
+        print("umbel: spec.continueFrom: the best model is damaged, so a new one is chosen", file=sys.stderr)
+        state["board"] = {**state["board"], "best": {}}
     store.save(loaded.info.round, loaded.model, loaded.layout, loaded.strategy_state, state)
+
+
+def _is_intact(folder: Path, best: Mapping[str, Any]) -> bool:
+    path = folder / Path(best["path"]).name
+    return path.is_file() and best["digest"] == f"sha256:{tensors.digest_of(path)}"
 
 
 def _difference(earlier: Layout, own: Layout) -> str:
