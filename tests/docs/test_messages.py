@@ -25,7 +25,7 @@ SEGMENT = r"(?:\.\w+|\.\{\}|\[[\w{}]*\])"
 STYLES = ROOT / "runtime/umbel/report"  # CSS variables look like options
 # Of builders, sbatch, systemctl, journalctl and kubectl.
 FOREIGN_OPTIONS = {"--platform", "--cpus-per-task", "--mem", "--user", "--now", "--unit", "--replicas"}
-NO_FIELDS = {"silo.fit", "state.json"}
+NO_FIELDS = {"silo.fit"}
 
 
 def texts(node: ast.AST) -> Iterator[str]:
@@ -42,7 +42,8 @@ def texts(node: ast.AST) -> Iterator[str]:
 @functools.cache
 def messages() -> list[tuple[str, str]]:
     files = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if STYLES not in path.parents)
-    return [(path.name, text) for path in files for text in texts(ast.parse(path.read_text("utf-8"))) if " " in text]
+    found = ((path.name, text) for path in files for text in texts(ast.parse(path.read_text("utf-8"))))
+    return [(file, text) for file, text in found if " " in text and not text.startswith("\nimport ")]  # no programs
 
 
 def children(command: click.Command) -> dict[str, click.Command]:

@@ -93,6 +93,18 @@ def warnings(seen: HubState) -> Iterator[str]:
         for item in seen.jobs
         for found in _troubles((item.get("status") or {}).get("conditions"))
     )
+    yield from _listed(
+        f"job {item['metadata']['namespace']}/{item['metadata']['name']}: is past its deadline, and has not ended"
+        for item in seen.jobs
+        if _is_overdue(item, seen.now)
+    )
+
+
+def _is_overdue(job: Object, now: float) -> bool:
+    started, limit = (job.get("status") or {}).get("startTime"), (job.get("spec") or {}).get("activeDeadlineSeconds")
+    if not started or not limit or job_state(job) in ("Complete", "Failed", "Suspended"):
+        return False
+    return bool(now > seconds(started) + limit)
 
 
 def job_state(job: Object) -> str:

@@ -79,7 +79,15 @@ class Api:
             del self.objects[key]
         return copy.deepcopy(merged)
 
-    async def delete(self, kind: Kind, name: str, namespace: str | None = None, *, uid: str | None = None) -> bool:
+    async def delete(
+        self,
+        kind: Kind,
+        name: str,
+        namespace: str | None = None,
+        *,
+        uid: str | None = None,
+        grace_seconds: int | None = None,
+    ) -> bool:
         key = self._key(kind, name, namespace)
         self.calls.append(f"delete {kind.kind}/{name}")
         found = self.objects.get(key)

@@ -156,16 +156,20 @@ async def test_only_checkpoints_that_a_server_would_load_are_read(api: Any, moun
     assert found == (6, digest(older.read_bytes()))
 
 
-async def test_the_volume_of_a_deleted_job_says_that_it_failed(api: Any, mounted: Path) -> None:
+async def test_the_volume_of_a_deleted_job_says_that_it_failed(
+    api: Any, mounted: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     world = started(rounds={"total": 9})
     world.serve("Failed", rounds=2, reason="Diverged")
     world.settle()
     volume = next(volumes._volume(obj) for obj in world.objects.values() if obj["kind"] == "PersistentVolumeClaim")
-    assert "Failed" in model._row(volume)
+    assert model._row(volume)[3:5] == [2, "Failed"]
     (mounted / "job").mkdir()
-    (mounted / "job/history.jsonl").write_text('{"round": 2, "outcome": "Committed"}\n')
+    (mounted / "job/history.jsonl").write_text('damaged\n{"round": 2, "outcome": "Committed"}\n')
     made = await job_report.read_report(api, volume, None, "", Energy())
     assert (made.outcome, made.reason, made.total) == ("Failed", "Diverged", 9)
+    assert [record.round for record in made.records] == [2]
+    assert "lacks the damaged lines of job/history.jsonl: 1" in capsys.readouterr().err
 
 
 async def test_a_volume_that_is_mounted_is_not_called_removed(api: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -309,6 +313,8 @@ async def test_two_deleted_jobs_of_one_name_are_told_apart_by_uid(api: Any) -> N
     api.put("PersistentVolumeClaim", "digits-model-failed", "default", labels=labels)
     with pytest.raises(CliError, match="several jobs had that name"):
         await finished(api)
+    with pytest.raises(CliError, match=r"no volume has the uid ff; .*0f3c2a9e \(created .*, Complete\)"):
+        await model.volume_of(api, "default", "digits", "ff")
     assert (await model.volume_of(api, "default", "digits", "77")).name == "digits-model-failed"
 
 
@@ -363,6 +369,29 @@ def test_a_model_is_removed_once_its_job_has_ended(
     done = CliRunner().invoke(model.rm, ["digits", "-n", "default"])
     assert (api.names("PersistentVolumeClaim") == []) == removed
     assert removed or str(done.exception) == "digits: has not ended; delete it first, or wait"
+
+
+def test_a_model_is_not_removed_before_a_continuing_job_has_a_round(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A reading pod that was left behind would hold the volume for ever."""
+    monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(api)))
+    left = volume_reader._pod(volume_reader.Claim("digits-model", "default", "image"), "umbel-model-1")
+    api.put("Pod", "umbel-model-1", "default", labels=left["metadata"]["labels"], spec=left["spec"])
+    api.put("Pod", "theirs", "default", spec=left["spec"])
+    for number, volumes_left in ((0, ["digits-model"]), (8, [])):
+        status = {"continues": {"name": "digits", "uid": UID}, "round": {"number": number}}
+        api.put("FederatedJob", "more", "default", status=status)
+        done = CliRunner().invoke(model.rm, ["digits", "-n", "default"])
+        assert api.names("PersistentVolumeClaim") == volumes_left
+        assert number or "job more continues it" in str(done.exception)
+    assert api.names("Pod") == ["theirs"]
+
+
+async def test_a_volume_that_is_being_removed_is_not_waited_for(api: Any) -> None:
+    api.one("PersistentVolumeClaim", "digits-model")["metadata"]["deletionTimestamp"] = "2027-01-15T08:00:00Z"
+    volume = await finished(api)
+    assert "being removed" in str(model._row(volume))
+    with pytest.raises(CliError, match="is being removed"):
+        await volumes.read_files(api, volume, "image", "log")
 
 
 # ---- the pod that reads the volume

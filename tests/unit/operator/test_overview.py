@@ -10,6 +10,7 @@ import pytest
 from umbel.wire import pki
 from umbel_operator.cli import overview
 from umbel_operator.cli.overview import HubState
+from umbel_operator.conditions import timestamp
 from umbel_operator.hub.ca import rotation
 
 NOW = 1_800_000_000.0
@@ -60,6 +61,16 @@ def test_no_second_rotation_is_advised_for_a_ca_that_expires() -> None:
     late = pki.expiry(KEYS.bundle) - 3 * DAY
     assert "`umbel hub ca rotate`" in said(now=late)
     assert ": its rotation is under way" in said(now=late, keys=rotation.started(KEYS, DAY, late))
+
+
+@pytest.mark.parametrize(
+    ("state", "age", "warned"),
+    [("Progressing", 99, False), ("Progressing", 101, True), ("Complete", 101, False)],
+)
+def test_a_job_past_its_deadline(state: str, age: int, warned: bool) -> None:
+    job = {**item("late", condition(state, "True", "Training")), "spec": {"activeDeadlineSeconds": 100}}
+    job["status"]["startTime"] = timestamp(NOW - age)
+    assert ("job default/late: is past its deadline" in said(jobs=[job])) == warned
 
 
 def test_a_new_hub() -> None:

@@ -58,7 +58,8 @@ class ApprovalQueue:
         """Records the decision about a client, and keeps its request up to date."""
         request = request_of(client)
         self._audit.decided(request, decision, self.answers.get(client.name))
-        if decision.reason not in TO_BE_ASKED and client.name not in self.answers:
+        asked = decision.reason in TO_BE_ASKED and client.desired != "Finished"
+        if not asked and client.name not in self.answers:
             self._withdraw(client.name)
         elif self._requests.get(client.name) != request:
             self._requests[client.name] = request

@@ -121,9 +121,10 @@ class ClientState:
     def _one(self, by_uid: Mapping[str, T], where: str) -> T:
         found = sorted(uid for uid in by_uid if uid.startswith(self.uid))
         if not found:
-            raise CliError(
-                f"{self.job}: no state of this job in {where}; a deleted job leaves one only with retainState"
+            remedy = (
+                "give the agent's --site, --backend and --namespace; a deleted job leaves one only with retainState"
             )
+            raise CliError(f"{self.job}: no state of this job in {where}; {remedy}")
         if len(found) > 1:
             listed = ", ".join(uid[:8] for uid in found)
             raise CliError(f"{self.job}: several jobs had that name: {listed}; name one with --uid")

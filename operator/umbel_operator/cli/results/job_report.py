@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import click
+
 from umbel.energy.settings import Energy
 from umbel.job import FederatedJob, parse, resolve
 from umbel.report import records
@@ -22,11 +24,21 @@ async def read_report(kube: Kube, volume: Volume, live: Object | None, image: st
     """``live``: the FederatedJob; None if it was deleted. Then the report has no settings."""
     outcome, reason = _outcome(volume, live)
     text = (await read_files(kube, volume, image, HISTORY)).decode()
-    rounds = records.parse_all(text, f"{volume.name}: {HISTORY}")
+    rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
     job = await _manifest(kube, volume) if live else None
     last = max((it.round for it in rounds if it.committed), default=0)
-    total = job.spec.rounds.total if job else volume.failure.get("total", last)
+    total = job.spec.rounds.total if job else volume.total or last
     return Report(volume.job, outcome, reason, total, dict(settings(job)) if job else {}, rounds, energy)
+
+
+def _intact(history: str, volume: Volume) -> str:
+    """Leaves out damaged lines, with a notice: nobody can repair a file on the volume easily. The last line may be
+    written right now."""
+    lines = history.splitlines()
+    damaged = [number for number, line in enumerate(lines, 1) if not records.parse_all(line, HISTORY)]
+    if told := [str(number) for number in damaged if number < len(lines)]:
+        click.echo(f"{volume.name}: the report lacks the damaged lines of {HISTORY}: {', '.join(told)}", err=True)
+    return "\n".join(line for number, line in enumerate(lines, 1) if number not in damaged)
 
 
 def _outcome(volume: Volume, live: Object | None) -> tuple[str, str]:

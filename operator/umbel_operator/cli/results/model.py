@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
@@ -16,12 +18,14 @@ from umbel.report.page import render
 from umbel_operator import names
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.output import is_special
-from umbel_operator.cli.results import job_report, job_results, volumes
+from umbel_operator.cli.results import job_report, job_results, volume_reader, volumes
 from umbel_operator.cli.results.volume_reader import LOOK_SECONDS
 from umbel_operator.cli.table import show
 from umbel_operator.conditions import find, is_true
-from umbel_operator.kube import FEDERATED_JOB, PVC, Kube, Object
+from umbel_operator.hub.planning import earlier_job
+from umbel_operator.kube import FEDERATED_JOB, PVC, ApiError, Kube, Object
 
+T = TypeVar("T")
 REMOVE_SECONDS = 5.0
 RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and then needs time to end
 
@@ -46,7 +50,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
         return await volumes.find(kube, None if all_namespaces else namespace or kube.access.namespace)
 
     found = with_hub(kubeconfig, context, work)
-    head = ["NAMESPACE", "JOB", "UID", "ROUND", "FINISHED", "DIGEST", "VOLUME"]
+    head = ["NAMESPACE", "JOB", "UID", "ROUND", "FINISHED", "DIGEST", "VOLUME", "CREATED"]
     rows = [_row(volume) for volume in found]
     show([head, *rows])
 
@@ -98,8 +102,9 @@ def report(
 
 
 def _row(v: volumes.Volume) -> list[object]:
-    finished = "Failed" if v.failure else v.finished
-    return [v.namespace, v.job, v.uid[:8], *(_or_dash(x) for x in (v.round, finished, v.digest[:19])), v.name]
+    model = (v.failure.get("round", v.round), "Failed" if v.failure else v.finished, v.digest[:19])
+    created = f"{v.created}, being removed" if v.removing else v.created
+    return [v.namespace, v.job, v.uid[:8], *map(_or_dash, model), v.name, _or_dash(created)]
 
 
 def _or_dash(value: object) -> object:
@@ -217,19 +222,45 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
     async def work(kube: Kube) -> str:
         found = await volume_of(kube, namespace or kube.access.namespace, job, uid)
         live = await job_of(kube, found)
-        if live is not None and not any(is_true(_conditions(live), end) for end in ("Complete", "Failed")):
+        if live is not None and not _has_ended(live):
             raise CliError(f"{job}: has not ended; delete it first, or wait")
+        for other in await _unless_forbidden(kube.list(FEDERATED_JOB, found.namespace)):
+            if _still_needs(other, found):
+                words = f"job {other['metadata']['name']} continues it and has no round yet; wait, or delete that job"
+                raise CliError(f"{job}: {words}")
         return f"{found.name}: {await _remove(kube, found)}"
 
     click.echo(with_hub(kubeconfig, context, work))
 
 
+def _still_needs(job: Object, volume: volumes.Volume) -> bool:
+    status = job.get("status") or {}
+    earlier = earlier_job.recorded(job)
+    continues = earlier["uid"] == volume.uid if earlier else (job.get("spec") or {}).get("continueFrom") == volume.job
+    return continues and not _has_ended(job) and not (status.get("round") or {}).get("number")
+
+
+def _has_ended(job: Object) -> bool:
+    return any(is_true(_conditions(job), end) for end in ("Complete", "Failed"))
+
+
+async def _unless_forbidden(listing: Awaitable[list[T]]) -> list[T]:
+    """Removing a volume needs no permission for other objects."""
+    try:
+        return await listing
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return []
+
+
 async def _remove(kube: Kube, volume: volumes.Volume) -> str:
     await kube.delete(PVC, volume.name, volume.namespace)
+    holders = await _unless_forbidden(volume_reader.release(kube, volume.name, volume.namespace))
     end = time.monotonic() + REMOVE_SECONDS
     while await kube.get(PVC, volume.name, volume.namespace) is not None:
         if time.monotonic() >= end:
-            return "is removed as soon as no pod has it mounted"
+            return "is removed as soon as no pod has it mounted" + (f"; now: {', '.join(holders)}" if holders else "")
         await asyncio.sleep(LOOK_SECONDS)
     return "removed"
 
@@ -243,7 +274,9 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
     found = [volume for volume in every if volume.uid.startswith(wanted)]
     if not found and live is not None:
         others = f"; those of earlier jobs of that name: {_listed(every)}, with --uid" if every else ""
-        raise CliError(f"{job}: has no model volume (yet){others}")
+        raise CliError(f"{job}: has no model volume{'' if _has_ended(live) else ' yet'}{others}")
+    if not found and every:
+        raise CliError(f"{job}: no volume has the uid {uid}; there are {_listed(every)}")
     if not found:
         raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model ls -A` lists all")
     if len(found) > 1:
@@ -252,4 +285,7 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
 
 
 def _listed(found: list[volumes.Volume]) -> str:
-    return ", ".join(f"{volume.uid[:8]} ({volume.finished or 'not finished'})" for volume in found)
+    def outcome(volume: volumes.Volume) -> str:
+        return "Failed" if volume.failure else "Complete" if volume.has_final_model else "not ended"
+
+    return ", ".join(f"{volume.uid[:8]} (created {volume.created}, {outcome(volume)})" for volume in found)

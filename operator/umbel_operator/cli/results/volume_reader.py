@@ -21,6 +21,7 @@ from umbel_operator.kube import POD, ApiError, Kube, Object
 ROOT = "/state"  # where servers, clients and the reading pod mount the volume
 INHERITED = ("imagePullSecrets", "nodeSelector", "tolerations", "runtimeClassName", "nodeName")
 START_SECONDS = 120.0
+POD_PREFIX = "umbel-model-"
 READER = "reader"  # the container's name; a cluster may add containers of its own to every pod
 IDLE_SECONDS = 600  # the reading pod ends after this time, in case its command was killed
 # Every command that reads from the pod is a process in its container.
@@ -46,6 +47,7 @@ class Claim:
     pod: Mapping[str, Any] = field(default_factory=dict)
     user: Object | None = None
     labels: Mapping[str, str] = field(default_factory=dict)
+    removing: bool = False
 
 
 @contextlib.asynccontextmanager
@@ -89,6 +91,21 @@ def printing(*paths: str) -> list[str]:
     return ["sh", "-ec", 'for f; do [ ! -e "$f" ] || cat "$f"; done', "sh", *(f"{ROOT}/{path}" for path in paths)]
 
 
+async def release(kube: Kube, claim: str, namespace: str) -> list[str]:
+    """Deletes the reading pods that killed commands have left with the claim. Returns the other pods that hold it."""
+    holders = []
+    for pod in await kube.list(POD, namespace):
+        meta = pod["metadata"]
+        if not _mounts(pod, claim):
+            continue
+        own = meta["name"].startswith(POD_PREFIX) and (meta.get("labels") or {}).get(names.MANAGED_BY) == "umbel"
+        if own and pod["spec"]["containers"][0]["name"] == READER:
+            await kube.delete(POD, meta["name"], namespace, grace_seconds=0)
+        else:
+            holders.append(meta["name"])
+    return holders
+
+
 def _mounts(pod: Object, claim: str) -> bool:
     claims = (volume.get("persistentVolumeClaim") or {} for volume in pod["spec"].get("volumes") or ())
     return "deletionTimestamp" not in pod["metadata"] and any(each.get("claimName") == claim for each in claims)
@@ -103,9 +120,11 @@ def _running_container(pod: Object) -> str:
 @contextlib.asynccontextmanager
 async def _reader(kube: Kube, claim: Claim) -> AsyncIterator[str]:
     """Runs a pod that has mounted the volume read-only, and deletes it afterwards."""
+    if claim.removing:
+        raise CliError(f"{claim.name}: is being removed, so no further pod can read it")
     if not claim.image:
         raise CliError(f"{claim.name}: the job's image is not known any more; name Umbel's client image with --image")
-    name = f"umbel-model-{secrets.token_hex(4)}"
+    name = f"{POD_PREFIX}{secrets.token_hex(4)}"
     try:
         await kube.create(_pod(claim, name))
     except ApiError as error:

@@ -86,7 +86,8 @@ FAULTS = {
 class Volume:
     """``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the
     final model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none.
-    ``pod``: as in `Claim`. ``failure``: reason and planned total of rounds, if the job has failed."""
+    ``pod``: as in `Claim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's
+    spec.rounds.total; 0 if it is not known."""
 
     name: str
     namespace: str
@@ -100,6 +101,9 @@ class Volume:
     best: Mapping[str, Any] = field(default_factory=dict)
     pod: Mapping[str, Any] = field(default_factory=dict)
     failure: Mapping[str, Any] = field(default_factory=dict)
+    total: int = 0
+    created: str = ""
+    removing: bool = False
 
     @property
     def has_final_model(self) -> bool:
@@ -110,7 +114,7 @@ async def find(kube: Kube, namespace: str | None, job: str | None = None) -> lis
     """Returns the volumes, the newest last. ``namespace``: None for all."""
     selector = f"{names.COMPONENT}=model" + (f",{names.JOB}={job}" if job else "")
     found = [_volume(item) for item in await kube.list(PVC, namespace, selector=selector)]
-    return sorted(found, key=lambda volume: (volume.namespace, volume.job, volume.finished))
+    return sorted(found, key=lambda volume: (volume.namespace, volume.job, volume.created, volume.finished))
 
 
 def _volume(item: dict[str, Any]) -> Volume:
@@ -130,6 +134,9 @@ def _volume(item: dict[str, Any]) -> Volume:
         best=model.get("best") or {},
         pod=json.loads(notes.get(names.READER) or "{}"),
         failure=json.loads(notes.get(names.FAILURE) or "{}"),
+        total=int(notes.get(names.TOTAL) or 0),
+        created=meta.get("creationTimestamp", ""),
+        removing="deletionTimestamp" in meta,
     )
 
 
@@ -178,4 +185,4 @@ async def read_files(kube: Kube, volume: Volume, image: str, *paths: str) -> byt
 
 async def claim(kube: Kube, volume: Volume, image: str) -> Claim:
     server = await kube.get(POD, f"{names.server(volume.job)}-0", volume.namespace)
-    return Claim(volume.name, volume.namespace, image, volume.pod, server)
+    return Claim(volume.name, volume.namespace, image, volume.pod, server, removing=volume.removing)

@@ -18,6 +18,7 @@ ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it doe
 DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
 SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server was silent or stuck this long
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
+SILENT_CAUSES = "check whether the job's `initial` or strategy hangs, and the network from the operator"
 APPLY_ANEW = "a failed job stays failed, so delete it and apply it anew"
 
 
@@ -79,6 +80,8 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
     limit = f"spec.activeDeadlineSeconds ({job.spec.active_deadline_seconds}) have passed"
     if server.status is not None:
         limit += f", and the server hangs in phase {server.status['phase']}; check the job's strategy and its volume"
+    elif pod.reason == reasons.STARTING:
+        limit += f", and the server runs but does not answer; {SILENT_CAUSES}"
     return JobOutcome("Failed", reasons.DEADLINE_EXCEEDED, limit, now)
 
 

@@ -65,7 +65,8 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     runs = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
     if (earlier := earlier_job.recorded(view.obj)) and earlier_job.is_mounted(view.obj, observed):
         runs = pod.with_earlier_job(runs, earlier["name"], earlier["uid"])
-    volume = server.volume(identity, job, {**_for_readers(runs["spec"]["template"]["spec"]), **_on_the_volume(view)})
+    notes = {**_for_readers(runs["spec"]["template"]["spec"]), names.TOTAL: str(job.spec.rounds.total)}
+    volume = server.volume(identity, job, {**notes, **_on_the_volume(view)})
     if not ended or key(volume) in observed.objects:  # a volume that was removed after the job's end is not made again
         yield volume
     yield unless_made_earlier(runs, pod.earlier_stateful_set(runs, job), _live(view, runs))
@@ -88,7 +89,7 @@ def _on_the_volume(view: JobView) -> Mapping[str, str]:
     if outcome is None:
         return {}
     if outcome.type == "Failed":
-        return {names.FAILURE: json.dumps({"reason": outcome.reason, "total": view.job.spec.rounds.total})}
+        return {names.FAILURE: json.dumps({"reason": outcome.reason, "round": (model or {}).get("round")})}
     finished = {names.FINISHED: timestamp(outcome.at)}
     if not model:
         return finished

@@ -13,7 +13,7 @@ from umbel.rounds.reasons import WAITING_FOR_MEMBERS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, timestamp
 from umbel_operator.hub import reasons
-from umbel_operator.hub.planning.job_stage import JobStage, foreign_objects
+from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.observed import Object, ServerAnswer
 from umbel_operator.hub.planning.plan import RecordEvent
@@ -176,7 +176,8 @@ def _server_ready(stage: JobStage, server: ServerAnswer, pod: PodState) -> Condi
     if server.status is not None:
         return Condition(type_, "True", reasons.REACHABLE, "")
     if pod.reason == reasons.STARTING and server.error:
-        return Condition(type_, "False", pod.reason, f"{pod.message}; its admin port does not answer: {server.error}")
+        words = f"its admin port does not answer: {server.error}; if this lasts, {SILENT_CAUSES}"
+        return Condition(type_, "False", pod.reason, f"{pod.message}; {words}")
     return Condition(type_, "False", pod.reason, pod.message)
 
 

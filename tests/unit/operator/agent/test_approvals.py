@@ -226,6 +226,13 @@ def test_the_data_of_inherited_state_is_shown(
     assert words in asked("pending").output.splitlines()[-1]
 
 
+def test_nobody_is_asked_about_a_job_that_has_ended() -> None:
+    approvals = ApprovalQueue(None, Audit(lambda _: None))
+    for desired in ("Running", "Finished"):
+        approvals.decided(client(desiredState=desired), Decision("ApprovalPending", ""))
+        assert (approvals.request(NAME) is not None) == (desired == "Running")
+
+
 def test_damaged_answers_are_removed_and_given_again(asked: Callable[..., Result], tmp_path: Path) -> None:
     asyncio.run(FolderStore(tmp_path / "state").write_requests(requests_text({NAME: request_of(client())})))
     answers = tmp_path / "state/approvals/answers.json"

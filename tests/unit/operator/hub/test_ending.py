@@ -172,6 +172,15 @@ def test_a_program_has_time_for_a_question_and_for_computing_in_each_attempt() -
         assert world.has("Failed") == failed
 
 
+def test_a_server_that_runs_and_never_answers_points_to_the_jobs_code() -> None:
+    world = started(activeDeadlineSeconds=100)
+    world.server = None
+    world.settle()
+    world.now = NOW + 400
+    world.settle()
+    assert "runs but does not answer; check whether the job's `initial`" in world.condition("Failed")["message"]
+
+
 def test_the_operator_ends_a_job_whose_server_is_silent_after_its_deadline() -> None:
     world = started(activeDeadlineSeconds=100)
     world.now = NOW + 50
