@@ -318,21 +318,29 @@ class Wrapper(torch.optim.Optimizer):
         self.inner = torch.optim.SGD(parameters, lr)
         super().__init__(self.inner.param_groups, {})
 
-    def step(self, *arguments, loss=None, **named):
-        if loss is not None:
-            loss.backward()
+    def step(self, *arguments, before=lambda: None, **named):
+        before()
         return self.inner.step(*arguments, **named)
 
 
-def test_the_proximal_term_is_added_if_a_wrapper_gets_the_loss():
+@pytest.mark.parametrize("to_none", [True, False])
+@pytest.mark.parametrize("inside", [0, 1, 2, 3], ids=["a copy", "backward", "zero_grad too", "also before"])
+def test_the_proximal_term_is_added_once_whatever_a_step_does_to_the_gradients(inside, to_none):
     def train(module, batches):
-        optimizer = Wrapper(module.parameters(), lr=0.1)
-        for _ in range(2):
-            optimizer.zero_grad()
-            optimizer.step(loss=module.weight.sum())
+        weight, optimizer = module.weight, Wrapper(module.parameters(), lr=0.1)
+        calls = [
+            lambda: optimizer.zero_grad(set_to_none=to_none),
+            lambda: weight.sum().backward(),
+            lambda: setattr(weight, "grad", 1.0 * weight.grad),
+        ]
+        outer, inner = (calls, calls) if inside == 3 else (calls[: 2 - inside], calls[2 - inside :])
+        for _ in range(3):
+            for call in outer:
+                call()
+            optimizer.step(before=lambda: [call() for call in inner])
 
     weight = fit(federate(train), strategy="FedProx", strategy_parameters={"mu": 2.0})
-    assert weight == pytest.approx(-0.1 - 0.1 * (1 - 0.2))
+    assert weight == pytest.approx(-0.1 * (1 + 0.8 + 0.8**2))
 
 
 @pytest.mark.parametrize("kind", [torch.optim.SGD, Subclass, Wrapper])

@@ -124,6 +124,10 @@ def examples(ctx):
 
 app = umbel.torch.federate(lambda: torch.nn.ParameterDict({{"w": torch.zeros(2).double()}}), train, evaluate, examples)
 """
+HALF_STEP = f'        module["w"].data -= {RATE / 2} * module["w"].grad\n'
+HALVED = TORCH.replace(f"(), {RATE})", f"(), {RATE / 2})")
+HALF_BEFORE = HALVED.replace("        optimizer.step()\n", f"{HALF_STEP}        optimizer.step()\n")
+HALF_AFTER = HALVED.replace("optimizer.step()\n", f"optimizer.step()\n{HALF_STEP}")
 LEFT_EARLY = f"""
 class Breaks(Quadratic):
     def fit(self, parameters, ctx):
@@ -165,9 +169,6 @@ class Own(torch.optim.SGD):
     def step(self):
         return super().step()
 """
-SECOND_HALF = f"""
-        module["w"].data -= {RATE / 2} * module["w"].grad
-"""
 TWO_OPTIMIZERS = f"""
 def train(module, batches, ctx):
     curvature, centre, _ = WHAT[ctx.silo]
@@ -202,8 +203,8 @@ def mixed_loss(alpha: list[float], own: list[float], x: float) -> Any:
 
 @pytest.mark.parametrize(
     "client",
-    [*STEPS, LEFT_EARLY, pytest.param(TORCH, marks=pytest.mark.frameworks)],
-    ids=["one by one", "together", "left early", "torch"],
+    [*STEPS, LEFT_EARLY, *(pytest.param(it, marks=pytest.mark.frameworks) for it in (TORCH, HALF_BEFORE))],
+    ids=["one by one", "together", "left early", "torch", "changed before the step"],
 )
 def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str) -> None:
     x, own, alpha, steps = 0.0, [0.0] * 4, [0.4] * 4, STEPS.get(client, [1, 5, 3, 4])
@@ -227,11 +228,7 @@ def test_apfl_adapts_after_each_step_as_in_the_paper(tmp_path: Path, client: str
         pytest.param(
             TORCH.replace("torch.optim.SGD", "Own") + OWN_OPTIMIZER, 512, "cannot see", marks=pytest.mark.frameworks
         ),
-        pytest.param(
-            TORCH.replace(f"(), {RATE})", f"(), {RATE / 2})").replace(".step()\n", f".step(){SECOND_HALF}"),
-            *(512, "cannot see"),
-            marks=pytest.mark.frameworks,
-        ),
+        pytest.param(HALF_AFTER, 512, "cannot see", marks=pytest.mark.frameworks),
         pytest.param(TORCH + TWO_OPTIMIZERS, 512, "cannot see", marks=pytest.mark.frameworks),
         ("app = Many()", 2, "at most 2 local steps"),
     ],

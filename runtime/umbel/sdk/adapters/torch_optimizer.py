@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import sys
 from collections import Counter
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 import torch
@@ -40,10 +43,15 @@ def _is_inside_a_step() -> bool:
     return above is not None and calling.f_globals.get("__name__") == "torch.optim.optimizer"
 
 
+def _is_of_torch(optimizer: torch.optim.Optimizer) -> bool:
+    return type(optimizer).step.__module__.startswith("torch.optim.")
+
+
 def _closure_in(arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Callable[..., Any] | None:
-    """Finds the closure among the arguments of a step. The signature of a wrapper does not name it."""
-    given = (named.get("closure"), *arguments[1:], *named.values())
-    return next((it for it in given if callable(it) and not isinstance(it, torch.nn.Module)), None)
+    """Finds the closure among the arguments of a step. A wrapper takes it as the first of its ``*args``."""
+    places = zip(arguments, inspect.signature(type(arguments[0]).step).parameters.values(), strict=False)
+    given = (it for it, place in places if place.name == "closure" or place.kind is place.VAR_POSITIONAL)
+    return next(filter(callable, (named.get("closure"), *given)), None)
 
 
 class OptimizerSteps:
@@ -54,7 +62,7 @@ class OptimizerSteps:
     1812.06127), or those of ``anchor``. ``correction``: what is added as it is. ``foreign``: the parameters that were
     stepped but are not the module's. ``plain_rate``: the learning rate, if the strategy assumes plain SGD.
     ``after_step``: is called after each step on the module, with whether its weights may be set then, and with False
-    if something else has changed them since.
+    at the end if something else has changed them since the last step.
     """
 
     def __init__(
@@ -76,7 +84,7 @@ class OptimizerSteps:
         trained = [p for p in self._parameters if p.requires_grad]
         self._received = {p: (anchor or {}).get(p, p).detach().clone() for p in trained} if mu else {}
         self._correction = dict(correction or {})
-        self._without_gradient: list[torch.Tensor] = []  # when the running step began
+        self._during_step = ExitStack()
         self._after_last_step: dict[torch.Tensor, torch.Tensor] = {}  # only for ``after_step``
 
     @property
@@ -86,36 +94,34 @@ class OptimizerSteps:
 
     def __enter__(self) -> OptimizerSteps:
         self._handles = [register_optimizer_step_pre_hook(self._before_step)]
-        if self._after_step is not None:
+        if self._after_step is not None or self._received or self._correction:
             self._handles.append(register_optimizer_step_post_hook(self._stepped))
         return self
 
     def __exit__(self, *_: object) -> None:
+        """A clamp or a mask after the optimiser's step is a part of the step that ``after_step`` has not seen."""
+        self._during_step.close()
         for handle in self._handles:
             handle.remove()
-        self._notice_other_changes()
+        unchanged = all(torch.equal(p, then.to(p)) for p, then in self._after_last_step.items())
+        if self._after_step is not None and not unchanged:
+            self._after_step(False)
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
+        if not _is_inside_a_step():
+            self._during_step.close()
         held = (p for group in optimizer.param_groups for p in group["params"])
         if self._after_step is not None and not self._parameters.isdisjoint(held):
-            self._after_step(type(optimizer).step.__module__.startswith("torch.optim.") and len(self._by_first) == 1)
+            self._after_step(_is_of_torch(optimizer) and len(self._by_first) == 1)
             self._after_last_step = {p: p.detach().clone() for p in self._parameters if p.requires_grad}
-
-    def _notice_other_changes(self) -> None:
-        """A clamp or a mask after the optimiser's step is a part of the step that ``after_step`` has not seen."""
-        before, self._after_last_step = self._after_last_step, {}
-        if self._after_step is not None and not all(torch.equal(p, then.to(p)) for p, then in before.items()):
-            self._after_step(False)
 
     def _before_step(self, optimizer: torch.optim.Optimizer, arguments: Any, named: Any) -> Any:
         """Called by torch before each optimiser step. If the step gets a closure, it computes the gradients within the
         step, maybe several times. Then the term is added in the closure."""
-        if _is_inside_a_step():  # the outer step may have computed the gradients itself
-            self._add_terms(self._without_gradient, getattr(optimizer, "grad_scale", None))
-            self._without_gradient = [p for p in self._without_gradient if p.grad is None]
+        if _is_inside_a_step():
             return None
-        self._notice_other_changes()
+        self._during_step.close()  # the step before may have raised
         held = [p for group in optimizer.param_groups for p in group["params"]]
         stepped = [p for p in held if p in self._parameters]
         if len(stepped) < len(held):
@@ -128,9 +134,11 @@ class OptimizerSteps:
             return None
         changed = [p for p in stepped if p in self._received or p in self._correction]
         closure = _closure_in(arguments, named) if changed else None
-        self._without_gradient = [p for p in changed if p.grad is None and closure is None]
         if closure is None:
             self._add_terms(changed, getattr(optimizer, "grad_scale", None))
+            for p in () if _is_of_torch(optimizer) else changed:
+                if p.requires_grad:
+                    self._during_step.enter_context(p.register_hook(partial(self._if_erased, p)))
             return None
 
         def with_terms(*given: Any, **by_name: Any) -> Any:
@@ -143,18 +151,26 @@ class OptimizerSteps:
             {name: with_terms if it is closure else it for name, it in named.items()},
         )
 
+    def _if_erased(self, parameter: torch.Tensor, gradient: torch.Tensor) -> torch.Tensor:
+        """Adds the terms to a gradient that a step computes itself, unless they are still in the parameter's."""
+        if parameter.grad is None or not parameter.grad.any():
+            self._add_to(gradient := gradient.clone(), parameter, None)
+        return gradient
+
     def _add_terms(self, parameters: list[torch.Tensor], scale: torch.Tensor | None) -> None:
-        """``scale``: the factor by which a fused optimiser will divide the gradients."""
         for parameter in parameters:
-            if parameter.grad is None:
-                continue
-            terms = [self._mu * self._change(parameter)] if parameter in self._received else []
-            if parameter in self._correction:
-                terms.append(self._correction[parameter].to(parameter.device))
-            for term in terms:
-                added = term if scale is None else term * scale.to(term.device)
-                sparse = parameter.grad.is_sparse  # only the rows that were used are trained, and get the term
-                parameter.grad.add_(added.sparse_mask(parameter.grad.coalesce()) if sparse else added)
+            if parameter.grad is not None:
+                self._add_to(parameter.grad, parameter, scale)
+
+    def _add_to(self, gradient: torch.Tensor, parameter: torch.Tensor, scale: torch.Tensor | None) -> None:
+        """``scale``: the factor by which a fused optimiser will divide the gradients."""
+        terms = [self._mu * self._change(parameter)] if parameter in self._received else []
+        if parameter in self._correction:
+            terms.append(self._correction[parameter].to(parameter.device))
+        for term in terms:
+            added = term if scale is None else term * scale.to(term.device)
+            sparse = gradient.is_sparse  # only the rows that were used are trained, and get the term
+            gradient.add_(added.sparse_mask(gradient.coalesce()) if sparse else added)
 
     def _change(self, parameter: torch.Tensor) -> torch.Tensor:
         """Returns w − x."""
