@@ -15,14 +15,13 @@ Parts = Sequence[str]  # of a path or a pattern
 
 HEAD_BYTES = 64 * 1024
 KEY = rb"(?:^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]|PRIVATE KEY-----(?:\s|\\r|\\n)+[\w+/]{40})"
-# Objects by their `kind`, with the field that makes them secret. They may be JSON or YAML, also inside Helm's values.
+# Objects by their `kind`, with a field that makes them secret. They may be JSON or YAML, also inside Helm's values.
 OBJECTS = {
-    "a backup of a hub": (b"HubBackup", rb"\w+"),
-    "an invitation of a silo": (b"JoinBundle", rb"\w+"),
-    "a kubeconfig": (b"Config", rb"client-key-data|token|password"),
-    "a Secret": (b"Secret", rb"data|stringData"),
+    "a backup of a hub": (b"HubBackup", b"kind"),
+    "an invitation of a silo": (b"JoinBundle", b"kind"),
+    "a kubeconfig": (b"Config", b"client-key-data|token|password"),
 }
-PROSE = (".md", ".rst", ".py")  # these may quote such an object
+MANIFESTS = (".yaml", ".yml", ".json")  # only there is a Secret more than an example, and only outside templates
 
 
 def refuse_in(containerfile: Path, program: str) -> None:
@@ -59,12 +58,13 @@ def _parts(pattern: str) -> Parts:
 
 
 def _sources(containerfile: str) -> Iterator[Parts]:
-    """A source with a variable may be the whole folder."""
+    """A variable may stand for any part of a name. At the beginning of a source, it may be the whole folder."""
     joined = re.sub(r"\\[ \t]*\n\s*", " ", re.sub(r"(?m)^\s*#.*\n", "", containerfile))
     for line in re.findall(r"(?im)^\s*(?:COPY|ADD)\s(.*)", joined):
         if "--from=" not in line:
             words = re.findall(r'[^\s",]+', line.replace('["', '"').replace('"]', '"'))[:-1]
-            yield from (_parts("." if "$" in word else word) for word in words if not word.startswith("--"))
+            named = (re.sub(r"\$(?:\{.*?\}|\w+)", "*", it) if it[0] != "$" else "." for it in words)
+            yield from map(_parts, named)
 
 
 def _context(folder: Path, rules: Sequence[tuple[bool, Parts]]) -> Iterator[Path]:
@@ -93,8 +93,16 @@ def _kind(path: Path) -> str:
     if path.is_file() and not path.is_symlink():  # the image gets a link as a link
         with contextlib.suppress(OSError), path.open("rb") as file:  # the builder reports what it cannot read
             head = file.read(HEAD_BYTES)
-    if path.suffix not in PROSE:
-        for what, (kind, field) in OBJECTS.items():
-            if re.search(rb'\bkind"?:\s*"?%b\b' % kind, head) and re.search(rb'(?<![\w-])(?:%b)"?:\s*\S' % field, head):
-                return what
+    for what, (kind, field) in OBJECTS.items():
+        if _has(head, b"kind", kind) and _has(head, field):
+            return what
+    for document in re.split(rb"(?m)^---", head) if path.suffix in MANIFESTS and b"{{" not in head else ():
+        if _has(document, b"kind", b"Secret") and _has(document, b"data|stringData"):
+            return "a Secret"
     return "a private key" if re.search(KEY, head, re.MULTILINE) else ""
+
+
+def _has(text: bytes, field: bytes, value: bytes = b"") -> bool:
+    """Whether YAML or JSON has such a field. Without a ``value``, any will do."""
+    ending = rb"[\x22']?%b\b" % value if value else rb"\S"
+    return re.search(rb'(?m)(?:^[ \t]*(?:%b)|"(?:%b)"):\s*%b' % (field, field, ending), text) is not None

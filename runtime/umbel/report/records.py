@@ -91,7 +91,7 @@ def read(path: Path) -> list[Record]:
     """Returns all rounds in a ``history.jsonl``, in order; [] if there is no such file. Raises CliError like
     `parse_all`."""
     try:
-        text = path.read_text("utf-8")
+        text = path.read_text("utf-8", "replace")
     except FileNotFoundError:
         return []
     return parse_all(text, str(path))

@@ -139,7 +139,6 @@ def test_the_image_of_a_program_is_checked_by_importing_it(
         ("apiVersion: v1\nkind: Config\nusers:\n- name: a\n  user:\n    token: abc\n", "a kubeconfig"),
         ('{"users": [{"user": {"client-key-data": "LS0t"}}], "kind": "Config"}', "a kubeconfig"),
         (f"join:\n  bundle: |\n    kind: {BUNDLE_KIND}\n    silo: a\n", "an invitation of a silo"),
-        ("apiVersion: v1\ndata:\n  tls.key: LS0t\nkind: Secret\n", "a Secret"),
         (f'{{"private_key": "-----BEGIN PRIVATE KEY-----\\n{64 * "A"}\\n"}}', "a private key"),
     ],
 )
@@ -173,6 +172,8 @@ def test_credentials_stay_out_of_the_image(
         ("COPY . /app", "[^s]*", True),
         ("COPY . /app", "**.yaml", False),
         ("COPY . /app", "!./src/left.yaml", False),
+        ("COPY requirements-${V}.txt /tmp/", "", False),
+        ("COPY s${R}c /app", "", True),
         ("COPY --chown=$UID client.py /app", "", False),
         ("COPY client.py /src", "", False),
         ("COPY --from=first . /app", "", False),
@@ -203,11 +204,14 @@ def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) 
         "README.md": "kind: Secret\ndata:\n  password: yours\n",
         "keys.py": 'HEAD = "-----BEGIN PRIVATE KEY-----\\n"',
         "issuer.yaml": "kind: ConfigMap\ndata:\n  token: none\n",
+        "template.yaml": "kind: Secret\ndata:\n  password: {{ .Values.password }}\n",
+        "two.yaml": "kind: Gateway\nrefs:\n- name: a\n  kind: Secret\n---\nkind: ConfigMap\ndata:\n  a: b\n",
         "store.yaml": "kind: SecretStore\nmetadata:\n  name: a\n",
     }
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     credentials.refuse_in(tmp_path / "Containerfile", "docker")
     (tmp_path / "README.md").rename(tmp_path / "secret.yaml")
-    with pytest.raises(CliError, match=r": secret\.yaml is a Secret, and"):
+    (tmp_path / "notes.md").write_text(f"The invitation:\n\nkind: {BUNDLE_KIND}\nsilo: a\n")
+    with pytest.raises(CliError, match=r": notes\.md is an invitation of a silo, secret\.yaml is a Secret, and"):
         credentials.refuse_in(tmp_path / "Containerfile", "docker")
