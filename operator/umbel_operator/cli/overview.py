@@ -94,7 +94,7 @@ def warnings(seen: HubState) -> Iterator[str]:
         for found in _troubles((item.get("status") or {}).get("conditions"))
     )
     yield from _listed(
-        f"job {item['metadata']['namespace']}/{item['metadata']['name']}: is past its deadline, and has not ended"
+        f"job {item['metadata']['namespace']}/{item['metadata']['name']}: started longer ago than its deadline allows"
         for item in seen.jobs
         if _is_overdue(item, seen.now)
     )

@@ -28,6 +28,7 @@ READ = (
     "metrics",
     "model",
     "output",
+    "copying",
     "privacy",
 )
 

@@ -70,7 +70,7 @@ def test_no_second_rotation_is_advised_for_a_ca_that_expires() -> None:
 def test_a_job_past_its_deadline(state: str, age: int, warned: bool) -> None:
     job = {**item("late", condition(state, "True", "Training")), "spec": {"activeDeadlineSeconds": 100}}
     job["status"]["startTime"] = timestamp(NOW - age)
-    assert ("job default/late: is past its deadline" in said(jobs=[job])) == warned
+    assert ("job default/late: started longer ago than its deadline" in said(jobs=[job])) == warned
 
 
 def test_a_new_hub() -> None:

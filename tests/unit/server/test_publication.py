@@ -77,6 +77,7 @@ def test_counts_of_the_open_round_are_not_in_the_status(stage: Stage) -> None:
     assert stage.publication.status(view()).keys() == {
         *("job", "namespace", "uid", "epoch", "phase", "reason", "message", "round", "attempt", "total"),
         *("members", "connected", "invited", "secondsToDeadline", "metrics", "history", "model", "output", "bytes"),
+        "copying",
     }
 
 
@@ -215,6 +216,7 @@ def test_a_job_is_complete_once_it_is_known_what_became_of_its_copy(tmp_path: Pa
     stage = Stage(tmp_path, output={"uri": "s3://models/it"})
     told = stage.publication.status(view("Complete"))
     assert (told["phase"], told["reason"], told["output"]) == ("Releasing", "Releasing", {})
+    assert told["copying"] is True
     assert 'phase="Complete"} 0.0' in stage.publication.exposition(view("Complete")).decode()
     assert not stage.publication.ended_was_read.is_set()
     stage.publication.output_written() if written else stage.publication.output_failed("no room")

@@ -23,7 +23,7 @@ HISTORY = "job/history.jsonl"  # below the root of the volume
 async def read_report(kube: Kube, volume: Volume, live: Object | None, image: str, energy: Energy) -> Report:
     """``live``: the FederatedJob; None if it was deleted. Then the report has no settings."""
     outcome, reason = _outcome(volume, live)
-    text = (await read_files(kube, volume, image, HISTORY)).decode()
+    text = (await read_files(kube, volume, image, HISTORY)).decode(errors="replace")
     rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
     job = await _manifest(kube, volume) if live else None
     last = max((it.round for it in rounds if it.committed), default=0)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import secrets
 import signal
+import threading
 from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -143,6 +144,9 @@ async def _reader(kube: Kube, claim: Claim) -> AsyncIterator[str]:
 @contextlib.contextmanager
 def _term_as_interrupt() -> Iterator[None]:
     """Lets SIGTERM end the command as Ctrl-C does, so that the pod is deleted."""
+    if threading.current_thread() is not threading.main_thread():  # only that one may handle signals
+        yield
+        return
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         yield

@@ -33,7 +33,8 @@ def awaited(job: FederatedJob, observed: Observed) -> str:
     if name == job.metadata.name:
         raise JobError([Fault(FIELD, "names this job itself", "give the new job another name")])
     if earlier is None:
-        return f"{FIELD}: namespace {job.metadata.namespace} has no job {name}"
+        remedy = "apply that job, or start a new one without it"
+        return f"{FIELD}: namespace {job.metadata.namespace} has no job {name}; {remedy}"
     if recorded_outcome(earlier.get("status") or {}) is None:
         return f"{FIELD}: job {name} has not ended"
     if not observed.earlier_volume:

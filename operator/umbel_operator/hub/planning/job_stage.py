@@ -98,20 +98,21 @@ def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
     which it did not run, so its count takes precedence, unless it is silent or its open round does not move."""
     if server.status is None:
         return server.silent_since + SILENT_SECONDS
-    if (timeout := _longest_phases(job).get(server.status["phase"])) is None:
+    if (timeout := _longest_standstill(job, server.status)) is None:
         return now + SILENT_SECONDS
     return server.unchanged_since + timeout + SILENT_SECONDS
 
 
-def _longest_phases(job: FederatedJob) -> dict[str, float]:
-    """Returns for how many seconds a healthy server's answer may stay the same, for the phases that have a limit."""
+def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
+    """Returns for how many seconds a healthy server's answer may stay the same. None if there is no limit."""
     spec = job.spec
+    # The upload of the final model may take any time. Older servers do not tell it from the release of a round.
+    if status["phase"] == "Releasing" and status.get("copying", spec.tracking is not None or spec.model.output.uri):
+        return None
     # A program's question and the computing after it have a timeout each.
     steps = 2 if spec.analysis is not None or spec.app.program is not None else 1
     longest = {"Training": steps * spec.rounds.timeout_seconds, "Evaluating": spec.evaluation.timeout_seconds}
-    # A job that has ended is Releasing until its model is uploaded, which may take any time.
-    uploads = spec.tracking is not None or bool(spec.model.output.uri)
-    return {**longest, "Closing": 0, **({} if uploads else {"Releasing": 0})}
+    return {**longest, "Closing": 0, "Releasing": 0}.get(status["phase"])
 
 
 def recorded_outcome(status: Object) -> JobOutcome | None:

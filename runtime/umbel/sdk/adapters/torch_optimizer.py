@@ -44,7 +44,7 @@ def _is_inside_a_step() -> bool:
 
 
 def _is_of_torch(optimizer: torch.optim.Optimizer) -> bool:
-    return type(optimizer).step.__module__.startswith("torch.optim.")
+    return str(type(optimizer).step.__module__).startswith("torch.optim.")
 
 
 def _closure_in(arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Callable[..., Any] | None:

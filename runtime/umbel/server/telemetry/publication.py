@@ -159,7 +159,7 @@ class Publication:
 
     def status(self, view: View) -> dict[str, Any]:
         """Returns the JSON of ``/status``. It does not say how many silos have answered in the open round."""
-        view = self._public_view(view)
+        copying, view = self._is_copying(view), self._public_view(view)
         if view.phase in TERMINAL:
             self.ended_was_read.set()
         left = view.seconds_left
@@ -179,6 +179,7 @@ class Publication:
             "history": list(self._shown.rounds),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,
+            "copying": copying,
             "bytes": self._shown.bytes,
             **({"privacy": self._privacy | _spent(view)} if self._privacy else {}),
         }
@@ -186,9 +187,11 @@ class Publication:
     def _public_view(self, view: View) -> View:
         """Show the job as Releasing until its model is copied, so that a reader of Complete also learns about the
         copy."""
-        copying = view.phase == "Complete" and self.output_uri and not self._output
-        copying = copying or (self.tracking and view.phase in ("Complete", "Failed"))
-        return replace(view, phase="Releasing", reason=RELEASING, message="") if copying else view
+        return replace(view, phase="Releasing", reason=RELEASING, message="") if self._is_copying(view) else view
+
+    def _is_copying(self, view: View) -> bool:
+        to_output = view.phase == "Complete" and bool(self.output_uri) and not self._output
+        return to_output or (self.tracking and view.phase in TERMINAL)
 
     def exposition(self, view: View, silos_expire: float | None = None, server_expires: float | None = None) -> bytes:
         """Returns the text of ``/metrics``.

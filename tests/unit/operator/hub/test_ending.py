@@ -148,15 +148,24 @@ def test_the_operator_ends_a_job_whose_server_hangs_after_its_deadline(phase: st
 @pytest.mark.parametrize(
     "spec", [{"model": {"output": {"uri": "s3://models/m"}}}, {"tracking": {"mlflow": "https://mlflow.example.org"}}]
 )
-def test_a_long_upload_of_the_final_model_is_not_a_hang(spec: dict[str, Any]) -> None:
+@pytest.mark.parametrize("told", [{"copying": True}, {}], ids=["said", "an older server"])
+def test_a_long_upload_of_the_final_model_is_not_a_hang(spec: dict[str, Any], told: dict[str, Any]) -> None:
     world = started(activeDeadlineSeconds=100, **spec)
-    world.serve("Releasing", rounds=2)
+    world.serve("Releasing", rounds=2, **told)
     world.now = NOW + 10_000
     world.settle()
     assert (world.has("Failed"), world.replicas) == (False, 1)
     world.serve("Complete", rounds=2)
     world.settle()
     assert world.has("Complete")
+
+
+def test_a_job_with_an_output_may_still_hang_in_the_release_of_a_round() -> None:
+    world = started(activeDeadlineSeconds=100, model={"output": {"uri": "s3://models/m"}})
+    world.serve("Releasing", rounds=2, copying=False)
+    world.now = NOW + 10_000
+    world.settle()
+    assert world.condition("Failed")["reason"] == "DeadlineExceeded"
 
 
 def test_a_program_has_time_for_a_question_and_for_computing_in_each_attempt() -> None:
