@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from click.testing import CliRunner
@@ -129,6 +129,22 @@ async def test_no_file_is_written_without_the_right_model(api: Any, mounted: Pat
     await refused("the model sha256:0 is damaged or missing", replace(volume, digest="sha256:0"))
     file.write_bytes(b"changed")
     await refused("its model is damaged; restore")
+
+
+async def test_a_copy_that_was_damaged_on_its_way_is_fetched_again(api: Any, mounted: Path) -> None:
+    file, out = (
+        disk.store(mounted / "job/checkpoints").save(1, disk.model(1), disk.LAYOUT, {}, {}).path,
+        mounted / "out",
+    )
+    volume, whole = await finished(api), subprocess.check_output
+    with (
+        patch("subprocess.check_output", lambda command: whole(command)[:-1]),
+        pytest.raises(CliError, match=r"the copy does not have the digest .*; try again"),
+    ):
+        await volumes.fetch(api, volume, out, "image", best=False)
+    assert not out.exists()
+    await volumes.fetch(api, volume, out, "image", best=False)
+    assert out.read_bytes() == file.read_bytes()
 
 
 async def test_recorded_models_need_no_intact_state(api: Any, mounted: Path) -> None:

@@ -66,7 +66,7 @@ class FileStore:
         try:
             self.path.unlink(missing_ok=True)
         except OSError as error:
-            raise JoinError(f"{self.path}: cannot be removed ({error.strerror}); name another --state-dir") from None
+            raise JoinError(f"{self.path}: cannot be removed ({error.strerror}); remove it by hand") from None
 
     def candidate(self) -> FileStore:
         return FileStore(self.path.parent, CANDIDATE)

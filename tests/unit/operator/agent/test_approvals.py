@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -240,6 +241,15 @@ def test_damaged_answers_are_removed_and_given_again(asked: Callable[..., Result
     assert "remove approvals/answers.json in the state directory" in str(asked("approve", NAME).exception)
     answers.unlink()
     assert asked("approve", NAME).output.startswith(f"approved {NAME}")
+
+
+def test_an_answer_that_loses_to_other_answers_is_repeated(asked: Callable[..., Result], tmp_path: Path) -> None:
+    asyncio.run(FolderStore(tmp_path / "state").write_requests(requests_text({NAME: request_of(client())})))
+    with patch.object(FolderStore, "write_answers", return_value=False):  # somebody else has written first
+        assert "look again and repeat it" in str(asked("approve", NAME).exception)
+    assert NAME in asked("pending").output
+    assert asked("approve", NAME).output.startswith(f"approved {NAME}")
+    assert NAME not in asked("pending").output
 
 
 def test_a_folder_that_no_agent_has_used_is_refused(tmp_path: Path, asked: Callable[..., Result]) -> None:

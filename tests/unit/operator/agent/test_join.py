@@ -83,6 +83,17 @@ async def test_only_the_owner_can_read_the_membership(tmp_path: Path) -> None:
         await store.load()
 
 
+async def test_a_key_that_cannot_be_removed_is_removed_by_hand_and_the_membership_stays(tmp_path: Path) -> None:
+    store = FileStore(tmp_path)
+    await store.save(JOINED)
+    store.candidate().path.mkdir()
+    with pytest.raises(JoinError, match=r"cannot be removed .*; remove it by hand"):
+        await store.candidate().clear()
+    store.candidate().path.rmdir()
+    await store.candidate().clear()
+    assert await store.load() == JOINED
+
+
 def test_a_bundle_survives_a_round_trip(tmp_path: Path) -> None:
     (tmp_path / "b.yaml").write_text(BUNDLE.text())
     assert joining.read_bundle(tmp_path / "b.yaml") == BUNDLE

@@ -114,3 +114,12 @@ def test_a_job_that_cannot_continue_fails_with_one_message(spec: dict[str, Any],
     world.settle()
     assert words in world.condition("Failed")["message"]
     assert not world.kinds()
+
+
+def test_an_earlier_job_with_an_invalid_spec_is_left_out() -> None:
+    world, anew = Later(), Later(continueFrom=None)
+    world.earlier["spec"] = anew.earlier["spec"] = {"app": {}}
+    world.settle()
+    anew.settle()
+    assert "job before has an invalid spec; start a new job without it" in world.condition("Failed")["message"]
+    assert anew.claims == ["digits-model-0f3c2a9e"]

@@ -230,7 +230,8 @@ def _failed(job: BatchJob) -> JobStatus:
     if job.signal:
         return JobStatus(JobPhase.ENDED, "Killed", f"the job was killed by signal {job.signal}")
     if job.exit_code:
-        return JobStatus(JobPhase.ENDED, "Failed", f"the client ended with exit code {job.exit_code}")
+        hint = "; its log says why, also if memory ran out" if job.exit_code == 1 else ""  # srun's code for that
+        return JobStatus(JobPhase.ENDED, "Failed", f"the client ended with exit code {job.exit_code}{hint}")
     return JobStatus(JobPhase.ENDED, "LaunchFailed", "the scheduler failed to run the job")
 
 
