@@ -39,6 +39,7 @@ from umbel.sdk.context import Dataset
 from umbel.server import messages as says
 from umbel.server.released_rounds import ReleasedRounds
 from umbel.server.storage import earlier_job
+from umbel.server.storage.best_model import BestModel
 from umbel.server.storage.checkpoint import CheckpointStore
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
@@ -293,7 +294,9 @@ class Deployment:
         return {**state, "board": self.board.to_json()}
 
     async def keep_best(self, record, value) -> None:
-        record.best = {"round": record.round, **value}
+        newest = self.store.load().info
+        path = BestModel(self.folder / "server/best").keep(record.round, newest.path)
+        record.best = {"round": record.round, "digest": f"sha256:{newest.digest}", "path": str(path), **value}
 
     async def publish(self, record, state) -> None:
         self.may_crash("before the release", record.round)
