@@ -23,7 +23,7 @@ from .text import ROOT, anchors
 PACKAGES = ("runtime/umbel", "operator/umbel_operator")
 SEGMENT = r"(?:\.\w+|\.\{\}|\[[\w{}]*\])"
 STYLES = ROOT / "runtime/umbel/report"  # CSS variables look like options
-# Of builders, sbatch, systemctl, journalctl and kubectl.
+# Messages also name these options of other programs: builders, sbatch, systemctl, journalctl and kubectl.
 FOREIGN_OPTIONS = {"--platform", "--cpus-per-task", "--mem", "--user", "--now", "--unit", "--replicas"}
 NO_FIELDS = {"silo.fit"}
 
@@ -85,7 +85,7 @@ def has_field(kind: Any, path: list[str]) -> bool:
 
 
 def is_field(path: str) -> bool:
-    """Of a manifest, of a site file, or of the values of a chart."""
+    """Whether a manifest, a site file or the values of a chart have a field with this path."""
     names = re.sub(r"\[.*?\]", "", path.replace("datasets.{}", "datasets.NAME")).split(".")
     return has_field(FederatedJob, names) or has_field(SiteFile, names) or any(has_value(it, names) for it in charts())
 
