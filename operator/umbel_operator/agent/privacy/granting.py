@@ -18,7 +18,7 @@ from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.policy import BUDGET_SPENT, CONTINUING_NOT_ALLOWED, STATE_LOST, TO_BE_ASKED, Decision
 from umbel_operator.agent.privacy import terms as job_terms
-from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_name
+from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, signing_key, update_grants
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.digest import digest
@@ -46,8 +46,8 @@ class Claim:
             return Decision(BUDGET_SPENT, f"{self.client.dataset} has no ledger; see `umbel agent ledger --help`")
         if self._debit in ledger.debits or ledger.has_room(budget, self._cost(ledger)):
             return None
-        then = ledger.epsilon(budget.delta, self._cost(ledger))
-        return Decision(BUDGET_SPENT, f"{self.client.dataset} would be at ε {then:.4g}, at most {budget.epsilon:g}")
+        then = rounded_up(ledger.epsilon(budget.delta, self._cost(ledger)))
+        return Decision(BUDGET_SPENT, f"{self.client.dataset} would be at ε {then}, at most {budget.epsilon:g}")
 
     def granted(self, grants: Grants, now: float) -> Grants:
         """Changes nothing if the claim is refused, or was granted before."""
@@ -68,7 +68,7 @@ class Claim:
 
     @property
     def _job(self) -> str:
-        return digest([self.client.name, self.client.job.uid])
+        return job_key(self.client.name, self.client.job.uid)
 
     @property
     def _debit(self) -> str:
@@ -77,7 +77,12 @@ class Claim:
 
     def _cost(self, ledger: Ledger) -> float:
         assert self.terms.noise is not None, "the policy refuses such a job on a data set with a budget"
-        return self.terms.noise.allowance.at(ledger.order).cost
+        return ledger.cost_of(self.terms.noise)
+
+
+def job_key(client: str, uid: str) -> str:
+    """Returns the key of a job in `Grants.states`. ``client``: the name of its FederatedClient."""
+    return digest([client, uid])
 
 
 async def grant(

@@ -7,14 +7,19 @@ chosen after the results of earlier ones.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from umbel.privacy.budget import Allowance, epsilon_at
+from umbel.privacy.budget import Allowance, epsilon_at, gaussian_epsilon
+from umbel.privacy.terms import NoiseTerms
 from umbel_operator.agent.privacy.settings import Budget
 
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget
+LEAST_EPSILON = 0.01  # the least that a job can have
+# The keys of the debit with which a ledger was opened. Umbel 0.2 stored too small a cost under the second.
+OPENING, OPENING_OF_0_2 = "opening", ""
 
 
 class Record(BaseModel):
@@ -30,21 +35,52 @@ class Debit(Record):
 
 
 class Ledger(Record):
-    """``debits``: by a key that stands for one job with one state."""
+    """What jobs have spent of one dataset's budget. ``debits``: by a key that stands for one job with one state."""
 
     order: float = Field(gt=1)
     debits: dict[str, Debit] = Field(default_factory=dict)
 
     @classmethod
     def opened(cls, budget: Budget, spent: float, now: float) -> Ledger:
-        """``spent``: the ε that earlier jobs have used."""
-        whole = Allowance.of(budget.epsilon, budget.delta)
-        cost = max(0.0, whole.cost - (budget.epsilon - spent))
-        return cls(order=whole.order, debits={"": Debit(job="(before)", cost=cost, time=now)} if spent else {})
+        """``spent``: the ε that earlier jobs have used. It is debited like one job with that ε."""
+        empty = cls(order=Allowance.of(budget.epsilon, budget.delta).order)
+        if not spent:
+            return empty
+        return empty.debited(OPENING, Debit(job="(before)", cost=empty._gaussian_cost(spent, budget.delta), time=now))
+
+    def cost_of(self, noise: NoiseTerms) -> float:
+        """Returns what a job is debited. Its client adds enough noise to stay within that cost at this order."""
+        return noise.allowance.at(self.order).cost
 
     def epsilon(self, delta: float, more: float = 0.0) -> float:
         """Returns the ε that is spent, with a cost of ``more`` added."""
-        return epsilon_at(self.order, math.fsum(debit.cost for debit in self.debits.values()) + more, delta)
+        cost = math.fsum(self._costs(delta))
+        if not more and self.debits.keys() <= {OPENING, OPENING_OF_0_2}:
+            return self._opening_epsilon(cost, delta)
+        return epsilon_at(self.order, cost + more, delta)
+
+    def history(self, delta: float) -> Iterator[tuple[Debit, float]]:
+        """Yields each debit with the ε that was spent after it."""
+        so_far = Ledger(order=self.order)
+        for key, debit in self.debits.items():
+            so_far = so_far.debited(key, debit)
+            yield debit, so_far.epsilon(delta)
+
+    def _costs(self, delta: float) -> Iterator[float]:
+        """Umbel 0.2 stored the opening ε less the conversion term, or zero if that was negative. Adding the term again
+        gives that ε, or the most that it can have been."""
+        for key, debit in self.debits.items():
+            if key == OPENING_OF_0_2:
+                yield self._gaussian_cost(epsilon_at(self.order, max(debit.cost, ROUNDING), delta), delta)
+            else:
+                yield debit.cost
+
+    def _gaussian_cost(self, epsilon: float, delta: float) -> float:
+        return Allowance.of(max(epsilon, LEAST_EPSILON), delta).at(self.order).cost
+
+    def _opening_epsilon(self, cost: float, delta: float) -> float:
+        """The inverse of `_gaussian_cost`: until a job is debited, a ledger shows the ε with which it was opened."""
+        return gaussian_epsilon(Allowance(self.order, cost).precision, delta)
 
     def has_room(self, budget: Budget, cost: float) -> bool:
         return self.epsilon(budget.delta, cost) <= budget.epsilon * (1 + ROUNDING)
@@ -68,3 +104,11 @@ class Grants(Record):
 
 def ledger_name(dataset: str, budget: Budget) -> str:
     return f"{dataset}/{budget.unit}"
+
+
+def rounded_up(epsilon: float) -> str:
+    """Returns an ε with four significant digits. What is shown as spent is never less than what is spent."""
+    if epsilon <= 0:
+        return "0"
+    step = 10 ** (math.floor(math.log10(epsilon)) - 3)
+    return f"{math.ceil(epsilon * (1 - ROUNDING) / step) * step:.4g}"

@@ -24,7 +24,9 @@ from umbel_operator.agent.approvals.answers import (
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
 from umbel_operator.agent.approvals.shown import ShownRequests
+from umbel_operator.agent.approvals.spending import spending
 from umbel_operator.agent.approvals.store import ApprovalStore, FolderStore, stores_of
+from umbel_operator.cli.at_silo.agent_privacy import read_grants
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
 
@@ -52,7 +54,7 @@ def pending(everything: bool, **where: Any) -> None:
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
     show([[*head, "MINEXAMPLES", "STANDS"], *(_row(request, answers) for request, answers in shown)])
     for request, _ in shown:
-        if lines := list(details(request, [other for other, _ in known])):
+        if lines := [*_spending(request, state), *details(request, [other for other, _ in known])]:
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     try:
         ShownRequests(state.folder).show(request for request, _ in shown)
@@ -76,6 +78,17 @@ def approve(names: tuple[str, ...], **where: Any) -> None:
 def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
     """Refuse requests, or withdraw approvals. Clients that run are stopped."""
     _answer(names, "Denied", note, AgentState.of(**where))
+
+
+def _spending(request: ApprovalRequest, state: AgentState) -> list[str]:
+    """The ledgers are read only for a dataset with a budget, and whoever approves jobs may lack permission for it."""
+    if (dataset := state.site.datasets.get(request.dataset)) is None or dataset.budget is None:
+        return []
+    try:
+        line = spending(request, state.site, read_grants(state))
+    except CliError as error:
+        line = f"What it takes from the budget of {request.dataset} is not known: {error}"
+    return [line] if line else []
 
 
 def _user() -> str:

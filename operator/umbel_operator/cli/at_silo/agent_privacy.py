@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import math
 import time
 from pathlib import Path
 from typing import Any
@@ -10,10 +11,9 @@ from typing import Any
 import click
 
 from umbel.errors import CliError
-from umbel.privacy.budget import epsilon_at
 from umbel.privacy.endorsement import fingerprint
 from umbel_operator.agent.privacy import store
-from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name
+from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.privacy.settings import Budget
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
@@ -42,6 +42,8 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
     """
     if (opened is None) != (spent is None):
         raise CliError("--open and --spent go together; write --spent 0 for a data set that no job has used")
+    if spent is not None and math.isnan(spent):
+        raise CliError("--spent nan: is not a number; write the ε that earlier jobs have spent, from 0 to 1000")
     state = AgentState.of(**where)
     budgets = {name: it.budget for name, it in state.site.datasets.items() if it.budget is not None}
     if not budgets or (opened is not None and opened not in budgets):
@@ -64,17 +66,21 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
 
 
 def _total(name: str, budget: Budget, ledger: Ledger | None) -> list[str]:
-    spent = "all: no ledger is open" if ledger is None else f"{ledger.epsilon(budget.delta):.4g}"
+    spent = "all: no ledger is open" if ledger is None else rounded_up(ledger.epsilon(budget.delta))
     return [name, budget.unit, f"{budget.delta:g}", f"{budget.epsilon:g}", spent]
 
 
 def _debits(name: str, budget: Budget, ledger: Ledger) -> list[list[str]]:
-    rows, cost = [], 0.0
-    for debit in ledger.debits.values():
-        cost += debit.cost
+    rows = []
+    for debit, spent in ledger.history(budget.delta):
         moment = datetime.datetime.fromtimestamp(debit.time, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        rows.append([name, debit.job, moment, f"{epsilon_at(ledger.order, cost, budget.delta):.4g}"])
+        rows.append([name, debit.job, moment, rounded_up(spent)])
     return rows
+
+
+def read_grants(state: AgentState) -> Grants:
+    """Raises CliError."""
+    return state.run(lambda *place: store.update_grants(_store(*place), lambda unchanged: unchanged))
 
 
 def _store(silo: str, place: Path | SiloNamespace) -> store.PrivacyStore:

@@ -1,0 +1,31 @@
+"""Tells the administrator what approving a job takes from a dataset's privacy budget. Pure."""
+
+from __future__ import annotations
+
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.privacy import terms as job_terms
+from umbel_operator.agent.privacy.granting import job_key
+from umbel_operator.agent.privacy.ledger import Grants, ledger_name, rounded_up
+from umbel_operator.agent.settings.site import SiteFile
+
+
+def spending(request: ApprovalRequest, site: SiteFile, grants: Grants) -> str:
+    """Returns the job's own ε and what the ledger makes of it; "" if the job has no noise or the dataset no budget.
+
+    The two differ, because a ledger counts at the budget's δ and at one Rényi order for all jobs.
+    """
+    dataset = site.datasets.get(request.dataset)
+    try:
+        noise = job_terms.read(request.terms).noise
+    except ValueError:
+        return ""
+    if noise is None or dataset is None or (budget := dataset.budget) is None:
+        return ""
+    own = f"The job's own epsilon is {noise.epsilon:g}, at delta {noise.delta:g}."
+    if (ledger := grants.ledgers.get(ledger_name(request.dataset, budget))) is None:
+        return f"{own} It cannot start, because {request.dataset} has no open ledger."
+    now, limit = rounded_up(ledger.epsilon(budget.delta)), f"of {budget.epsilon:g}, at delta {budget.delta:g}"
+    if job_key(request.name, request.uid) in grants.states:
+        return f"{own} It has started before, and the ledger of {request.dataset} stands at {now} {limit}."
+    then = rounded_up(ledger.epsilon(budget.delta, ledger.cost_of(noise)))
+    return f"{own} It takes the ledger of {request.dataset} from {now} to {then} {limit}."

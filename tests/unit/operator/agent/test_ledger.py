@@ -1,0 +1,80 @@
+"""A ledger never shows less than was spent, and an approval shows what a job takes from it."""
+
+from __future__ import annotations
+
+import json
+import math
+from pathlib import Path
+
+import pytest
+from unit.operator.agent.silo import client
+from unit.operator.agent.test_privacy import Silo, noisy
+
+from umbel.errors import CliError
+from umbel_operator.agent.approvals.request import request_of, requests_text
+from umbel_operator.agent.privacy.ledger import rounded_up
+from umbel_operator.agent.settings.site import load
+
+# What `umbel agent ledger --open named --spent …` of Umbel 0.2.0 stored for a budget of ε 8 at δ 1e-5.
+ORDER, STORED_COSTS = 3.85, {1: 0.0, 3: 0.0, 6: 2.7341393060645602}
+
+
+@pytest.mark.parametrize("spent", [0.01, 0.5, 3, 7.9, 8, 20])
+def test_a_ledger_shows_what_it_was_opened_with_and_has_no_room_for_a_whole_budget(
+    tmp_path: Path, spent: float
+) -> None:
+    silo = Silo(tmp_path)
+    silo.open(spent)
+    assert silo.spent() == spent
+    assert silo.run("job", noisy(8)) == "BudgetSpent"
+
+
+def test_the_opening_costs_what_a_job_of_that_epsilon_costs(tmp_path: Path) -> None:
+    opened, used = Silo(tmp_path / "opened"), Silo(tmp_path / "used")
+    opened.open(3)
+    used.open()
+    assert {used.run("first", noisy(3)), used.run("next", noisy(2)), opened.run("next", noisy(2))} == {"PolicyAllows"}
+    assert opened.spent() == used.spent()
+
+
+@pytest.mark.parametrize("spent", STORED_COSTS)
+def test_a_ledger_of_0_2_shows_at_least_what_it_was_opened_with(tmp_path: Path, spent: float) -> None:
+    silo = Silo(tmp_path)
+    debits = {"": {"job": "(before)", "cost": STORED_COSTS[spent], "time": 1.8e9}}
+    (silo.state / "privacy").mkdir()
+    stored = {"ledgers": {"named/Example": {"order": ORDER, "debits": debits}}, "states": {}}
+    (silo.state / "privacy/ledgers.json").write_text(json.dumps(stored))
+    assert spent <= silo.spent() <= max(spent, 3.4)
+    assert silo.run("whole", noisy(8)) == "BudgetSpent"
+    assert silo.run("small", noisy(1)) == "PolicyAllows"
+    assert silo.spent() > spent
+
+
+def test_what_is_spent_has_to_be_a_number(tmp_path: Path) -> None:
+    with pytest.raises(CliError, match="--spent nan: is not a number"):
+        Silo(tmp_path).open(math.nan)
+
+
+def test_epsilon_is_rounded_up() -> None:
+    assert [rounded_up(it) for it in (0, 1.00001, 0.0123401, 8 + 1e-12, 999.99)] == [
+        "0",
+        "1.001",
+        "0.01235",
+        "8",
+        "1000",
+    ]
+
+
+def test_pending_shows_the_epsilon_of_the_job_and_that_of_the_ledger(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    silo.file.write_text(silo.file.read_text().replace('"Auto"', '"Manual"').replace("false}", "true}"))
+    assert load(silo.file, "process").policy.approval == "Manual"
+    request = request_of(client(terms=noisy(4).text))
+    (silo.state / "approvals").mkdir()
+    (silo.state / "approvals/requests.json").write_text(requests_text({request.name: request}))
+    assert "named has no open ledger" in silo.command("pending")
+    silo.open(2)
+    shown = silo.command("pending")
+    assert silo.run("job", noisy(4)) == "PolicyAllows"
+    assert "The job's own epsilon is 4, at delta 1e-05." in shown
+    assert f"It takes the ledger of named from 2 to {silo.spent()} of 8, at delta 1e-05." in shown
