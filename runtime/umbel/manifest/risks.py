@@ -16,6 +16,8 @@ from umbel.manifest.traits import Trait
 
 CONDITION = "SettingsAtRisk"
 RATE_KEYS = ("learningRate", "learning_rate", "learning-rate", "lr")  # the usual names in a config
+HIGH_EPSILON, HIGH_DELTA = 10, 1e-4  # above these, differential privacy promises little
+FEW_UPDATES = 100  # with fewer in a round, noise for members drowns the model unless ε is high
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,17 @@ def risks(job: FederatedJob) -> list[Risk]:
 def ineffective(job: FederatedJob) -> list[Risk]:
     """Returns the risks of settings that do not do what they seem to. Every run shows these at its start."""
     return [risk for find in (_strategy, _trim, _compression, _keep) for risk in find(job.spec)]
+
+
+def weak_budget(epsilon: float, delta: float) -> Iterator[Risk]:
+    """Yields the risks of a budget of differential privacy that protects little. A silo's approval shows them too."""
+    if epsilon > HIGH_EPSILON:
+        fault = f"{epsilon:g} protects little: it allows an attacker to be almost certain whose data was used"
+        yield Risk("spec.privacy.differentialPrivacy.epsilon", f"{fault}; usual values are 1 to 8")
+    if delta > HIGH_DELTA:
+        fault = f"{delta:g} protects little: it allows the data of one in {1 / delta:,.0f} to be published as it is"
+        remedy = "use a value well below one over the number of protected units, such as 1e-6"
+        yield Risk("spec.privacy.differentialPrivacy.delta", f"{fault}; {remedy}")
 
 
 def _app(spec: Spec) -> Iterator[Risk]:
@@ -139,6 +152,13 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     if privacy.allow_individual_release:
         message = "true: the server may keep single updates until a round closes, and publish one unchanged"
         yield Risk("spec.privacy.allowIndividualRelease", message)
+    if (noise := privacy.differential_privacy) is None:
+        return
+    yield from weak_budget(noise.epsilon, noise.delta)
+    if noise.unit == "Member" and (updates := spec.rounds.updates or len(spec.silos)) < FEW_UPDATES:
+        fault = f"Member with {updates} updates a round: noise that hides a whole member leaves little of the model"
+        remedy = "the server also sees each update without noise; for silos use Example"
+        yield Risk("spec.privacy.differentialPrivacy.unit", f"{fault}, and {remedy}")
 
 
 def _deadline(spec: Spec) -> Iterator[Risk]:

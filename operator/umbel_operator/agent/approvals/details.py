@@ -9,12 +9,18 @@ from dataclasses import asdict
 import yaml
 from pydantic.alias_generators import to_camel
 
+from umbel.manifest.risks import weak_budget
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.privacy import terms as job_terms
 
 REVEALING = (
     "The hub gets sums over this silo's rows. Sums can still reveal single rows to it, with or without secure "
     "aggregation."
+)
+FOR_MEMBERS = (
+    "spec.privacy.differentialPrivacy.unit: Member protects little among a few silos: the hub's server gets this "
+    "silo's update without noise, and the silo cannot check that noise is added; Example protects against the hub too"
 )
 
 
@@ -34,8 +40,20 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
         return
     if terms.program:
         yield REVEALING
+    yield from (f"WARNING: {warning}" for warning in warnings(request.terms))
     said = {to_camel(name): value for name, value in asdict(terms).items() if value not in (None, "", [], {})}
     yield from yaml.safe_dump({"terms": said}, sort_keys=False, default_flow_style=None, width=118).splitlines()
+
+
+def warnings(text: str) -> list[str]:
+    """Returns a warning for each setting in a job's terms that protects little."""
+    try:
+        noise = job_terms.read(text).noise
+    except ValueError:  # the policy refuses such a job
+        return []
+    if noise is None:
+        return []
+    return [*map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]
 
 
 def _earlier_data(request: ApprovalRequest, known: Iterable[ApprovalRequest]) -> str:

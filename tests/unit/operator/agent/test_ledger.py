@@ -5,12 +5,17 @@ from __future__ import annotations
 import json
 import math
 from pathlib import Path
+from typing import Any
 
 import pytest
+from unit.manifest.manifests import resolved
 from unit.operator.agent.silo import client
-from unit.operator.agent.test_privacy import Silo, noisy
+from unit.operator.agent.test_privacy import BUDGET, Silo, noisy
 
 from umbel.errors import CliError
+from umbel.manifest.risks import risks
+from umbel.privacy.terms import JobTerms
+from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.privacy.ledger import rounded_up
 from umbel_operator.agent.settings.site import load
@@ -78,3 +83,17 @@ def test_pending_shows_the_epsilon_of_the_job_and_that_of_the_ledger(tmp_path: P
     assert silo.run("job", noisy(4)) == "PolicyAllows"
     assert "The job's own epsilon is 4, at delta 1e-05." in shown
     assert f"It takes the ledger of named from 2 to {silo.spent()} of 8, at delta 1e-05." in shown
+
+
+@pytest.mark.parametrize(
+    ("noise", "field"),
+    [({}, None), ({"epsilon": 1000}, "epsilon"), ({"delta": 0.1}, "delta"), ({"unit": "Member"}, "unit")],
+)
+def test_a_setting_that_protects_little_gets_a_warning_on_the_approval_and_in_a_dry_run(
+    noise: dict[str, Any], field: str | None
+) -> None:
+    job = resolved(spec__privacy__differentialPrivacy={**BUDGET, "clip": 1, **noise})
+    wanted = [f"spec.privacy.differentialPrivacy.{field}"] if field else []
+    assert [risk.field for risk in risks(job)] == wanted
+    lines = details(request_of(client(terms=JobTerms.of(job).text)))
+    assert [line.split(": ")[1] for line in lines if line.startswith("WARNING")] == wanted
