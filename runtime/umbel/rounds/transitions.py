@@ -14,6 +14,7 @@ from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
+from umbel.rounds.members.membership import GONE_AFTER
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -104,7 +105,9 @@ def gathering_ends_at(state: State) -> float:
     """Returns when missing members are no longer waited for."""
     if state.awaits_starters():
         return state.starting_until
-    return state.membership.wait_ends_at(state.gathering_since, state.terms.gather)
+    # A committed model is evaluated only once. So silos get the time to reconnect, however short gatherSeconds is.
+    patience = max(state.terms.gather, GONE_AFTER) if state.saved.awaiting else state.terms.gather
+    return state.membership.wait_ends_at(state.gathering_since, patience)
 
 
 def _open_round(state: State) -> bool:

@@ -221,3 +221,13 @@ def test_an_infinite_loss_is_divergence() -> None:
     for _ in range(10):
         play.whole_round(infinite=("loss",))
     assert play.reason == reasons.DIVERGED
+
+
+def test_a_restarted_server_waits_for_its_silos_to_evaluate_however_short_the_gathering() -> None:
+    play = Play(job(rounds={"total": 1, "gatherSeconds": 0}, evaluation={"everyRounds": 1}))
+    play.join_all()
+    play.updates("s0", "s1", "s2", "s3")
+    play.committed()
+    again = play.restart()
+    assert "Release" not in kinds(again.wait(5) + again.join("s0", "s1", "s2"))
+    assert len(only(again.join("s3"), do.OpenEvaluation).cohort) == 4
