@@ -20,6 +20,7 @@ from umbel.core.recorder import Recorder
 from umbel.core.round_record import RoundRecord
 from umbel.errors import described, place_of
 from umbel.job import FederatedJob
+from umbel.manifest.changes import state_settings
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -54,6 +55,7 @@ class Coordinator:
         self.receipts = Receipts(saved.get("receipts", ()))
         self.recorder = Recorder(job, model.strategy.scalars, saved, host.clock(), model.noise)
         self._job = job
+        self._settings = state_settings(job)
         self._host = host
         self._storage = storage
         self._population = population
@@ -68,6 +70,7 @@ class Coordinator:
             "engine": engine or self.engine.snapshot(),
             "pending": pending.to_json() if pending else None,
             "receipts": self.receipts.to_json(),
+            "settings": self._settings,
         }
 
     # ---- events

@@ -1,4 +1,4 @@
-"""The fields of a job that may change while it runs."""
+"""The fields of a job that may change while it runs, and those that may change when a server starts from its state."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ MUTABLE = frozenset(
         "spec.silos",
     }
 )
+_NOISE = "spec.privacy.differentialPrivacy"
 
 
 def _bounds(part: type[Part], field: str) -> tuple[int, int]:
@@ -65,6 +66,41 @@ def changed_settings(silos: Mapping[str, Mapping[str, Any]], new: FederatedJob) 
     for number, silo in enumerate(new.spec.silos):
         if silos.get(silo.name, silo.config) != silo.config:
             yield f"spec.silos[{number}].config"
+
+
+def state_settings(job: FederatedJob) -> dict[str, Any]:
+    """Returns the settings on which the stored state of server and silos depends, as JSON values by their path.
+
+    Every checkpoint holds them. The settings of differential privacy are those from which the noise was planned.
+    """
+    spec, noise = job.spec, job.spec.privacy.differential_privacy
+    settings = {
+        "spec.strategy.name": spec.strategy.name,
+        "spec.rounds.mode": spec.rounds.mode,
+        "spec.model.localParameters": sorted(set(spec.model.local_parameters)),
+        "spec.model.keep": _given(spec.model.keep),
+        _NOISE: _given(noise),
+    }
+    if noise is not None:
+        settings["spec.rounds.total"] = spec.rounds.total
+        settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds
+        settings["spec.metrics"] = sorted(it.name for it in spec.metrics if None not in (it.min, it.max))
+    return settings
+
+
+def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bool = False) -> list[str]:
+    """Returns the paths of the `state_settings` in which ``job`` differs from the ``stored`` ones.
+
+    ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
+    """
+    present = state_settings(job)
+    paths = [path for path in present if path in stored and not (continued and path == _NOISE)]
+    return [path for path in paths if present[path] != stored[path]]
+
+
+def _given(part: Part | None) -> dict[str, Any] | None:
+    """Leaves out defaults, so that a field which a later release adds is no change."""
+    return None if part is None else part.model_dump(mode="json", by_alias=True, exclude_defaults=True)
 
 
 def _dump(job: FederatedJob) -> dict[str, Any]:

@@ -6,12 +6,13 @@ import yaml
 
 from umbel import files
 from umbel.errors import CliError
-from umbel.job import parse, resolve
+from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest.notation import Dumper
 from umbel.manifest.read import document
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
+from umbel.server.storage.compatibility import check_compatible
 from umbel.server.storage.lock import StateLock, StateLocked
 
 
@@ -19,7 +20,8 @@ def extend(run: RunDirectory, total: int) -> None:
     """Let the run go on until round ``total``. It can be repeated after a crash. Raises CliError or JobError."""
     manifest = document(run.job)
     manifest["spec"]["rounds"] = {**(manifest["spec"].get("rounds") or {}), "total": total}
-    if resolve(parse(manifest)).spec.privacy.differential_privacy is not None:
+    job = resolve(parse(manifest))
+    if job.spec.privacy.differential_privacy is not None:
         fault = "spec.privacy.differentialPrivacy has divided its budget among the rounds that the run began with"
         raise CliError(f"--rounds {total}: {fault}; start a new run, which spends a budget of its own")
     if run.model.exists() and not run.checkpoints():
@@ -27,7 +29,7 @@ def extend(run: RunDirectory, total: int) -> None:
     try:
         lock = StateLock(run.server_state)
         try:
-            _reopen(CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch), total)
+            _reopen(CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch), job)
         finally:
             lock.release()
     except (StateLocked, CheckpointError) as error:
@@ -35,11 +37,12 @@ def extend(run: RunDirectory, total: int) -> None:
     files.replace(run.job, yaml.dump(manifest, Dumper=Dumper, sort_keys=False, allow_unicode=True).encode())
 
 
-def _reopen(store: CheckpointStore, total: int) -> None:
+def _reopen(store: CheckpointStore, job: FederatedJob) -> None:
     """Remove the job's end from its checkpoint."""
     if (loaded := store.load()) is None:
         return
-    saved = SavedState.from_json(loaded.state["engine"])
+    check_compatible(job, loaded)
+    saved, total = SavedState.from_json(loaded.state["engine"]), job.spec.rounds.total
     if total <= saved.committed:
         fault = f"the run is at round {saved.committed} already"
         raise CliError(f"--rounds {total}: {fault}; give the new total, at least {saved.committed + 1}")

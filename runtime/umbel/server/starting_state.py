@@ -14,6 +14,7 @@ from umbel.job import FederatedJob
 from umbel.server.initial_model import InitialModelError, initial_model
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
+from umbel.server.storage.compatibility import check_compatible
 from umbel.tensors.layout import Array, Layout, matches
 
 
@@ -50,6 +51,7 @@ async def starting_state(
         del earlier  # so that the model is not in memory twice
         loaded = store.load()
     if loaded is not None:
+        check_compatible(job, loaded)
         return StartingState(
             store,
             loaded.layout,

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from umbel.job import Fault, FederatedJob, JobError, parse
+from umbel.manifest.changes import changed_since, state_settings
 from umbel_operator import names
 from umbel_operator.hub.planning.job_stage import recorded_outcome
 from umbel_operator.hub.planning.observed import Object, Observed
@@ -54,18 +55,12 @@ def _differences(job: FederatedJob, earlier: Object) -> Iterator[Fault]:
     name = job.spec.continue_from
     head = {"apiVersion": job.api_version, "kind": job.kind, "metadata": {"name": name}}
     try:
-        old, new = parse({**head, "spec": earlier["spec"]}).spec, job.spec
+        old = parse({**head, "spec": earlier["spec"]})
     except JobError:
         yield Fault(FIELD, f"job {name} has an invalid spec", "start a new job without it")
         return
-    for field, same in (
-        ("strategy.name", old.strategy.name == new.strategy.name),
-        ("rounds.mode", old.rounds.mode == new.rounds.mode),
-        ("model.localParameters", set(old.model.local_parameters) == set(new.model.local_parameters)),
-        ("model.keep", old.model.keep == new.model.keep),
-    ):
-        if not same:
-            remedy = "keep it, or start a new job from that job's model with spec.model.initial"
-            yield Fault(f"spec.{field}", f"differs from that of job {name}, which this one continues", remedy)
-    if new.rounds.total <= (done := (earlier["status"].get("round") or {}).get("number", 0)):
+    for path in changed_since(state_settings(old), job, continued=True):
+        remedy = "keep it, or start a new job from that job's model with spec.model.initial"
+        yield Fault(path, f"differs from that of job {name}, which this one continues", remedy)
+    if job.spec.rounds.total <= (done := (earlier["status"].get("round") or {}).get("number", 0)):
         yield Fault("spec.rounds.total", f"job {name} is at round {done} already", f"give at least {done + 1}")

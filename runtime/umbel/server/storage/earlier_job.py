@@ -12,10 +12,12 @@ from typing import Any
 from umbel import files
 from umbel.continuing import EarlierJob
 from umbel.job import FederatedJob
+from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import Stopping
 from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, Loaded
+from umbel.server.storage.compatibility import check_compatible
 from umbel.tensors.layout import Layout
 
 
@@ -29,6 +31,7 @@ def last_checkpoint(job: FederatedJob) -> tuple[Loaded, Path]:
         raise _refusal(f"job {job.spec.continue_from} has left no checkpoint; start a new job without it")
     if job.spec.rounds.total <= loaded.info.round:
         raise _refusal(f"job {job.spec.continue_from} is at round {loaded.info.round} already; raise spec.rounds.total")
+    check_compatible(job, loaded, continued=True)
     return loaded, earlier.state
 
 
@@ -47,7 +50,7 @@ def take_over(job: FederatedJob, layout: Layout, loaded: Loaded, earlier: Path, 
     # This job may watch another metric, or measure it on other data.
     saved = replace(SavedState.from_json(loaded.state["engine"]), edits={}, stopping=Stopping())
     saved.reopen()
-    state = {**loaded.state, "engine": saved.to_json()}
+    state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     if (best := state.get("board", {}).get("best")) and not _is_intact(own / "best", best):
         print("umbel: spec.continueFrom: the best model is damaged, so a new one is chosen", file=sys.stderr)
         state["board"] = {**state["board"], "best": {}}
