@@ -54,6 +54,12 @@ def _closure_in(arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Callabl
     return next(filter(callable, (named.get("closure"), *given)), None)
 
 
+def _on_device(tensors: dict[torch.Tensor, torch.Tensor], parameter: torch.Tensor) -> torch.Tensor:
+    """Returns a parameter's entry on the parameter's device. It stays there, so it is copied once and not each step."""
+    tensors[parameter] = tensors[parameter].to(parameter.device)
+    return tensors[parameter]
+
+
 class OptimizerSteps:
     """While this context is active, it counts the optimiser steps on a module's parameters, and adds the strategy's
     terms to the gradients.
@@ -84,6 +90,7 @@ class OptimizerSteps:
         trained = [p for p in self._parameters if p.requires_grad]
         self._received = {p: (anchor or {}).get(p, p).detach().clone() for p in trained} if mu else {}
         self._correction = dict(correction or {})
+        self._stepped_parameters: set[torch.Tensor] = set()  # those that have got the terms in some step
         self._during_step = ExitStack()
         self._after_last_step: dict[torch.Tensor, torch.Tensor] = {}  # only for ``after_step``
 
@@ -103,9 +110,20 @@ class OptimizerSteps:
         self._during_step.close()
         for handle in self._handles:
             handle.remove()
+        self._correct_unused()
         unchanged = all(torch.equal(p, then.to(p)) for p, then in self._after_last_step.items())
         if self._after_step is not None and not unchanged:
             self._after_step(False)
+
+    def _correct_unused(self) -> None:
+        """Applies the correction to parameters that this silo has frozen or left out of its optimizer. Their gradient
+        counts as zero, so each step of plain SGD moves them by the correction alone."""
+        if self._plain_rate is None or not self.deepest:
+            return
+        for parameter in self._parameters - self._stepped_parameters:
+            if parameter in self._correction and parameter.is_floating_point():
+                correction = _on_device(self._correction, parameter)
+                parameter.detach().sub_(correction, alpha=self._plain_rate * self.deepest)
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
@@ -135,7 +153,7 @@ class OptimizerSteps:
         changed = [p for p in stepped if p in self._received or p in self._correction]
         closure = _closure_in(arguments, named) if changed else None
         if closure is None:
-            self._add_terms(changed, getattr(optimizer, "grad_scale", None))
+            self._add_terms(optimizer, changed, getattr(optimizer, "grad_scale", None))
             for p in () if _is_of_torch(optimizer) else changed:
                 if p.requires_grad:
                     self._during_step.enter_context(p.register_hook(partial(self._if_erased, p)))
@@ -143,7 +161,7 @@ class OptimizerSteps:
 
         def with_terms(*given: Any, **by_name: Any) -> Any:
             loss = closure(*given, **by_name)
-            self._add_terms(changed, None)
+            self._add_terms(optimizer, changed, None)
             return None if loss is None else loss + self._mu / 2 * self._distance(changed)
 
         return (
@@ -157,16 +175,35 @@ class OptimizerSteps:
             self._add_to(gradient := gradient.clone(), parameter, None)
         return gradient
 
-    def _add_terms(self, parameters: list[torch.Tensor], scale: torch.Tensor | None) -> None:
+    def _add_terms(
+        self, optimizer: torch.optim.Optimizer, parameters: list[torch.Tensor], scale: torch.Tensor | None
+    ) -> None:
         for parameter in parameters:
+            if self._needs_dense_gradient(optimizer, parameter):
+                before = parameter.grad
+                parameter.grad = torch.zeros_like(parameter) if before is None else before.to_dense()
+                self._during_step.callback(setattr, parameter, "grad", before)
             if parameter.grad is not None:
                 self._add_to(parameter.grad, parameter, scale)
+            if parameter.requires_grad or parameter.grad is not None:
+                self._stepped_parameters.add(parameter)
+
+    def _needs_dense_gradient(self, optimizer: torch.optim.Optimizer, parameter: torch.Tensor) -> bool:
+        """Whether the terms apply to values that the loss has not touched, and that the optimizer would skip.
+
+        Without its correction, a head for which one silo has no labels would never reach the optimum.
+        """
+        if not (parameter.requires_grad and _is_of_torch(optimizer)) or isinstance(optimizer, torch.optim.SparseAdam):
+            return False
+        if parameter.grad is None:
+            return parameter in self._correction or bool(self._change(parameter).any())
+        return parameter.grad.is_sparse and parameter in self._correction and self._plain_rate is not None
 
     def _add_to(self, gradient: torch.Tensor, parameter: torch.Tensor, scale: torch.Tensor | None) -> None:
         """``scale``: the factor by which a fused optimiser will divide the gradients."""
         terms = [self._mu * self._change(parameter)] if parameter in self._received else []
         if parameter in self._correction:
-            terms.append(self._correction[parameter].to(parameter.device))
+            terms.append(_on_device(self._correction, parameter))
         for term in terms:
             added = term if scale is None else term * scale.to(term.device)
             sparse = gradient.is_sparse  # only the rows that were used are trained, and get the term
@@ -174,7 +211,7 @@ class OptimizerSteps:
 
     def _change(self, parameter: torch.Tensor) -> torch.Tensor:
         """Returns w − x."""
-        return parameter.detach() - self._received[parameter].to(parameter.device)
+        return parameter.detach() - _on_device(self._received, parameter)
 
     def _distance(self, parameters: list[torch.Tensor]) -> float:
         pulled = [p for p in parameters if p.grad is not None and p in self._received]
