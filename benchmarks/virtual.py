@@ -16,6 +16,7 @@ import cProfile
 import pstats
 import resource
 import statistics
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -34,14 +35,15 @@ DEVICE = {"seconds": 30, "eligible": [0.5] * 6 + [0.3] * 18, "restHours": 0.01} 
 MOST = 500  # rounds
 
 
-def simulator(population: int, workers: int = 1, **spec: object) -> Simulator:
+def simulator(scratch: Path, population: int, workers: int = 1, **spec: object) -> Simulator:
     job = load(EXAMPLE / "job.yaml")
     spec["rounds"] = job.spec.rounds.model_copy(update={"total": MOST})
     spec["evaluation"] = job.spec.evaluation.model_copy(update={"every_rounds": 0})
     job = job.model_copy(update={"spec": job.spec.model_copy(update=spec)})
     plan = prepare(job, read(EXAMPLE), {"population": population, "cohort": COHORT, "device": DEVICE})
     app = load_client(job.spec.app.client, [str(EXAMPLE)])
-    made = create_simulator(app, plan, Path("."), print, Machines(workers, source=str(EXAMPLE)))
+    state = Path(tempfile.mkdtemp(dir=scratch))
+    made = create_simulator(app, plan, state, print, Machines(workers, source=str(EXAMPLE)))
     assert isinstance(made, Simulator)
     return made
 
@@ -62,20 +64,26 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=100)
     parser.add_argument("--profile", action="store_true")
     options = parser.parse_args()
-    large = simulator(15_000_000)
+    with tempfile.TemporaryDirectory(prefix="umbel-bench-") as scratch:
+        measure(Path(scratch), options)
+
+
+def measure(scratch: Path, options: argparse.Namespace) -> None:
+    large = simulator(scratch, 15_000_000)
     scaffold = Strategy(name="SCAFFOLD", parameters={"clientLearningRate": 0.02})
-    two = simulator(15_000_000, workers=2)
+    two = simulator(scratch, 15_000_000, workers=2)
     lines: dict[str, Callable[[], object]] = {
         "15,000,000 clients": large.run().__next__,
-        "15,000 clients": simulator(15_000).run().__next__,
+        "15,000 clients": simulator(scratch, 15_000).run().__next__,
         "training alone": training_alone(large).__next__,
-        "SCAFFOLD": simulator(15_000_000, strategy=scaffold).run().__next__,
+        "SCAFFOLD": simulator(scratch, 15_000_000, strategy=scaffold).run().__next__,
         "two processes": two.run().__next__,
     }
     if options.profile:
         profile = cProfile.Profile(time.process_time)
         profile.runcall(lambda: [lines["15,000,000 clients"]() for _ in range(options.rounds)])
         pstats.Stats(profile).sort_stats("tottime").print_stats(30)
+        two.clients.close()
         return
     taken: dict[str, list[tuple[float, float]]] = {name: [] for name in lines}
     for _ in range(options.rounds + 1):
