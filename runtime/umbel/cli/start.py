@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import importlib.util
 import sys
 
 from umbel import exit_codes
 from umbel.imports import without_collection
 
+NEEDS_WSL = "umbel: Windows is not supported directly; install and run Umbel inside WSL 2 (`wsl --install`)"
+
 
 def main() -> None:
+    if importlib.util.find_spec("fcntl") is None:  # file locks, signals and process groups are those of Unix
+        print(NEEDS_WSL, file=sys.stderr)
+        sys.exit(exit_codes.MISCONFIGURED)
     try:
         with without_collection():
             from umbel.cli.main import main as run

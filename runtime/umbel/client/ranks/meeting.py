@@ -21,6 +21,7 @@ from pathlib import Path
 from umbel.client.ranks.messages import LINE_BYTES, ChannelError
 from umbel.client.ranks.place import Place
 from umbel.files import write_private
+from umbel.wire import keepalive
 from umbel.wire.credentials import Credentials
 
 MEETING_SECONDS = 300.0  # until all ranks are connected; a shared file system may take a minute to show a file
@@ -137,9 +138,7 @@ def keep_alive(writer: asyncio.StreamWriter) -> None:
     """Makes the kernel notice within a minute that the other node is gone."""
     connection = writer.get_extra_info("socket")
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (("TCP_KEEPIDLE", 20), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 4)):
-        if hasattr(socket, name):
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    keepalive.set_timing(connection, idle=20, interval=10, probes=4)
 
 
 async def find(path: Path) -> Addresses:

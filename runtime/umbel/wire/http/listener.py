@@ -12,7 +12,7 @@ from aiohttp import web
 from google.protobuf.message import DecodeError
 
 from umbel.pinned_keys import NOT_PINNED
-from umbel.wire import address, frames, identity, tls
+from umbel.wire import address, frames, identity, keepalive, tls
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.accepting import Accepting
 from umbel.wire.credentials import Credentials
@@ -33,7 +33,6 @@ UNSENT_BYTES = (
     256 * 1024
 )  # in the kernel. With more, a slow download would seem to stall, and to end long before it does
 QUESTIONS = 20  # requests per second from all idle clients together
-KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}  # seconds, and lost answers
 NO_GRPC = {
     "Server": "umbel",
     "Content-Type": "application/grpc",
@@ -84,8 +83,9 @@ class HttpListener:
             listening = socket.create_server((host, wanted), family=family, backlog=backlog, dualstack_ipv6=both)
         except OSError:
             raise OSError(f"{address.join(host, wanted)} is in use or is not an address of this machine") from None
-        for option, value in (*KEEPALIVE.items(), (socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)):  # connections inherit them
-            listening.setsockopt(socket.IPPROTO_TCP, option, value)
+        keepalive.set_timing(listening, idle=60, interval=15, probes=4)  # connections inherit these options
+        if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+            listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self.address = f"https://{address.join(host, listening.getsockname()[1])}"
         self._accepting = Accepting(
             listening, tls.FreshContext(credentials).context, lambda: AnyVersion(self._http, AGE_SECONDS, IDLE_SECONDS)

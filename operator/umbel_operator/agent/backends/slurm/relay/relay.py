@@ -12,6 +12,7 @@ import socket
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
+from umbel.wire import keepalive
 from umbel.wire.address import join
 from umbel_operator import logs
 from umbel_operator.agent.backends.slurm.relay import client_hello
@@ -22,7 +23,6 @@ HELLO_SECONDS, DIAL_SECONDS = 10.0, 10.0
 STALL_SECONDS = 60.0  # a connection ends if its receiver takes no data for this long
 LINGER_SECONDS = 10.0  # how long a connection stays open after one direction has ended
 LOOK_SECONDS, FRESH_SECONDS = 5.0, 0.5
-KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 20, socket.TCP_KEEPCNT: 3}
 
 Look = Callable[[], Awaitable[Routes]]
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -161,5 +161,4 @@ async def _abort(writer: asyncio.StreamWriter) -> None:
 
 def _keep_alive(connection: socket.socket) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in KEEPALIVE.items():
-        connection.setsockopt(socket.IPPROTO_TCP, option, value)
+    keepalive.set_timing(connection, idle=60, interval=20, probes=3)
