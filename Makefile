@@ -1,8 +1,11 @@
 # Every target sets up what it needs and may be called again at any time.
-.PHONY: help run test test-fast test-oldest lint bench bench-science monitoring pictures charts docs release cluster cluster-down clean
+.PHONY: help run test test-frameworks test-system test-fast test-lowest test-newest test-oldest lint bench bench-science
+.PHONY: monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
+.NOTPARALLEL:
 .DEFAULT_GOAL := help
 
 PY := .venv/bin/python
+PARALLEL := -n auto --maxprocesses 6 --dist worksteal
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo -E)
 export OMP_NUM_THREADS := 1
 export OPENBLAS_NUM_THREADS := 1
@@ -11,45 +14,59 @@ export MKL_NUM_THREADS := 1
 export PYTHONDONTWRITEBYTECODE :=
 
 help:  ## this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
-.venv/.run: hack/setup pyproject.toml constraints.txt
-	hack/setup run
+SETUP := hack/setup pyproject.toml constraints.txt
 
-.venv/.dev: hack/setup hack/flower.txt hack/trl.txt pyproject.toml operator/pyproject.toml constraints.txt
-	hack/setup dev
+.venv/.run: $(SETUP)
+	@hack/setup run
 
-.venv/.cluster: hack/setup .venv/.dev $(wildcard hack/tools/*/go.sum)
-	hack/setup cluster
+.venv/.test: $(SETUP) operator/pyproject.toml
+	@hack/setup test
 
-.venv/.monitoring: hack/setup .venv/.dev
-	hack/setup monitoring
+.venv/.frameworks: $(SETUP) operator/pyproject.toml hack/flower.txt hack/trl.txt
+	@hack/setup frameworks
 
-.venv/.slurm: hack/setup .venv/.dev
-	hack/setup slurm
+# These two need root. They come first among a target's prerequisites, so that they ask before anything is changed.
+cluster-programs:
+	@hack/setup-system cluster
 
-.venv/.arm: hack/setup hack/tools/armhf .venv/.dev
-	hack/setup arm
+system-programs:
+	@hack/setup-system tests
 
 run: .venv/.run  ## set up, then ten silos train on handwritten digits over mutual TLS
 	.venv/bin/umbel run examples/digits/job.yaml
 
-test: .venv/.cluster .venv/.monitoring .venv/.slurm .venv/.arm lint  ## set up, then everything: lint, types, layers, all tests
+test: lint  ## lint, types, layers, unit tests and a few whole jobs; needs no root and no torch
+	$(PY) -m pytest --tier basic $(PARALLEL)
+
+test-frameworks: .venv/.frameworks  ## torch and the other frameworks, and the other whole jobs; no root, but 7 GB
+	$(PY) -m pytest --tier frameworks -n 3 --dist worksteal --durations=25
+
+test-system: system-programs .venv/.frameworks  ## Kubernetes, Slurm, Prometheus, C; needs root, and asks before it installs them
 	hack/tests
 
-test-fast: .venv/.dev  ## the inner loop: no processes, no frameworks
-	$(PY) -m pytest -n 2 --dist worksteal -m "not process and not frameworks and not api and not cluster and not slurm"
+test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start no processes
+	$(PY) -m pytest --tier basic $(PARALLEL) -m "not process"
 
-test-oldest: .venv/.cluster  ## the tests of the API on the oldest Kubernetes that is supported, which is built first
+test-lowest:  ## the tests of `make test` with the lowest declared versions; TESTS=... selects some
+	@hack/setup lowest
+	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) $(TESTS)
+
+test-newest:  ## the tests of `make test` with the newest dependencies, on the newest Python that is installed
+	@hack/setup newest
+	build/newest/bin/python -m pytest --tier basic $(PARALLEL) $(TESTS)
+
+test-oldest: system-programs .venv/.frameworks  ## the tests of the API on the oldest supported Kubernetes, which is built first
 	UMBEL_KUBERNETES=oldest $(PY) -m pytest tests/api
 
-lint: .venv/.dev  ## ruff, mypy --strict, import-linter
+lint: .venv/.test  ## ruff, mypy --strict, import-linter
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
 
-bench: .venv/.dev  ## speed and memory of rounds, devices and simulations, as docs/performance.md explains
+bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations, as docs/performance.md explains
 	$(PY) benchmarks/rounds.py
 	$(PY) benchmarks/rounds.py --http --only 4x100
 	$(PY) benchmarks/lines.py --int8
@@ -60,29 +77,29 @@ bench: .venv/.dev  ## speed and memory of rounds, devices and simulations, as do
 	$(PY) benchmarks/masks.py
 	$(PY) benchmarks/adapters.py
 
-bench-science: .venv/.dev  ## published results of federated learning, tried again in simulations
+bench-science: .venv/.frameworks  ## published results of federated learning, tried again in simulations
 	$(PY) benchmarks/science/run.py
 
-monitoring: .venv/.dev  ## write the Grafana dashboards and the alerts that the chart ships
+monitoring: .venv/.test  ## write the Grafana dashboards and the alerts that the chart ships
 	cd monitoring && ../$(PY) -m umbel_monitoring
 
-pictures: .venv/.cluster .venv/.monitoring  ## draw the previews of the dashboards, from a job that the tests play
+pictures: system-programs .venv/.test  ## draw the previews of the dashboards, from a job that the tests play
 	cd tests && ../$(PY) -m monitoring.draw ../docs/pictures
 
-charts: .venv/.dev  ## write what of the charts follows from their schemas, crds/ and monitoring/
+charts: .venv/.test  ## write what of the charts follows from their schemas, crds/ and monitoring/
 	$(PY) hack/chartdoc.py
 
-docs: .venv/.dev  ## build the manual into build/site; UMBEL_SOURCE_URL says where a forge shows the sources
+docs: .venv/.test  ## build the manual into build/site; UMBEL_SOURCE_URL says where a forge shows the sources
 	$(PY) -m mkdocs build
 
 release: .venv/.run  ## wheels into dist/, images and charts into REGISTRY=registry.example.org/fl
 	$(PY) hack/release.py "$(REGISTRY)" $(OPTIONS)
 
-cluster: .venv/.cluster  ## a real Kubernetes on this machine (root; NAME=b for a second one)
+cluster: cluster-programs .venv/.test  ## a real Kubernetes on this machine (root; NAME=b for a second one)
 	cd hack/cluster && $(SUDO) ../../$(PY) -m umbel_cluster up $(or $(NAME),dev)
 
 cluster-down:  ## remove every trace of it
 	cd hack/cluster && $(SUDO) ../../$(PY) -m umbel_cluster down $(or $(NAME),dev)
 
 clean:  ## remove the virtual environment and what runs left here
-	rm -rf .venv runs .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf .venv build runs .pytest_cache .mypy_cache .ruff_cache .hypothesis

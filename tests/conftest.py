@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from umbel_cluster.api import Api, serving
 
-pytest_plugins = ["clusters"]
+pytest_plugins = ["clusters", "tiers"]
 
 # Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
 gc.disable()

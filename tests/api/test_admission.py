@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 import pytest
-from umbel_cluster import tools
+from umbel_cluster import plane, tools
 from umbel_cluster.api import Api
 from umbel_cluster.tools import ClusterError
 
@@ -16,7 +16,7 @@ from .hub import Operator, condition, install, manifest, until
 pytestmark = pytest.mark.api
 SILOS = ["ruled-1", "ruled-2", "ruled-3"]
 DEFAULT = "/api/v1/namespaces/default"
-ADMISSION = "admissionregistration.k8s.io/v1"
+ADMISSION = "admissionregistration.k8s.io"
 
 
 def test_a_job_reports_a_quota_that_refuses_the_servers_pod_and_waits(api: Api, operator: Operator) -> None:
@@ -36,7 +36,7 @@ def test_a_job_reports_a_quota_that_refuses_the_servers_pod_and_waits(api: Api, 
     api.kubectl("delete", "fj", "confined", "--timeout=60s")
 
 
-@pytest.mark.skipif(tools.oldest(), reason="MutatingAdmissionPolicy came with Kubernetes 1.36")
+@pytest.mark.skipif(tools.oldest(), reason="MutatingAdmissionPolicy came with Kubernetes 1.34, as a beta")
 def test_the_state_of_a_server_is_not_that_of_an_injected_sidecar(api: Api, operator: Operator) -> None:
     install(api, SILOS)
     sidecar = 'Object.spec.containers{name: "istio-proxy", image: "proxy"}'
@@ -97,7 +97,8 @@ def _rule(api: Api, sort: str, resource: str, job: str, rule: dict[str, Any]) ->
     binding: dict[str, Any] = {"kind": f"{kind}Binding", "spec": {"policyName": name}}
     if sort == "Validating":
         binding["spec"]["validationActions"] = ["Deny"]
-    items = [{"apiVersion": ADMISSION, "metadata": {"name": name}, **made} for made in (policy, binding)]
+    version = f"{ADMISSION}/{'v1' if sort == 'Validating' else plane.mutating_policies()}"
+    items = [{"apiVersion": version, "metadata": {"name": name}, **made} for made in (policy, binding)]
     api.kubectl("apply", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
 
 

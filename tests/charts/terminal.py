@@ -28,7 +28,9 @@ class Terminal:
             (self.environment["KUBECONFIG"],) = re.findall(r"^export KUBECONFIG=(.+)$", self._last, re.MULTILINE)
             return ""
         command = command.replace("--cluster dev", f"--cluster {self._cluster}")
-        command = re.sub(r"^make cluster\b", f"make -o .venv/.cluster cluster NAME={self._cluster}", command)
+        command = re.sub(
+            r"^make cluster\b", f"make -o cluster-programs -o .venv/.test cluster NAME={self._cluster}", command
+        )
         script = ["bash", "-euo", "pipefail", "-c", command]
         done = subprocess.run(script, cwd=self._folder, env=self.environment, capture_output=True, text=True)
         assert done.returncode == 0, f"{command}\n{done.stdout}\n{done.stderr}"

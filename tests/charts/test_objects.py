@@ -14,7 +14,7 @@ from umbel_cluster import charts, images
 from .conftest import ROOT
 from .test_values import EVERYTHING, SITE
 
-pytestmark = pytest.mark.process  # helm
+pytestmark = pytest.mark.system  # helm
 
 Object = dict[str, Any]
 PODS = {"Deployment", "Job"}

@@ -19,7 +19,7 @@ from umbel_operator.hub.settings import ServerSettings
 from .test_objects import pods
 from .test_values import EVERYTHING, SITE
 
-pytestmark = pytest.mark.process  # helm
+pytestmark = pytest.mark.system  # helm
 
 Object = dict[str, Any]
 OWN = ("instance", "name", "part-of", "managed-by", "version")

@@ -18,7 +18,7 @@ from umbel_operator.agent.settings.site import parse
 from umbel_operator.cli import hub_traces_option
 from umbel_operator.hub.settings import TracingSettings
 
-pytestmark = pytest.mark.process  # helm
+pytestmark = pytest.mark.system  # helm
 
 SITE = ["--set=site.silo=hospital-a", "--set=hub.existingSecret=hub"]
 EVERYTHING = {

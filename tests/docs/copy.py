@@ -50,4 +50,4 @@ def shell(command: str, folder: Path) -> str:
 def make(target: str, folder: Path, *, dry: bool) -> str:
     """``make`` without its set-up: the environment is the tests' own, and is not to be made again for a copy."""
     assert re.search(rf"^{target}:", (folder / "Makefile").read_text("utf-8"), re.MULTILINE), f"no target {target}"
-    return shell(f"make {'-n ' if dry else ''}-o .venv/.run -o .venv/.dev {target}", folder)
+    return shell(f"make {'-n ' if dry else ''}-o .venv/.run -o .venv/.test -o .venv/.frameworks {target}", folder)

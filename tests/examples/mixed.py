@@ -31,7 +31,7 @@ def build_cpp(folder: Path) -> Path:
     for name in ("c-client", "cpp-client"):
         shutil.copytree(EXAMPLES / name, folder / name, ignore=shutil.ignore_patterns("*.o", "umbel-client"))
     done = subprocess.run(["make"], cwd=folder / "cpp-client", capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == 0, f"hack/setup dev installs what it takes to build this:\n{done.stderr}"
+    assert done.returncode == 0, f"hack/setup-system tests installs what it takes to build this:\n{done.stderr}"
     return folder / "cpp-client/umbel-client"
 
 
@@ -39,7 +39,7 @@ def build(folder: Path) -> Path:
     """Builds the client with the compiler's memory and arithmetic sanitizers."""
     source = shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("*.o", "umbel-client"))
     done = subprocess.run(["make", "checked"], cwd=source, capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == 0, f"hack/setup dev installs what it takes to build this:\n{done.stderr}"
+    assert done.returncode == 0, f"hack/setup-system tests installs what it takes to build this:\n{done.stderr}"
     return source / "umbel-client"
 
 
@@ -51,7 +51,7 @@ def build_for_arm(folder: Path) -> Path:
     flags = "-O1 -fsanitize=undefined -fsanitize-undefined-trap-on-error"
     command = ["make", f"CC={compiler}", f"CFLAGS={flags}"]
     done = subprocess.run(command, cwd=source, capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == 0, f"hack/setup arm installs what it takes to build this:\n{done.stderr}"
+    assert done.returncode == 0, f"hack/setup-system tests installs what it takes to build this:\n{done.stderr}"
     script = source / "emulated"
     script.write_text(f'#!/bin/sh\nexec qemu-arm -L {ARMHF} {source}/umbel-client "$@"\n')
     script.chmod(0o755)

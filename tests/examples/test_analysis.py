@@ -25,6 +25,7 @@ def steps_of(command: str, job: str, table: str, folder: Path) -> list[dict]:
     return json.loads((folder / "run/result.json").read_text("utf-8"))["steps"]
 
 
+@pytest.mark.essential
 def test_the_penguins_give_the_pooled_regression(tmp_path: Path) -> None:
     described, linear, _, trees = steps_of("run", "job.yaml", "penguins", tmp_path)
     expected = smf.ols("body_mass_g ~ flipper_length_mm + species + sex + C(year)", penguins()).fit().params

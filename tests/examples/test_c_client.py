@@ -16,13 +16,14 @@ import pytest
 import xxhash
 from process.harness import wait_for
 from safetensors.numpy import load_file
+from tiers import tool_is_missing
 from wire.lines import Shape, Shaped
 
 from umbel.wire import umbel_pb2 as pb
 
 from .mixed import ARMHF, EXAMPLE, SANITIZERS, Federation, build, build_cpp, build_for_arm, federation
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.system]
 
 CUT = 28_000  # bytes, in the middle of a device's first upload: 11,000 go before it, and it has 36,000
 
@@ -40,7 +41,7 @@ def program_in_cpp(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def program_for_arm(tmp_path_factory: pytest.TempPathFactory) -> Path:
     if not ARMHF.exists():
-        pytest.skip("hack/setup arm has not found libraries for 32-bit ARM")
+        tool_is_missing("hack/setup-system has not found libraries for 32-bit ARM")
     return build_for_arm(tmp_path_factory.mktemp("arm") / "source")
 
 

@@ -18,7 +18,7 @@ from umbel.wire import umbel_pb2 as pb
 
 from .mixed import EXAMPLE, SANITIZERS, build
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.system]
 ROWS = f"0 {' '.join(['1'] * 64)}\n1 {' '.join(['9'] * 64)}\n" * 50
 
 

@@ -22,7 +22,7 @@ ALERTS = {alert.name: alert for group in alerts.GROUPS for alert in group.alerts
 SHIPPED = rule.defaults(alerts.GROUPS)
 LABEL = re.compile(r"{{ \$labels\.(\w+) }}")
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.system  # promtool
 
 
 def _another(name: str, value: Any) -> Any:

@@ -21,6 +21,7 @@ def digest(path: Path) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
+@pytest.mark.essential
 def test_a_small_job_runs_to_complete(run: Run, simulate: Simulate) -> None:
     run.start(manifest(SILOS, seed=7)).complete()
     model = load_file(run.path / "model.safetensors")

@@ -21,6 +21,7 @@ MASKS = {"secureAggregation": "Quorum"}
 KMEANS = Path(__file__).parents[2] / "examples/kmeans"
 
 
+@pytest.mark.essential
 def test_a_killed_server_repeats_partial_work_and_a_dropout_over_http(run: Run) -> None:
     """In round 1 one silo's code raises. In round 2 one is told to end and sends 3 of its 8 steps, and then the server
     dies between the unmasking and the checkpoint."""

@@ -10,7 +10,7 @@ from umbel_cluster import charts
 
 from .releases import files, taken_from
 
-pytestmark = pytest.mark.process  # helm
+pytestmark = pytest.mark.system  # helm
 
 
 def names(chart: Path, values: Path) -> set[str]:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from process.harness import Processes
 from safetensors.numpy import load_file
+from tiers import tool_is_missing
 from umbel_cluster import images
 from umbel_slurm import site as slurm_site
 from umbel_slurm.processes import PATH
@@ -25,10 +26,7 @@ from .federation import ALONE, DOMAIN, SILO, Federation
 from .user import SlurmUser
 
 APPTAINER = shutil.which("apptainer") or str(ROOT / ".venv/apptainer/bin/apptainer")
-pytestmark = [
-    pytest.mark.cluster,  # which runs as root, and builds the image anyway
-    pytest.mark.skipif(not Path(APPTAINER).exists(), reason="hack/setup found neither Apptainer nor micromamba"),
-]
+pytestmark = pytest.mark.cluster  # which runs as root, and builds the image anyway
 PASSWORD = "it's $ecret"
 CLIENT = f"""
 import getpass, os, numpy as np, umbel
@@ -59,6 +57,12 @@ JOB = {
     "metadata": {"name": "contained"},
     "spec": {**SPEC, "silos": [{"name": SILO, "dataset": "named"}]},
 }
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _apptainer() -> None:
+    if not Path(APPTAINER).exists():
+        tool_is_missing("hack/setup-system found neither Apptainer nor micromamba")
 
 
 @pytest.fixture

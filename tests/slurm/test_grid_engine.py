@@ -11,19 +11,19 @@ import psutil
 import pytest
 from docs.text import blocks
 from process.harness import APP, Control, Processes, manifest, wait_for
+from tiers import tool_is_missing
 
 from .federation import ALONE, SILO, Federation, worked
 from .grid_engine import PROGRAMS, GridEngine, running
 
-pytestmark = [
-    pytest.mark.slurm,
-    pytest.mark.skipif(not PROGRAMS.exists(), reason="this distribution has no Grid Engine"),
-]
+pytestmark = pytest.mark.slurm
 OPTIONS = ("-cwd", "-notify", "-r", "y", "-l", "h_rt=14400")  # as the page has them
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GridEngine]:
+    if not PROGRAMS.exists():
+        tool_is_missing("this distribution has no Grid Engine")
     with running(tmp_path_factory.mktemp("grid")) as started:
         yield started
 

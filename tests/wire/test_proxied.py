@@ -15,6 +15,7 @@ from .speaking import SERVER_NAME, UID
 
 pytestmark = [
     pytest.mark.process,
+    pytest.mark.system,
     pytest.mark.skipif(os.geteuid() != 0, reason="makes a network namespace, which only root may"),
 ]
 

@@ -11,7 +11,7 @@ from . import archives
 from .layout import Layout
 from .pki import Authority
 from .processes import Components
-from .tools import ClusterError, built, cache, installed, kubernetes
+from .tools import ClusterError, built, cache, installed, kubernetes, version
 
 PAUSE = "registry.local/pause:1"
 PLUGINS = Path("/usr/lib/cni")
@@ -112,13 +112,14 @@ SystemdCgroup = false
             "failSwapOn": False,
             "imageGCHighThresholdPercent": 100,
             "imageGCLowThresholdPercent": 99,
-            # Otherwise, while one pod tries in vain to pull an imported image, all others have to pull it too.
-            "imagePullCredentialsVerificationPolicy": "NeverVerify",
             "nodeLeaseDurationSeconds": 20,
             "resolvConf": "",
             "tlsCertFile": str(certificate),
             "tlsPrivateKeyFile": str(key),
         }
+        if version("kubelet") >= (1, 35):
+            # Otherwise, while one pod tries in vain to pull an imported image, all others have to pull it too.
+            configuration["imagePullCredentialsVerificationPolicy"] = "NeverVerify"
         return [
             kubernetes("kubelet"),
             f"--config={_json(self._folder / 'kubelet.json', configuration)}",

@@ -10,7 +10,7 @@ from typing import Any
 from .pki import Authority
 from .processes import Components
 from .rest import Client
-from .tools import ClusterError, installed, kubernetes
+from .tools import ClusterError, installed, kubernetes, version
 
 
 @dataclass(frozen=True)
@@ -21,6 +21,16 @@ class Ports:
 
 
 ADMINISTRATOR = "umbel-cluster-admin"
+_MUTATING_POLICIES = [
+    "--feature-gates=MutatingAdmissionPolicy=true",
+    "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
+]
+
+
+def mutating_policies() -> str | None:
+    """Returns the API version in which this Kubernetes has MutatingAdmissionPolicy, or None if it is too old for it."""
+    release = version("kube-apiserver")
+    return "v1" if release >= (1, 36) else "v1beta1" if release >= (1, 34) else None
 
 
 @dataclass
@@ -105,6 +115,7 @@ class ControlPlane:
             "--enable-admission-plugins=NodeRestriction",
             "--allow-privileged=true",
             "--profiling=false",
+            *(_MUTATING_POLICIES if mutating_policies() == "v1beta1" else []),
             *(self._audited(self.audit) if self.audit else []),
             # A loopback address cannot be the endpoint of the Service `kubernetes`.
             *([] if self.nodes else ["--endpoint-reconciler-type=none"]),

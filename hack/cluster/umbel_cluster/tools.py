@@ -40,9 +40,17 @@ def kubernetes(program: str) -> str:
     return str(built("kubernetes-oldest" if older else "kubernetes") / program)
 
 
+@functools.cache
+def version(program: str) -> tuple[int, int]:
+    """Returns the major and minor version of one of Kubernetes' daemons, such as the kubelet."""
+    said = subprocess.run([kubernetes(program), "--version"], stdout=subprocess.PIPE, text=True, check=True).stdout
+    major, minor, *_ = said.removeprefix("Kubernetes v").split(".")
+    return int(major), int(minor)
+
+
 def installed(program: str) -> str:
     """Finds an installed program. It also looks in sbin, which an ordinary user's PATH may lack."""
     found = shutil.which(program, path=os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin")
     if found is None:
-        raise ClusterError(f"{program} is not installed: run hack/setup cluster")
+        raise ClusterError(f"{program} is not installed: run hack/setup-system cluster")
     return found

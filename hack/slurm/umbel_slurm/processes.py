@@ -22,7 +22,7 @@ class SlurmError(Exception):
 def program(name: str) -> str:
     found = shutil.which(name, path=PATH)
     if found is None:
-        raise SlurmError(f"{name} is not installed: hack/setup slurm")
+        raise SlurmError(f"{name} is not installed: hack/setup-system tests")
     return found
 
 

@@ -41,6 +41,7 @@ def test_torch_is_not_imported() -> None:
     assert done.stdout.split()[1] == "False"
 
 
+@pytest.mark.frameworks
 def test_if_torch_is_imported_it_decides() -> None:
     torch = pytest.importorskip("torch")
     expected = "cuda:0" if torch.cuda.is_available() else "cpu"

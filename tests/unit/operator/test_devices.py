@@ -13,6 +13,7 @@ from umbel.wire import pki
 from umbel_operator.hub.ca.public_name import public_names
 
 
+@pytest.mark.system
 def test_a_pool_is_created_without_a_hub(tmp_path: Path) -> None:
     pki.Authority.create(tmp_path)
     made = tmp_path / "phones"

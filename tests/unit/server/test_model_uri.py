@@ -10,10 +10,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import boto3  # type: ignore[import-untyped]
 import fsspec
 import pytest
-from moto.server import ThreadedMotoServer
 
 from umbel import files
 from umbel.server.storage import model_uri, tensors
@@ -191,6 +189,8 @@ def test_the_words_of_a_driver_become_one_short_line(model: Path) -> None:
 
 @pytest.fixture(scope="module")
 def endpoint() -> Iterator[str]:
+    from moto.server import ThreadedMotoServer
+
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()
@@ -200,6 +200,8 @@ def endpoint() -> Iterator[str]:
 
 @pytest.fixture
 def s3(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    import boto3
+
     """A client of the store, and the environment that a job's credentialsSecret makes."""
     environment = {
         "AWS_ENDPOINT_URL": endpoint,
@@ -221,7 +223,7 @@ def s3(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     client.close()
 
 
-@pytest.mark.process
+@pytest.mark.frameworks
 def test_the_model_goes_to_s3_and_comes_back(s3: Any, model: Path) -> None:
     model_uri.export(model, "s3://models/trial/model.safetensors")
     stored = s3.get_object(Bucket="models", Key="trial/model.safetensors")["Body"].read()
@@ -232,7 +234,7 @@ def test_the_model_goes_to_s3_and_comes_back(s3: Any, model: Path) -> None:
     assert loaded.tobytes() == disk.model(1).tobytes()
 
 
-@pytest.mark.process
+@pytest.mark.frameworks
 def test_a_bucket_that_is_not_there_is_not_made(s3: Any, model: Path) -> None:
     with pytest.raises(ModelUriError) as raised:
         model_uri.export(model, "s3://other/model.safetensors")
@@ -241,14 +243,14 @@ def test_a_bucket_that_is_not_there_is_not_made(s3: Any, model: Path) -> None:
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["models"]
 
 
-@pytest.mark.process
+@pytest.mark.frameworks
 def test_a_key_that_is_not_there_names_the_field(s3: Any) -> None:
     with pytest.raises(ModelUriError) as raised:
         model_uri.fetch("s3://models/none")
     assert said(raised).startswith("spec.model.initial.uri: cannot read s3://models/none: ")
 
 
-@pytest.mark.process
+@pytest.mark.frameworks
 def test_a_store_that_is_away_names_the_field(model: Path, s3: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import distributed
 import pytest
 from safetensors.numpy import load_file
 
@@ -115,6 +114,8 @@ def _is_worker(pid: str) -> bool:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[str]:
     """A Dask scheduler with two workers, on loopback."""
+    import distributed
+
     with distributed.LocalCluster(
         n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address="127.0.0.1:0", silence_logs=40
     ) as cluster:
@@ -122,6 +123,7 @@ def cluster() -> Iterator[str]:
 
 
 @pytest.mark.parametrize("given", [{}, {"population": None, "cohort": 5}], ids=["numbered", "silos"])
+@pytest.mark.frameworks
 def test_a_dask_cluster_gives_the_same_model(tmp_path: Path, cluster: str, given: dict[str, Any]) -> None:
     made, _ = run(tmp_path / "here", plan(**given))
     same, ended = run(tmp_path / "there", plan(**given), machines=Machines(dask=cluster))
@@ -150,12 +152,14 @@ app = Drawing()
 """
 
 
+@pytest.mark.frameworks
 def test_dask_draws_no_random_numbers_between_those_of_the_client(tmp_path: Path, cluster: str) -> None:
     made, _ = run(tmp_path / "here", plan(cohort=60), DRAWING)
     same, _ = run(tmp_path / "there", plan(cohort=60), DRAWING, machines=Machines(dask=cluster))
     assert made.model.read_bytes() == same.model.read_bytes()
 
 
+@pytest.mark.frameworks
 def test_a_large_model_is_sent_to_dask_once(tmp_path: Path, cluster: str) -> None:
     client = DRAWING.replace("np.zeros(3,", "np.zeros(50_000,")
     made, _ = run(tmp_path / "here", plan(), client)
@@ -163,6 +167,7 @@ def test_a_large_model_is_sent_to_dask_once(tmp_path: Path, cluster: str) -> Non
     assert made.model.read_bytes() == same.model.read_bytes()
 
 
+@pytest.mark.frameworks
 def test_a_fault_on_a_dask_worker_gives_one_line(tmp_path: Path, cluster: str) -> None:
     with pytest.raises(CliError, match="`num_examples` gave 0 for client-"):
         run(tmp_path, plan(), SOMETIMES.replace("return 10", "return 0"), machines=Machines(dask=cluster))

@@ -104,6 +104,7 @@ def check(server: Deployment, silos: list[Silo]) -> None:
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
+@pytest.mark.system
 async def test_the_work_arrives(transport: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One more silo has a slow download through a real load balancer, which closes its idle connections."""
     short_timers.shorten(monkeypatch.setattr)

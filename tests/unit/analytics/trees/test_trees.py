@@ -22,6 +22,8 @@ from umbel.core.programs.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal
 
+pytestmark = pytest.mark.frameworks  # xgboost
+
 PENGUINS = load_penguins()
 COLUMNS = {
     "species": {"levels": ["Adelie", "Chinstrap", "Gentoo"]},

@@ -316,6 +316,7 @@ async def test_clients_do_not_wait_in_silence_for_answers_that_cannot_be_read(
     assert ["forbidden" in str(record.__dict__["fields"]) for record in caplog.records] == [True]
 
 
+@pytest.mark.system
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can write as another user")
 async def test_answers_written_by_root_belong_to_the_agent_and_links_cannot_reach_roots_files() -> None:
     with tempfile.TemporaryDirectory() as folder:  # others may not look into those of pytest

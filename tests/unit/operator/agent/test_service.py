@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import configparser
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -46,10 +45,15 @@ def test_a_unit_runs_the_agent_with_the_same_options(options: list[str], tmp_pat
     assert f'Environment="SLURM_CONF=/etc/{ODD.replace("%", "%%")}"\n' in unit.read_text()
     assert parser["Service"]["KillMode"] == "process", "its clients go on without it"
     assert "SECRET" not in unit.read_text()
-    if program := shutil.which("systemd-analyze"):
-        own = {"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path)}
-        checked = subprocess.run([program, "--user", "verify", str(unit)], capture_output=True, text=True, env=own)
-        assert (checked.returncode, unit.name in checked.stderr) == (0, False), checked.stderr
+
+
+@pytest.mark.system
+def test_systemd_accepts_the_unit(options: list[str], tmp_path: Path) -> None:
+    unit = tmp_path / "umbel-agent-hospital-a.service"
+    CliRunner().invoke(agent, ["service", *options, "-o", str(unit)], catch_exceptions=False)
+    own = {"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path)}
+    checked = subprocess.run(["systemd-analyze", "--user", "verify", unit], capture_output=True, text=True, env=own)
+    assert (checked.returncode, unit.name in checked.stderr) == (0, False), checked.stderr
 
 
 def test_a_unit_that_is_written_to_a_pipe(options: list[str], tmp_path: Path) -> None:

@@ -6,6 +6,8 @@ import hashlib
 import subprocess
 from dataclasses import replace
 
+import pytest
+
 from umbel.wire import pki
 from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.planning.plan import SendTerms
@@ -14,6 +16,7 @@ from umbel_operator.hub.planning.reconcile import reconcile
 from .world import SETTINGS, started
 
 
+@pytest.mark.system
 def test_only_the_key_of_the_present_request_is_pinned() -> None:
     world, authority = started(), HubCA(pki.Authority.generate(), SETTINGS)
     world.silo("hospital-a", invited=True)

@@ -1,0 +1,101 @@
+"""Divides the tests into three tiers by what they need, so that each test is in exactly one.
+
+| `--tier`     | target                 | has the tests that are marked                                |
+|--------------|------------------------|--------------------------------------------------------------|
+| `system`     | `make test-system`     | `api`, `cluster`, `slurm` or `system`                        |
+| `frameworks` | `make test-frameworks` | otherwise `frameworks`, or `process` but not `essential`     |
+| `basic`      | `make test`            | all others                                                   |
+
+A module may import at its top what the markers in its own `pytestmark` need. It is not imported for a lower tier.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib.util
+import os
+from collections.abc import Collection
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+TIERS = ("basic", "frameworks", "system")
+SYSTEM_MARKERS = frozenset({"api", "cluster", "slurm", "system"})
+
+
+def tier_of(markers: Collection[str]) -> str:
+    """Returns the tier of a test that has these markers."""
+    if not SYSTEM_MARKERS.isdisjoint(markers):
+        return "system"
+    if "frameworks" in markers or ("process" in markers and "essential" not in markers):
+        return "frameworks"
+    return "basic"
+
+
+def module_markers(path: Path) -> set[str]:
+    """Returns the names of the markers in a module's `pytestmark`, without importing the module."""
+    source = path.read_text("utf-8")
+    if "\npytestmark" not in source:
+        return set()
+    return {
+        node.attr
+        for statement in ast.parse(source).body
+        if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "pytestmark"
+        for node in ast.walk(statement.value)
+        if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "pytest.mark"
+    }
+
+
+def tool_is_missing(reason: str) -> NoReturn:
+    """Skips a test whose program this machine could not get. In CI, where nothing may be left out, it fails."""
+    if os.environ.get("CI"):
+        pytest.fail(reason)
+    pytest.skip(reason)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=TIERS, help="run only the tests of this tier; tests/tiers.py explains them")
+
+
+def _lacks_frameworks() -> bool:
+    return importlib.util.find_spec("torch") is None
+
+
+def pytest_report_header(config: pytest.Config) -> str | None:
+    if config.getoption("tier") is None and _lacks_frameworks():
+        return "leaving out the tests that need torch, other frameworks or system programs: see `make help`"
+    return None
+
+
+def _is_left_out(markers: Collection[str], config: pytest.Config) -> bool:
+    """Without `--tier`, plain `pytest` runs what it can in the small environment of `make test`."""
+    if (tier := config.getoption("tier")) is not None:
+        return tier_of(markers) != tier
+    return _lacks_frameworks() and ("frameworks" in markers or tier_of(markers) == "system")
+
+
+class _NotImported(pytest.Module):
+    """A test module whose tests are all in a higher tier than the one that runs."""
+
+    def collect(self) -> list[pytest.Item]:
+        return []
+
+
+def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> pytest.Module | None:
+    # A test's own markers only raise its tier above that of its module. The exception is `essential`.
+    markers = {*module_markers(module_path), "essential"}
+    highest = parent.config.getoption("tier") or ("basic" if _lacks_frameworks() else "system")
+    if TIERS.index(tier_of(markers)) > TIERS.index(highest):
+        return _NotImported.from_parent(parent, path=module_path)
+    return None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    kept: list[pytest.Item] = []
+    left_out: list[pytest.Item] = []
+    for item in items:
+        (left_out if _is_left_out({marker.name for marker in item.iter_markers()}, config) else kept).append(item)
+    if left_out:
+        config.hook.pytest_deselected(items=left_out)
+        items[:] = kept
