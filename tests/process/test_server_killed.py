@@ -50,7 +50,7 @@ def assert_nothing_lost_or_said_twice(run: Run, rounds: int) -> None:
 @pytest.mark.parametrize(
     "points",
     [
-        ("before-checkpoint", "after-checkpoint", "before-evaluated"),
+        pytest.param(("before-checkpoint", "after-checkpoint", "before-evaluated"), marks=pytest.mark.essential),
         ("before-recorded", "before-published", "after-published"),
     ],
     ids=["closing", "releasing"],

@@ -23,6 +23,8 @@ from umbel.job import JobError
 from umbel.tracking import follower, mlflow, tensorboard
 from umbel.tracking.follower import Trackers
 
+pytestmark = pytest.mark.frameworks  # MLflow and TensorBoard
+
 CLIENT = """
 import numpy as np
 import umbel

@@ -153,6 +153,7 @@ def openssl(server: Deployment, *arguments: str, identity: Credentials | None = 
 
 
 @pytest.mark.parametrize("version", ["-tls1_2", "-tls1_1"])
+@pytest.mark.system
 async def test_older_versions_of_tls_are_refused(server: Deployment, version: str) -> None:
     weak = [version, "-cipher", "ALL:COMPLEMENTOFALL:@SECLEVEL=0"]
     status, said = await asyncio.to_thread(openssl, server, *weak, identity=server.credentials(MALLORY))
@@ -161,6 +162,7 @@ async def test_older_versions_of_tls_are_refused(server: Deployment, version: st
     assert "unexpected eof" in said or "alert" in said, said
 
 
+@pytest.mark.system
 async def test_tls_1_3_with_a_certificate_is_accepted(server: Deployment) -> None:
     status, said = await asyncio.to_thread(openssl, server, "-tls1_3", identity=server.credentials(MALLORY))
     assert status == 0, said
@@ -169,6 +171,7 @@ async def test_tls_1_3_with_a_certificate_is_accepted(server: Deployment) -> Non
     assert f"ALPN protocol: {'http/1.1' if server.speaks_http else 'h2'}\n" in said
 
 
+@pytest.mark.system
 async def test_without_a_certificate_the_server_hangs_up(server: Deployment) -> None:
     """In TLS 1.3 a client learns only after its own part of the handshake that its certificate is missing."""
     status, said = await asyncio.to_thread(openssl, server, "-tls1_3", "-ign_eof")

@@ -19,7 +19,7 @@ from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.local import last_round, run_job, write_results
 from umbel.runner.planning import preflight
-from umbel.runner.planning.transfer_time import Rate
+from umbel.runner.planning.transfer_time import link_speed
 from umbel.runner.progress import Plain, Presenter, Quiet, Steps, Terminal, measured
 from umbel.runner.supervisor import RunResult
 
@@ -37,7 +37,7 @@ from umbel.runner.supervisor import RunResult
 @click.option("--silo", metavar="NAME", default="", help="Debug this silo in the terminal; rounds wait for it.")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="The server's port; default: any free one.")
 @click.option("--dry-run", is_flag=True, help="Only print the job with all defaults, an estimate and warnings.")
-@click.option("--link", type=Rate(), metavar="RATE", help="With --dry-run: speed of the silos' links, like 10Mbit.")
+@click.option("--link", type=link_speed, metavar="RATE", help="With --dry-run: speed of the silos' links, like 10Mbit.")
 @click.option("--quiet", is_flag=True, help="Show only the result, not the progress.")
 def run_command(
     job: Path | None,

@@ -7,7 +7,7 @@ import pytest
 
 from umbel import job as manifest
 from umbel.job import FederatedJob
-from umbel.runner.planning.transfer_time import Rate, transfers
+from umbel.runner.planning.transfer_time import link_speed, transfers
 
 MB = 1_000_000
 
@@ -21,13 +21,13 @@ def job(timeout: int) -> FederatedJob:
 
 @pytest.mark.parametrize(("written", "rate"), [("10Mbit", 1.25e6), ("0.5 Mbit/s", 62500), ("1gbit", 1.25e8)])
 def test_a_rate_is_read_as_people_write_it(written: str, rate: float) -> None:
-    assert Rate().convert(written, None, None) == rate
+    assert link_speed(written) == rate
 
 
 @pytest.mark.parametrize("written", ["10", "10MB", "fast", "0Mbit", "-1Mbit"])
 def test_an_invalid_rate_is_refused_with_examples(written: str) -> None:
     with pytest.raises(click.BadParameter, match="write 500kbit, 10Mbit or 1Gbit"):
-        Rate().convert(written, None, None)
+        link_speed(written)
 
 
 def test_a_round_without_time_for_its_transfers_is_a_warning_that_names_the_setting() -> None:

@@ -15,18 +15,12 @@ UNITS = {"kbit": 1e3, "mbit": 1e6, "gbit": 1e9}
 WRITTEN = re.compile(r"([0-9]+(?:\.[0-9]+)?) ?(kbit|mbit|gbit)(?:/s|ps)?", re.IGNORECASE)
 
 
-class Rate(click.ParamType[float]):
-    """A speed like ``10Mbit``, as bytes per second."""
-
-    name = "rate"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if isinstance(value, float):
-            return value
-        found = WRITTEN.fullmatch(str(value).strip())
-        if found is None or not float(found[1]):
-            self.fail(f"{value!r} is not a link's speed; write 500kbit, 10Mbit or 1Gbit", param, ctx)
-        return float(found[1]) * UNITS[found[2].lower()] / 8
+def link_speed(written: str) -> float:
+    """Converts an option like ``10Mbit`` to bytes per second."""
+    found = WRITTEN.fullmatch(written.strip())
+    if found is None or not float(found[1]):
+        raise click.BadParameter(f"{written!r} is not a link's speed; write 500kbit, 10Mbit or 1Gbit")
+    return float(found[1]) * UNITS[found[2].lower()] / 8
 
 
 def transfers(job: FederatedJob, down: int, up: int, link: float, held: int | None = None) -> Iterator[str]:
@@ -36,7 +30,7 @@ def transfers(job: FederatedJob, down: int, up: int, link: float, held: int | No
     the model and of an update. ``held``: bytes of an update in memory, if it is sent in encoded form. ``link``: bytes
     per second.
     """
-    from umbel.server.handlers.upload_memory import uploads_at_once  # imports numpy, which `Rate` does not need
+    from umbel.server.handlers.upload_memory import uploads_at_once  # imports numpy, which parsing options does not
 
     rounds, silos = job.spec.rounds, len(job.spec.silos or ()) or 1
     updates = rounds.updates or silos
