@@ -43,7 +43,8 @@ class Batches(Generic[Batch]):
 
     In all other respects it behaves like the loader, even for a library that checks the loader's type.
     ``other_steps``: the number of optimiser steps, if an adapter can count them. ``at_stop``: called when the training
-    has to stop and batches are read by index, where nothing else would end the epoch.
+    has to stop and batches are read by index, where nothing else would end the epoch. ``at_start``: called when a loop
+    over the batches begins.
     """
 
     def __init__(self, source: Iterable[Batch], progress: Progress) -> None:
@@ -57,6 +58,7 @@ class Batches(Generic[Batch]):
         self._sized = self._asked_for_dataset = False
         self.other_steps = 0
         self.at_stop: Callable[[], None] | None = None
+        self.at_start: Callable[[], None] | None = None
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -64,6 +66,8 @@ class Batches(Generic[Batch]):
 
     def __iter__(self) -> Iterator[Batch]:
         progress = self._progress
+        if self.at_start is not None:
+            self.at_start()
         if self._whole:
             self._read_whole()
         if self._whole or progress.delegated or sys._getframe(1).f_globals.get("__name__", "").startswith(PREPARING):

@@ -28,7 +28,8 @@ def _count(surroundings: Mapping[str, str], devices: Path) -> int:
     if the user's code has imported it."""
     torch = sys.modules.get("torch")
     if torch is not None:
-        return int(torch.cuda.device_count())
+        # torch also counts the GPUs of a driver that is too old for its CUDA, although it cannot use them.
+        return int(torch.cuda.device_count()) if torch.cuda.is_available() else 0
     present = sum(re.fullmatch(r"nvidia\d+", path.name) is not None for path in devices.iterdir())
     if (named := surroundings.get(VISIBLE)) is None:
         return present

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -46,3 +47,10 @@ def test_if_torch_is_imported_it_decides() -> None:
     torch = pytest.importorskip("torch")
     expected = "cuda:0" if torch.cuda.is_available() else "cpu"
     assert Context().device == expected
+
+
+def test_a_gpu_that_torch_counts_but_cannot_use_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
+    """torch is mocked, with its answers for a driver that is too old: the tests' machines have no GPU."""
+    cuda = SimpleNamespace(device_count=lambda: 1, is_available=lambda: False)
+    monkeypatch.setitem(sys.modules, "torch", SimpleNamespace(cuda=cuda))
+    assert device(0) == "cpu"

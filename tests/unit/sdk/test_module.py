@@ -236,3 +236,82 @@ def test_tensors_stay_where_train_has_moved_them():
     silo.evaluate()
     moved, found = ([tensor.data_ptr() for tensor in tensors] for tensors in seen)
     assert found == moved
+
+
+class Quantized(nn.Linear):
+    """Like a 4-bit layer of bitsandbytes, which needs a GPU: it adds constants to its `state_dict`."""
+
+    def __init__(self):
+        super().__init__(1, 1)
+        self.weight.requires_grad_(False)
+        self.register_buffer("seen", torch.zeros(1))
+
+    def _save_to_state_dict(self, destination, prefix, keep_vars):
+        super()._save_to_state_dict(destination, prefix, keep_vars=False)
+        destination[f"{prefix}weight"] = self.weight
+        destination[f"{prefix}weight.absmax"] = torch.ones(1)
+
+
+def test_only_parameters_and_registered_buffers_travel():
+    silo = Silo(federate(Quantized))
+    silo.train()
+    assert set(silo.model) == {"bias", "seen"}
+    silo.model["weight.absmax"] = silo.model["seen"] + 1  # as in a job that an older version has started
+    silo.train()
+    assert silo.model["weight.absmax"] == 1
+
+
+def test_a_module_that_was_moved_in_inference_mode_trains_again():
+    def train(model, batches):
+        (model(BATCHES[0]) * model.seen * model.total).sum().backward()
+        torch.optim.SGD(model.parameters(), lr=1).step()
+
+    @torch.inference_mode()
+    def evaluate(model, batches):
+        model._apply(torch.clone)
+        model.seen, model.total = torch.ones(1), torch.ones(1)
+        return {"loss": 0}
+
+    silo = Silo(federate(Counting, train, evaluate))
+    before = silo.model["weight"].item()
+    for _ in range(2):
+        silo.evaluate()
+        silo.train()
+    assert silo.model["weight"].item() == pytest.approx(before - 4)
+
+
+@pytest.fixture
+def shard(monkeypatch):
+    from torch import distributed
+    from torch.distributed.fsdp import fully_shard
+
+    monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
+    distributed.init_process_group("gloo", store=distributed.HashStore(), rank=0, world_size=1)
+    yield lambda model: fully_shard(model, mesh=distributed.init_device_mesh("cpu", (1,)))
+    distributed.destroy_process_group()
+
+
+def test_a_sharded_module_is_refused_before_its_first_batch(shard):
+    read = []
+    for app in (
+        federate(lambda: shard(nn.Linear(1, 1))),
+        federate(Counting, lambda model, batches: shard(model) and read.extend(batches)),
+        federate(Counting, lambda model, batches: shard(model) and None),
+        federate(Counting, lambda model, batches: shard(copy.deepcopy(model)).state_dict()),
+    ):
+        with pytest.raises(umbel.Unsupported, match="is sharded by FSDP"):
+            Silo(app).train()
+    assert not read
+
+
+def test_a_sharded_copy_may_return_its_full_weights(shard):
+    def train(model, batches):
+        sharded = shard(copy.deepcopy(model))
+        sharded(BATCHES[0]).sum().backward()
+        torch.optim.SGD(sharded.parameters(), lr=1).step()
+        return {name: tensor.full_tensor() for name, tensor in sharded.state_dict().items()}
+
+    silo = Silo(federate(Counting, train))
+    before = silo.model["weight"].item()
+    silo.train()
+    assert silo.model["weight"].item() == pytest.approx(before - 2)

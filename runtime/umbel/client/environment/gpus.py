@@ -23,6 +23,7 @@ def check(state: Path) -> None:
         return
     log.warning(
         "the job has requested a GPU, but none is visible, so ctx.device is cpu; check that the framework is a CUDA "
-        "build, and the site file's pods.runtimeClassName, or --nv in slurm.container.options"
+        "build, that the node's driver is new enough for that CUDA, and the site file's pods.runtimeClassName, or --nv "
+        "in slurm.container.options"
     )
     (state / MISSING).touch()

@@ -11,6 +11,7 @@ from typing import Any, Self
 from umbel.sdk.adapters import remedies
 from umbel.sdk.adapters.arguments import with_context
 from umbel.sdk.adapters.examples import Examples, ExamplesOf, Loader
+from umbel.sdk.adapters.lasting.state import adapter_state
 from umbel.sdk.adapters.returned import by_name
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
@@ -78,6 +79,7 @@ class Adapter(Client):
         self._evaluate: Evaluate = with_context(evaluate, "evaluate")
         self._examples = Examples(examples)
         self._shown: Context | None = None
+        self._state: dict[str, Any] = {}  # during a training: the adapter's part of the silo's committed state
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy of the client is for another silo, and gets a context of its own."""
@@ -91,8 +93,9 @@ class Adapter(Client):
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)
-        with remedies.added():
+        with remedies.added(), adapter_state(ctx) as self._state:
             update = self._fit(parameters, ctx)
+        self._state = {}
         ctx._progress.close()
         if ctx._progress.miscounted and update.metrics:
             ctx._progress.remarks += (MISCOUNTED,)

@@ -20,9 +20,10 @@ from umbel.sdk.adapters import lightning_hooks
 from umbel.sdk.adapters.arguments import build, takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.lasting import torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import refusals
-from umbel.sdk.adapters.torch_module import Module
+from umbel.sdk.adapters.torch_module import Module, refuse_sharded
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
 from umbel.sdk.api import Client, Unsupported, Update
 from umbel.sdk.batches import Batches
@@ -51,12 +52,12 @@ def federate(module: Source, train: Train, evaluate: Evaluate, examples: Example
     ``module`` is a function that makes the module, with random numbers seeded by the job. It is called with the context
     if it takes one argument. It may also be a module, whose weights are then the initial ones.
 
-    ``train(module, batches)`` trains for one epoch, with an optimiser of its own, and may return its loss or metrics,
-    the module, or both. It is called ``config.epochs`` times a round (default 1); its batches end early when the round
-    is about to close. Hooks, wrappers and layers that a call adds are removed before the next. ``evaluate(module,
-    batches)`` returns metrics, as means over the examples. Both get the context too if they take a third argument.
-    ``examples(ctx)`` returns (train_batches, test_batches). The proximal term of FedProx, and of FedNova with ``mu``,
-    is added to the gradients before each optimiser step.
+    ``train(module, batches)`` trains for one epoch, with a new optimizer or a kept one, and may return its loss or
+    metrics, the module, or both. It is called ``config.epochs`` times a round (default 1); its batches end early when
+    the round is about to close. Hooks, wrappers and layers that a call adds are removed before the next.
+    ``evaluate(module, batches)`` returns metrics, as means over the examples. Both get the context too if they take a
+    third argument. ``examples(ctx)`` returns (train_batches, test_batches). The proximal term of FedProx, and of
+    FedNova with ``mu``, is added to the gradients before each optimiser step.
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
 
@@ -76,12 +77,28 @@ class TorchClient(Adapter):
         self._own_seed = (0, 0)  # the last round in which `train` has set a seed, and that seed
         self._source = module
         self._made: list[Module] = []  # one, once it is needed
+        self._keeps_optimizers: set[bool] = set()  # once it is known; all copies of the client share the set
         self._measures_gradients = False  # `evaluate` computes gradients, as networks with physical laws do
         self._loss_is_mean: bool | None = None  # known only under DP-SGD
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy of the client makes a module of its own when it needs one."""
         return {**super().__getstate__(), "_made": []}
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        """If the script has made an optimizer for its module, the clients of a simulation take turns with that one."""
+        memo[id(self._keeps_optimizers)] = self._keeps_optimizers
+        if self._is_referred_to:
+            memo[id(self._source)] = self._source
+        copied = object.__new__(type(self))
+        vars(copied).update(deepcopy(self.__getstate__(), memo))
+        if self._is_referred_to:
+            self.share_with(copied)
+        return copied
+
+    @cached_property
+    def _is_referred_to(self) -> bool:
+        return isinstance(self._source, torch.nn.Module) and torch_optimizers.is_referred_to(self._source)
 
     def share_with(self, another: Self) -> None:
         """Virtual clients share the module, which is restored for each, and gets other weights."""
@@ -122,6 +139,7 @@ class TorchClient(Adapter):
 
     def _try(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
         """Calls `train` outside the round's count of steps, with the same random numbers each time."""
+        self._optimizers(ctx)  # notes their initial state, which the trial must not change
         present, progress = copy(ctx), Progress()
         ctx.turn_to(changed(ctx, {"round": max(1, ctx.round), "_progress": progress, "state": deepcopy(ctx.state)}))
         seed_globals(ctx.seed, ctx.round, ctx.silo)
@@ -144,7 +162,10 @@ class TorchClient(Adapter):
         anchor, correction = (made.by_tensor(arrays or {}) for arrays in (terms.anchor, terms.correction))
         ctx._progress.after_step = None  # the weights are in the module, and change with each optimiser step
         after_step = partial(made.show, terms.after_step) if terms.after_step else None
-        with OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps:
+        with (
+            self._optimizers(ctx).carried(self._state, ctx),
+            OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps,
+        ):
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
             for number, epoch in enumerate(epochs):
                 if number:  # the epoch before may have changed more than the weights
@@ -163,15 +184,17 @@ class TorchClient(Adapter):
         if steps.done and (terms.plain_rate is not None or rules.has(ctx.strategy, Trait.STEP_COUNTS)):
             ctx._progress.recount(steps.deepest)
         ctx._progress.remarks += tuple(self._remarks(made, seed, ctx))
-        return Update(arrays, metrics)
+        return Update(arrays | made.constants(parameters), metrics)
 
     def _train_epoch(
         self, module: torch.nn.Module, epoch: Batches[Any], steps: OptimizerSteps, ctx: Context
     ) -> dict[str, float]:
         made, before, returned = self._module(ctx), steps.done, None
         steps.foreign.clear()
+        epoch.at_start = partial(refuse_sharded, module)
         with until_deadline(ctx, lambda: steps.done > before or not steps.foreign), self._trainers(module, ctx):
             returned = self._call_train(_to_train(module), epoch, ctx)
+        refuse_sharded(module)
         trained, metrics = split(returned, made.is_model)
         epoch.other_steps = steps.done - before
         made.refuse_new_layers(module, steps.foreign)
@@ -225,6 +248,12 @@ class TorchClient(Adapter):
                     raise
         self._measures_gradients = True
         return self._measure(parameters, batches, ctx)
+
+    def _optimizers(self, ctx: Context) -> torch_optimizers.KeptOptimizers:
+        """The search takes milliseconds, so it is not repeated for each virtual client of a script that keeps none."""
+        found = self._module(ctx).optimizers(search=self._keeps_optimizers != {False})
+        self._keeps_optimizers.add(bool(found))
+        return found
 
     def _module(self, ctx: Context) -> Module:
         if not self._made:

@@ -6,6 +6,7 @@ same objects. So an optimiser, a closure or a compiled graph that the script kee
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -14,8 +15,9 @@ import torch
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
+from umbel.sdk.adapters.lasting.torch_optimizers import KeptOptimizers
 from umbel.sdk.adapters.torch_snapshot import Snapshot
-from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors
+from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
 
 CHANGED = {  # the key: whether the tensor is a parameter
     True: "was frozen when the module was made, so it stays in the silo; the script changed it: let the factory leave "
@@ -23,12 +25,17 @@ CHANGED = {  # the key: whether the tensor is a parameter
     False: "held infinities when the module was made, so it stays in the silo; the script changed it: let the factory "
     "begin with finite values",
 }
+SHARDED = (
+    "is sharded by FSDP or as a DTensor, and Umbel sends whole tensors only; use DistributedDataParallel, or shard a "
+    "copy in `train` and return its full state_dict"
+)
 
 
 class Module:
-    """``made``: the module, as the factory returned it."""
+    """The silo's torch module, with what is needed to restore it for each call. ``made``: as the factory made it."""
 
     def __init__(self, made: torch.nn.Module) -> None:
+        refuse_sharded(made)
         self._module = made
         self._tensors = by_plain_name(made)
         self._wrapped = dict(zip(self._tensors, _tensors(made), strict=True))
@@ -39,6 +46,13 @@ class Module:
         self._guest: object | None = None
         self._originals = [OriginalTensor(tensor) for tensor in (*made.parameters(), *made.buffers())]
         self.buffers = frozenset(_names_of_buffers(made))
+        self._optimizers: KeptOptimizers | None = None
+
+    def optimizers(self, search: bool) -> KeptOptimizers:
+        """Returns the optimizers that the script had made at the first call. ``search``: there may be some."""
+        if self._optimizers is None:
+            self._optimizers = KeptOptimizers(self._module, search)
+        return self._optimizers
 
     def restored(self, guest: object | None = None) -> torch.nn.Module:
         """Returns the module without what the last call has added. ``guest`` identifies a virtual client that shares
@@ -57,6 +71,7 @@ class Module:
     def _settle(self) -> None:
         """Copies values that a call left in other tensors of the same names back into the module's own tensors. These
         move to the device of the others."""
+        refuse_sharded(self._module)
         now = by_plain_name(self._module)
         with torch.no_grad():
             for name, own in self._tensors.items():
@@ -106,6 +121,7 @@ class Module:
         changes nothing if this module was trained ``in_place``, or if both have tensors in common. Otherwise
         ReturnError is raised.
         """
+        refuse_sharded(trained)
         is_mapping = isinstance(trained, Mapping)
         values = trained if isinstance(trained, Mapping) else by_plain_name(trained)
         common = {v.data_ptr() for v in values.values()} & {own.data_ptr() for own in self._tensors.values()}
@@ -186,6 +202,12 @@ class Module:
                 raise ValueError(f"{name!r} {CHANGED[isinstance(self._tensors[name], torch.nn.Parameter)]}")
         return {key: as_sent(self._tensors[name]) for name, key in self._keys.items() if key is not None}
 
+    def constants(self, parameters: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the received arrays that are in the module's `state_dict`, but are neither parameters nor buffers.
+        Only a job that an older version has started has them."""
+        others = parameters.keys() - self._keys.values()
+        return {name: parameters[name] for name in others & self._module.state_dict().keys()} if others else {}
+
 
 class OriginalTensor:
     """Remembers the properties of a tensor when the module was made.
@@ -205,6 +227,8 @@ class OriginalTensor:
         if tensor.dtype != self._dtype:
             values = tensor.data if self._values is None else self._values
             tensor.data = values.to(tensor.device, self._dtype)
+        if tensor.is_inference():  # it was moved in inference mode, and could never be trained again
+            tensor.data = tensor.data.clone()
         if self._values is not None:
             self._values = tensor.data
         for name in ("_backward_hooks", "_post_accumulate_grad_hooks"):
@@ -263,7 +287,30 @@ def _as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
 
 
 def _tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:
-    return {n: t for n, t in module.state_dict(keep_vars=True).items() if isinstance(t, torch.Tensor)}
+    """Returns the parameters and registered buffers of `state_dict`. A layer may put other tensors there, such as the
+    constants of its quantization, which every silo makes for itself."""
+    found = {n: t for n, t in module.state_dict(keep_vars=True).items() if isinstance(t, torch.Tensor)}
+    registered = {*module.parameters(), *module.buffers()}
+    others = [name for name, tensor in found.items() if tensor not in registered and not tensor.requires_grad]
+    addresses = {tensor.data_ptr() for tensor in registered if not tensor.is_sparse} if others else set()
+    for name in others:
+        if found[name].data_ptr() not in addresses:  # else it is a detached parameter or buffer
+            del found[name]
+    return found
+
+
+def refuse_sharded(model: torch.nn.Module | Mapping[str, Any]) -> None:
+    """Raises Unsupported if a module or a `state_dict` is spread over ranks. A tensor of it has no memory of its own to
+    read, or only a part of the values."""
+    fsdp, tensors = sys.modules.get("torch.distributed.fsdp"), sys.modules.get("torch.distributed.tensor")
+    kinds = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (tensors, "DTensor"))
+    sharded = tuple(getattr(package, name) for package, name in kinds if hasattr(package, name))
+    if not sharded:
+        return
+    parts = model.items() if isinstance(model, Mapping) else (*model.named_modules(), *model.named_parameters())
+    for name, part in parts:
+        if isinstance(part, sharded):
+            raise Unsupported(f"{repr(name) if name else 'the module'} {SHARDED}")
 
 
 def by_plain_name(module: torch.nn.Module) -> dict[str, torch.Tensor]:

@@ -38,8 +38,11 @@ class Snapshot:
 
     def reset(self) -> None:
         """Puts the attributes back too, for another virtual client."""
+        devices = [(part, part.own_device()) for part in self._parts.values()]
         for part in self._parts.values():
             part.reset()
+        for part, device in devices:
+            part.move_to(device)
 
     def changed_numbers(self) -> list[str]:
         """Returns the public attributes that were numbers and have another value now."""
@@ -91,7 +94,8 @@ class Part:
         for name, left in buffers.items():
             made = self._contents["_buffers"][name]
             converted = made is not None and left is not None and made.dtype != left.dtype
-            now["_buffers"][name] = made.to(left.device) if converted else left
+            now["_buffers"][name] = made.to(left.device) if converted else _trainable(left)
+        now.update({name: _trainable(value) for name, value in now.items() if type(value) is torch.Tensor})
         self._known = set(now)
 
     def _own_buffers(self) -> list[str]:
@@ -111,17 +115,32 @@ class Part:
             if content or self._made[name]:  # most are torch's tables of hooks, and empty
                 _refill(self._made[name], content)
         for tensor, value in self._values or ():
-            if tensor._version:  # it was changed in place
+            if tensor.is_inference() or tensor._version:  # it was changed in place
                 tensor.data = value.clone()
         for name, buffer in left.items():
             if buffer is not None and (made := self._module._buffers[name]) is not None:
                 self._module._buffers[name] = made.to(buffer.device)
         self._known = set(self._made)
 
+    def own_device(self) -> torch.device | None:
+        """Returns the device of a module that moves attributes of its own, as a metric of torchmetrics does."""
+        device = getattr(self._module, "device", None) if self._kind._apply is not torch.nn.Module._apply else None
+        return device if isinstance(device, torch.device) else None
+
+    def move_to(self, device: torch.device | None) -> None:
+        """After `reset`, such attributes follow the parameters, which have stayed where the script put them."""
+        if device is not None and self.own_device() != device:
+            self._module.to(device)
+
     def changed_numbers(self) -> list[str]:
         made = self._made.get
         numbers = [(n, it) for n, it in vars(self._module).items() if it is not made(n) and type(it) in (int, float)]
         return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(made(name))]
+
+
+def _trainable(tensor: torch.Tensor | None) -> torch.Tensor | None:
+    """Returns a normal copy of a tensor that was made in inference mode, which autograd would refuse."""
+    return tensor.clone() if tensor is not None and tensor.is_inference() else tensor
 
 
 def _refill(container: Any, content: Any) -> None:
