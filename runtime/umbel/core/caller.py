@@ -227,7 +227,7 @@ class Caller(ABC):
             "_progress": progress,
             "_terms": terms or GradientTerms(),
         }
-        if self.job.noise is not None:
+        if self.job.noise is not None and not work.central:
             fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
         return parameters, self.context(work.silos[place], fields)

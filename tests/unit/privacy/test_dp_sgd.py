@@ -17,7 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
 from umbel.privacy.budget import ORDERS, Allowance, _conversion
-from umbel.sdk.adapters.torch_dp import noise
+from umbel.sdk.adapters.torch_dp import noise, probe
 
 from .scripts import DATA, TOKENS, Silo, mean, network, script, sgd
 
@@ -193,7 +193,7 @@ def test_the_batches_are_secret_unless_simulated():
 def test_randomness_in_the_script_is_no_dependence_on_the_batch():
     silo = Silo(script(lambda model, x, y: mean(model, x + torch.randn_like(x), y)), lambda: network(nn.Dropout()))
     first, second = silo.fit(), silo.fit()
-    assert all(np.array_equal(first[name], second[name]) for name in first), "only the first has tried the script"
+    assert all(np.array_equal(first[name], second[name]) for name in first), "the trials differ in length"
 
 
 def test_the_trial_counts_no_steps_in_a_context_that_the_script_keeps():
@@ -205,7 +205,7 @@ def test_the_trial_counts_no_steps_in_a_context_that_the_script_keeps():
 
     silo = Silo(train)
     silo.fit()
-    assert (len(kept), silo.progress.done) == (4, 3)
+    assert (len(kept), silo.progress.done) == (7, 3)
 
 
 def test_half_precision_by_autocast():
@@ -216,6 +216,30 @@ def test_half_precision_by_autocast():
     rough, exact = Silo(script(loss)).fit(), Silo().fit()
     for name in exact:
         np.testing.assert_allclose(rough[name], exact[name], atol=2e-3)
+
+
+def test_a_model_in_half_precision_stays_in_it():
+    def loss(model, x, y):
+        return mean(model, x.bfloat16(), y)
+
+    rough, exact = Silo(script(loss), lambda: network().bfloat16()).fit(), Silo().fit()
+    for name in exact:
+        assert rough[name].dtype == "bfloat16"
+        np.testing.assert_allclose(rough[name].astype("f4"), exact[name], atol=1e-2)
+
+
+def test_each_round_has_a_trial_on_other_examples_which_are_secret_unless_simulated():
+    seen = []
+    silo = Silo(script(lambda model, x, y: seen.append(x[:, 0].tolist()) or mean(model, x, y)))
+
+    def tried(**how):
+        seen.clear()
+        silo.fit(**how)
+        assert [len(batch) for batch in seen[:2]] == [7, 7]
+        return seen[0]
+
+    assert tried(round_=1) == tried(round_=1) != tried(round_=2)
+    assert tried(secret=True) != tried(secret=True)
 
 
 def test_a_cut_round_has_the_noise_of_the_whole():
@@ -267,6 +291,7 @@ def least_epsilon(without, with_it, delta):
 @pytest.mark.parametrize("fault", [None, "no noise", "no clipping"])
 def test_an_audit_stays_below_the_claim_unless_the_protection_is_broken(fault, monkeypatch):
     """The planted example's gradient is 1,000 times the clip, and the others' are zero (Jagielski et al. 2020)."""
+    monkeypatch.setattr(probe.Probe, "run", lambda *_: False)  # the loss is a sum; 300 trials would only take time
     if fault == "no noise":
         monkeypatch.setattr(noise.randomness, "normal", np.zeros)
     elif fault == "no clipping":

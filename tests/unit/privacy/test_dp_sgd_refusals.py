@@ -82,6 +82,18 @@ def forgives(model, batches):
             continue
 
 
+def root_in_bfloat16(model, x, y):
+    """All errors are about 120, so the root of their mean differs little between batches."""
+    with torch.autocast("cpu", torch.bfloat16):
+        predicted = model(x)
+    return (predicted.float() - 120 - y[:, None]).square().mean().sqrt()
+
+
+def sign_of_the_batch(model, x, y):
+    """Each example's gradient has the same norm in every batch, but not the same direction."""
+    return (model(x)[:, 0] * (1000 * x.sum()).sin().sign()).mean()
+
+
 def words(*layers):
     return {"model": lambda: nn.Sequential(*layers, nn.Flatten()), "loader": DataLoader(TOKENS, 16)}
 
@@ -103,6 +115,8 @@ BEFORE_ROUND_1 = {
     "more rows": (losing(lambda model, x, y: mean(model, x.repeat(2, 1), y.repeat(2))), "one row for each example"),
     "fixed size": (losing(lambda model, x, y: mean(model, x.view(16, 6), y)), "len(x)"),
     "root": (losing(lambda model, x, y: mean(model, x, y).sqrt()), "rest of its batch"),
+    "root in bfloat16": (losing(root_in_bfloat16), "rest of its batch"),
+    "direction": (losing(sign_of_the_batch), "rest of its batch"),
     "batch mean": (losing(lambda model, x, y: mean(model, x - x.mean(0), y)), "rest of its batch"),
     "contrastive": (losing(lambda model, x, y: (model(x) @ model(x).T).logsumexp(1).mean()), "rest of its batch"),
     "class weights": (losing(lambda model, x, y: cross_entropy(model(x), y, torch.ones(3))), 'reduction="sum"'),

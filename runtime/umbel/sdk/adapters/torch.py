@@ -22,10 +22,10 @@ from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_dea
 from umbel.sdk.adapters.examples import ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import torch_optimizers
 from umbel.sdk.adapters.returned import split
-from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp import evaluation, refusals
 from umbel.sdk.adapters.torch_module import Module, refuse_sharded
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
-from umbel.sdk.api import Client, Unsupported, Update
+from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import Remark
@@ -116,25 +116,33 @@ class TorchClient(Adapter):
         """Returns a line on how this silo would train under ``ctx._dp_sgd``. Raises Unsupported."""
         return str(self._private_training(self._same_context(ctx)))
 
-    def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> PrivateTraining:
-        assert ctx._dp_sgd is not None
-        if self._continues:
-            raise refusals.refusal(refusals.TRAINER)
+    def _require_opacus_and_one_rank(self, ctx: Context) -> None:
         if ctx.world_size > 1:
             raise refusals.refusal(refusals.RANKS, ctx.world_size)
         if importlib.util.find_spec("opacus") is None:
             raise refusals.refusal(refusals.NO_OPACUS)
-        from umbel.sdk.adapters.torch_dp.probe import loss_is_mean
+
+    def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        found = super().evaluate(parameters, ctx)
+        means = found.metrics
+        return Evaluation(means.examples, means) if isinstance(means, evaluation.Means) else found
+
+    def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> PrivateTraining | None:
+        if ctx._dp_sgd is None:
+            return None
+        if self._continues:
+            raise refusals.refusal(refusals.TRAINER)
+        self._require_opacus_and_one_rank(ctx)
+        from umbel.sdk.adapters.torch_dp.noise import Draws
+        from umbel.sdk.adapters.torch_dp.probe import Probe
         from umbel.sdk.adapters.torch_dp.training import PrivateTraining
 
         loader, made = self._examples.train(ctx), self._module(ctx)
-        if self._loss_is_mean is None:
-            if parameters is not None:
-                made.load(parameters)
-            self._loss_is_mean = loss_is_mean(
-                loader, lambda: made.restored(self._guest), lambda module, batches: self._try(module, batches, ctx)
-            )
-            seed_globals(ctx.seed, ctx.round, ctx.silo)
+        if parameters is not None:
+            made.load(parameters)
+        probe = Probe(loader, partial(made.restored, self._guest), partial(self._try, ctx=ctx))
+        self._loss_is_mean = probe.run(Draws.of(changed(ctx, {}), ctx._dp_sgd.secret), self._loss_is_mean)
+        seed_globals(ctx.seed, ctx.round, ctx.silo)
         return PrivateTraining(ctx, ctx._dp_sgd, loader, self._length(ctx), self._loss_is_mean)
 
     def _try(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
@@ -152,7 +160,7 @@ class TorchClient(Adapter):
                 raise refusals.refusal(refusals.TRAINER)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
-        private = None if ctx._dp_sgd is None else self._private_training(ctx, parameters)
+        private = self._private_training(ctx, parameters)
         made = self._module(ctx)
         module, seed = made.restored(self._guest), torch.initial_seed()
         made.load(parameters)
@@ -242,6 +250,8 @@ class TorchClient(Adapter):
         made.load(parameters)
         with torch.set_grad_enabled(self._measures_gradients):
             try:
+                if ctx._dp_sgd is not None:
+                    return self._measure_privately(module, batches, ctx)
                 return self._call_evaluate(module, batches, ctx)
             except RuntimeError as error:
                 if self._measures_gradients or "does not require grad" not in str(error):
@@ -254,6 +264,9 @@ class TorchClient(Adapter):
         found = self._module(ctx).optimizers(search=self._keeps_optimizers != {False})
         self._keeps_optimizers.add(bool(found))
         return found
+
+    def _measure_privately(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
+        return evaluation.by_example(lambda single: self._call_evaluate(module, single, ctx), batches)
 
     def _module(self, ctx: Context) -> Module:
         if not self._made:

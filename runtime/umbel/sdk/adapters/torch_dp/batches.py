@@ -34,7 +34,7 @@ class StandIn:
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader
-        self._indices = _indices_of(loader)
+        self._indices = indices_of(loader)
         self.batch_size: int = loader.batch_sampler.batch_size
         self.expected_size = min(self.batch_size, len(self._indices))
         self.rate = self.expected_size / len(self._indices)
@@ -78,9 +78,9 @@ class FixedBatches(StandIn):
 
     items: Sequence[Any] = ()
 
-    def spread(self, count: int) -> list[Any]:
-        """Returns examples from all over the data set, which may be sorted."""
-        rows = np.linspace(0, len(self._indices) - 1, count).astype(int)
+    def sample(self, count: int, uniform: Callable[[int], NDArray[np.float64]]) -> list[Any]:
+        """Returns random examples. They repeat only if the dataset has too few."""
+        rows = np.resize(np.argsort(uniform(len(self._indices))), count)
         return [self.dataset[self._indices[row]] for row in rows]
 
     def __iter__(self) -> Iterator[Any]:
@@ -89,7 +89,7 @@ class FixedBatches(StandIn):
             yield self._loader.collate_fn(list(self.items))
 
 
-def _indices_of(loader: Any) -> Sequence[Any]:
+def indices_of(loader: Any) -> Sequence[Any]:
     """Returns the indices of the loader's examples in its data set. Raises Unsupported."""
     if type(loader).__iter__ is not data.DataLoader.__iter__:
         raise refusal(refusals.LOADER, f"a {type(loader).__name__}")

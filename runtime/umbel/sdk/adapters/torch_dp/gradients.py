@@ -47,13 +47,18 @@ class Backward:
 
 
 class ByExample:
-    """While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported."""
+    """While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported.
 
-    def __init__(self, module: nn.Module, batches: StandIn, then: Callable[[Backward], None]) -> None:
+    ``exact``: the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
+    """
+
+    def __init__(
+        self, module: nn.Module, batches: StandIn, then: Callable[[Backward], None], exact: bool = False
+    ) -> None:
         _check_layers(module)
         self._layers = {layer: _named(path, layer) for path, layer in _layers_of(module, "")}
         self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
-        self._batches, self._then = batches, then
+        self._batches, self._then, self._exact = batches, then, exact
         self._running: Backward | None = None
 
     @contextlib.contextmanager
@@ -92,7 +97,7 @@ class ByExample:
         inputs_fit = isinstance(layer, nn.EmbeddingBag) or activations[0].shape[:1] == (batch.rows,)
         if not inputs_fit or gradient.shape[:1] != (batch.rows,):
             raise refusal(refusals.ROWS, name)
-        if gradient.element_size() < 4 or gradient.device.type != "cpu":
+        if not self._exact and (gradient.element_size() < 4 or gradient.device.type != "cpu"):
             backward.tolerance = ROUGH
         with _computing(name):
             found = _by_example(layer, activations, gradient.detach())

@@ -48,6 +48,14 @@ PLATEAU = "ReduceLROnPlateau reads a metric that has no noise; use a fixed sched
 SCALER = "a GradScaler changes the gradients before they are clipped; remove it, and use bfloat16 with autocast"
 TRAINER = "a Trainer owns the batches and the steps; use `umbel.torch.federate` with a loop `for x, y in batches`"
 RANKS = "it runs in one process, and this silo has {found} ranks; start one"
+HELD_OUT = (
+    "it calls `evaluate` on one example at a time, and cannot take {found} apart; let `examples` return the held-out "
+    "data as `DataLoader(dataset, batch_size=…)`"
+)
+NO_SHARE = (
+    "it calls `evaluate` on one example at a time, but the accuracy {found}; count the right answers and the examples "
+    "in the batches that `evaluate` gets"
+)
 ACROSS = (
     "an example's gradient depends on the rest of its batch; compute one loss for each example, and end with "
     "`.mean()` or `.sum()`"

@@ -1,0 +1,162 @@
+"""Evaluates a model so that one example has a bounded effect on the metrics, whatever `evaluate` computes.
+
+`evaluate` gets one example at a time, in the form of the held-out data. Umbel limits each result to the range from 0 to
+1, and takes the mean. The batch has the example twice, because many scripts fail on a batch of one row.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any
+
+import numpy as np
+from torch.utils import data
+
+from umbel.sdk.adapters.examples import Loader, size_of
+from umbel.sdk.adapters.returned import by_name
+from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp.batches import FEWEST_ROWS
+from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.loaders import is_whole
+from umbel.sdk.reported_metrics import NotANumber, as_float, with_declared_names
+
+ACCURACY = "accuracy"
+ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
+
+Example = Callable[[int], Loader]  # returns held-out data that consists of so many copies of one example
+Evaluate = Callable[[Loader], Any]
+
+
+class Means(dict[str, Any]):
+    """Metrics by name, with the number of ``examples`` that were evaluated. The noise is divided by this number."""
+
+    def __init__(self, metrics: Mapping[str, Any], examples: int) -> None:
+        super().__init__(metrics)
+        self.examples = examples
+
+
+def by_example(evaluate: Evaluate, held_out: Loader) -> Mapping[str, float]:
+    """Returns the mean accuracy of the examples. The other metrics are those of the last example, and are there only to
+    tell the silo's people that they are not released. Raises Unsupported."""
+    shares: list[float | None] = []
+    checked, returned = False, {}
+    for example in _examples_of(held_out):
+        returned = _metrics(evaluate, example(FEWEST_ROWS))
+        shares.append(share := _accuracy(returned))
+        if not checked and share is not None and 0 < share < 1 - ROUNDING:
+            checked = True
+            _check_share(evaluate, example, share)
+    if all(share is None for share in shares):
+        return returned
+    accuracy = math.fsum(share or 0.0 for share in shares) / len(shares)
+    return Means({**returned, ACCURACY: accuracy}, len(shares))
+
+
+def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
+    return with_declared_names(by_name(evaluate(batches)), [ACCURACY], "evaluate")
+
+
+def _accuracy(metrics: Any) -> float | None:
+    """Returns the accuracy within its range, with 0 for NaN; None if there is none."""
+    try:
+        value = as_float(metrics.get(ACCURACY) if callable(getattr(metrics, "items", None)) else None)
+    except NotANumber:
+        return None
+    return 0.0 if math.isnan(value) else min(max(value, 0.0), 1.0)
+
+
+def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:
+    """An example can be partly right, as a sentence or an image with a label for each pixel is. But such a value also
+    comes from a script that divides by the size of its whole dataset, or that reads data of its own."""
+    more = _accuracy(_metrics(evaluate, example(FEWEST_ROWS + 1)))
+    if more is None or not math.isclose(more, share, rel_tol=0.1):
+        raise refusal(refusals.NO_SHARE, "is not divided by the number of examples that it got")
+    try:
+        without = _accuracy(_metrics(evaluate, []))
+    except Exception:  # a script that reads its batches may fail in any way without one
+        return
+    if without == share:
+        raise refusal(refusals.NO_SHARE, "does not come from these examples")
+
+
+def _examples_of(held_out: Any) -> Iterator[Example]:
+    if isinstance(held_out, data.DataLoader) and held_out.batch_sampler is not None:
+        dataset = held_out.dataset
+        streams = isinstance(dataset, data.IterableDataset)
+        for item in dataset if streams else (dataset[index] for index in _indices(held_out)):
+            yield partial(_loader_of, held_out, item)
+    elif isinstance(held_out, data.Dataset) and not isinstance(held_out, data.IterableDataset):
+        for index in range(len(held_out)):  # type: ignore[arg-type]
+            yield partial(_dataset_of, held_out, index)
+    elif is_whole(held_out) or hasattr(held_out, "shape"):
+        yield from (partial(_copies, held_out, size_of(held_out), row) for row in range(size_of(held_out)))
+    else:
+        for batch in held_out:
+            yield from (partial(_list_of, batch, size_of(batch), row) for row in range(size_of(batch)))
+
+
+def _indices(loader: Any) -> list[Any]:
+    """Returns each example once, also if the loader draws with replacement or drops its last batch."""
+    if type(loader.batch_sampler) is not data.BatchSampler:
+        return list(dict.fromkeys(index for batch in loader.batch_sampler for index in batch))
+    sampler = loader.batch_sampler.sampler
+    if isinstance(sampler, data.WeightedRandomSampler):
+        return [int(index) for index in sampler.weights.nonzero()]
+    if isinstance(sampler, data.RandomSampler):
+        return list(range(len(sampler.data_source)))
+    return list(dict.fromkeys(int(index) if hasattr(index, "item") else index for index in sampler))
+
+
+class _Repeated(data.Dataset):  # type: ignore[misc,type-arg]
+    """A dataset of copies of one item. It has the other attributes of the original, such as the names of classes."""
+
+    def __init__(self, original: Any, item: Any, count: int) -> None:
+        self._original, self._items = original, [item] * count
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def __getitem__(self, index: int) -> Any:
+        return self._items[index]
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._original, name)
+
+
+def _loader_of(loader: Any, item: Any, count: int) -> Loader:
+    return data.DataLoader(_Repeated(loader.dataset, item, count), count, collate_fn=loader.collate_fn)
+
+
+def _dataset_of(dataset: Any, index: int, count: int) -> Any:
+    if type(dataset) is data.TensorDataset:
+        return data.TensorDataset(*_copies(dataset.tensors, len(dataset), index, count))
+    return _Repeated(dataset, dataset[index], count)
+
+
+def _list_of(batch: Any, rows: int, row: int, count: int) -> Loader:
+    """A list may hold examples in place of batches. These have a single value, such as a label."""
+    parts = batch.values() if isinstance(batch, Mapping) else batch if isinstance(batch, tuple | list) else [batch]
+    is_example = rows == 1 and any(np.isscalar(part) or getattr(part, "shape", None) == () for part in parts)
+    return [batch] * count if is_example else [_copies(batch, rows, row, count)]
+
+
+def _copies(part: Any, rows: int, row: int, count: int) -> Any:
+    """Returns a batch of copies of one of the ``rows`` rows of a batch. Raises Unsupported."""
+    if part is None or np.isscalar(part):
+        return part
+    if hasattr(part, "shape"):
+        if tuple(part.shape[:1]) == (rows,):
+            return getattr(part, "iloc", part)[[row] * count]
+    elif isinstance(part, Mapping):
+        found = {name: _copies(value, rows, row, count) for name, value in part.items()}
+        return found if isinstance(part, dict) else type(part)(found)  # type: ignore[call-arg]
+    elif isinstance(part, tuple | list) and not hasattr(part, "batch_sizes"):  # which marks a packed sequence
+        if len(part) == rows and all(map(np.isscalar, part)):
+            return type(part)([part[row]] * count)
+        columns = [_copies(column, rows, row, count) for column in part]
+        return type(part)(*columns) if hasattr(part, "_fields") else type(part)(columns)
+    raise refusal(refusals.HELD_OUT, f"a batch with a {type(part).__name__} that has no row for each example")
