@@ -20,7 +20,7 @@ MOST_CLASSES = 12  # in a confusion matrix, which every round's record carries
 
 def details(kind: str, sums: Sums, least: int) -> dict[str, Any]:
     """Returns those of ``interval``, ``groups``, and ``classes`` with their ``matrix``, that the kind has."""
-    if kind in pooled.ERRORS:
+    if kind in pooled.FOUR_NUMBERS or pooled.classes_of(kind):
         return {}
     found: dict[str, Any] = {}
     if kind in pooled.CURVES:

@@ -142,7 +142,7 @@ class Reducer:
             if name not in self.ranges:
                 self.dropped[UNDECLARED] += 1
                 continue
-            if isinstance(value, pooled.Pooled):
+            if isinstance(value, pooled.Pooled) and value.cells:  # a mean without values is NaN, and no member
                 self.sums[name].pool(examples, value)
                 continue
             low, high = self.ranges[name]

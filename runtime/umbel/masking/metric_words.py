@@ -34,6 +34,8 @@ def shapes_of(own: Reducer) -> list[pb.MetricShape]:
 
 
 def _size(kind: str, cells: Mapping[int, int]) -> int:
+    if classes := pooled.classes_of(kind):
+        return classes * pooled.PROBABILITY_KEYS
     if kind in pooled.CURVES:
         return max(FEWEST_KEYS, 1 << max(map(abs, cells)).bit_length())
     if pooled.BY_CLASS.fullmatch(kind):
@@ -50,8 +52,12 @@ class Slot:
     size: int
 
     @property
+    def is_curve(self) -> bool:
+        return self.kind in pooled.CURVES or bool(pooled.classes_of(self.kind))
+
+    @property
     def length(self) -> int:
-        if self.kind in pooled.CURVES:
+        if self.is_curve:
             return 3 + 2 * self.size
         return 3 + (exact.LIMBS * (4 if self.kind else 1) if not self.size else self.size**2)
 
@@ -60,7 +66,7 @@ class Slot:
         if self.size:
             keys = np.array(list(own.cells))
             classes = keys // pooled.CLASSES * self.size + keys % pooled.CLASSES
-            into[3 + (keys + self.size if self.kind in pooled.CURVES else classes)] = list(own.cells.values())
+            into[3 + (keys + self.size if self.is_curve else classes)] = list(own.cells.values())
         else:
             numbers = [Fraction(own.cells[key]) for key in range(4)] if self.kind else [own.total]
             into[3:] = [limb for number in numbers for limb in exact.limbs_of(number)]
@@ -71,7 +77,7 @@ class Slot:
         if self.size:
             (places,) = rest.nonzero()
             classes = places // self.size * pooled.CLASSES + places % self.size
-            keys = places - self.size if self.kind in pooled.CURVES else classes
+            keys = places - self.size if self.is_curve else classes
             into.cells = Counter(dict(zip(keys.tolist(), rest[places].tolist(), strict=True)))
         elif self.kind:
             into.cells.update(dict(enumerate(map(exact.number_of, rest.reshape(4, -1).tolist()))))
@@ -127,12 +133,14 @@ class MetricWords:
             if not 0 < part[0] <= min(members, part[1]) or (slot.size and (part.min() < 0 or not part[3:].any())):
                 return False
             slot.decode(part, into.sums[slot.name])
-        return all(it.cells[0] > 0 <= it.cells[1] for it in into.sums.values() if it.kinds & {*pooled.ERRORS})
+        return all(pooled.is_possible(kind, it.cells) for it in into.sums.values() for kind in it.kinds)
 
 
 def _is_valid(shape: pb.MetricShape) -> bool:
+    if classes := pooled.classes_of(shape.kind):
+        return shape.size == classes * pooled.PROBABILITY_KEYS
     if shape.kind in pooled.CURVES:
         return 0 < shape.size <= MOST_KEYS
     if pooled.BY_CLASS.fullmatch(shape.kind):
         return 0 < shape.size <= pooled.CLASSES
-    return shape.kind in ("", *pooled.ERRORS) and not shape.size
+    return shape.kind in ("", *pooled.FOUR_NUMBERS) and not shape.size

@@ -37,7 +37,8 @@ class EvaluationAttempt:
         self.awaited.remove(silo)
         self.counted.add(silo)
         for name, value in metrics.items():
-            if math.isfinite(value) or isinstance(value, Pooled):  # which may be undefined on one silo alone
+            # A pooled metric may be undefined on one silo alone.
+            if math.isfinite(value) or (isinstance(value, Pooled) and value.cells):
                 self._reporters.setdefault(name, set()).add(silo)
 
     def unmasked(self, silos: frozenset[str], reporters: Mapping[str, frozenset[str]]) -> None:

@@ -12,19 +12,21 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
 from functools import lru_cache
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 from umbel.errors import UmbelError
-from umbel.sdk.pooled import Pooled
+from umbel.sdk.pooled import MEAN, Pooled
 
 EXACT = 2**53  # integers below it are the same as floats
+MOST_CELLS = 300_000  # of one evaluation: a cell takes up to 12 bytes of a request, which may have 4 MiB
 PREFIXES = {  # that frameworks put before the names of metrics, by the client's method
     "fit": ("train_", "train/"),
     "evaluate": tuple(f"{word}{joint}" for word in ("eval", "val", "valid", "validation", "test") for joint in "_/"),
 }
 NO_MEANS = re.compile(
     r"(?<![a-z])(auc|auroc|auprc|f1|recall|precision|sensitivity|specificity|ppv|npv|balanced|mcc|matthews|kappa|miou"
-    r"|map|rmse|r2|pearsonr?|spearmanr?|c_index|perplexity)(?![a-z])",
+    r"|map|rmse|r2|pearsonr?|spearmanr?|c_index|perplexity|dice|iou|jaccard|hausdorff|hd95)(?![a-z])",
     re.I,
 )
 
@@ -38,7 +40,7 @@ class Remark(NamedTuple):
     text: str
 
 
-COARSE = "the scores of metric %s lie so close together that their bins change it by more than 0.001 in this silo"
+COARSE = "the scores of metric %s lie so close together that their bins can change it by more than 0.001 in this silo"
 NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")
 
 
@@ -135,8 +137,31 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
         remarks += (remark for name in plain for remark in _beyond(name, found[name], ranges[name]))
     if method == "evaluate":
         remarks += _no_means(plain)
-        remarks += (Remark(f"{name} coarse", COARSE % name) for name in found if getattr(found[name], "coarse", False))
-    return {name: value for name, value in found.items() if _is_sent(name, value, ranges)}, remarks
+        remarks += (it for name, value in found.items() if isinstance(value, Pooled) for it in _of_pooled(name, value))
+    sent = {name: value for name, value in found.items() if _is_sent(name, value, ranges)}
+    for name in _too_large(sent):
+        del sent[name]
+        text = f"metric {name} does not count, because the pooled metrics have more than {MOST_CELLS:,} counts together"
+        remarks.append(Remark(f"{name} too large", f"{text}; round the scores, or measure fewer classes"))
+    return sent, remarks
+
+
+def _of_pooled(name: str, value: Pooled) -> Iterator[Remark]:
+    if value.coarse:
+        yield Remark(f"{name} coarse", COARSE % name)
+    if not value.cells:
+        text = f"metric {name} has no values in this silo, which therefore does not count towards its privacy.minCohort"
+        yield Remark(f"{name} empty", text)
+    elif value.kind == MEAN and not math.isfinite(value):
+        text = f"metric {name} has an infinite value, so its mean over all silos is not finite either"
+        yield Remark(f"{name} not finite", f"{text}; replace such values with a penalty, or with NaN to leave them out")
+
+
+def _too_large(metrics: Mapping[str, float]) -> list[str]:
+    """Returns the pooled metrics that do not fit into the request beside the smaller ones."""
+    sizes = sorted((len(value.cells), name) for name, value in metrics.items() if isinstance(value, Pooled))
+    totals = accumulate(size for size, _ in sizes)
+    return [name for (_, name), total in zip(sizes, totals, strict=True) if total > MOST_CELLS]
 
 
 @lru_cache(maxsize=64)  # a simulation asks for each of its clients
