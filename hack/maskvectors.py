@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Sequence
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
@@ -16,8 +17,10 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from umbel.aggregation.query import Query
+from umbel.aggregation.words import encode
 from umbel.job import parse, resolve
-from umbel.masking import exact, masks, shamir
+from umbel.masking import answers, exact, masks, shamir
+from umbel.masking.carries import LongNumbers
 from umbel.masking.silo_sum import NONCE, roll_of
 from umbel.masking.update_words import UpdateWords, layout_digest
 from umbel.privacy.terms import JobTerms
@@ -27,6 +30,7 @@ from umbel.wire import umbel_pb2 as pb
 FILE = Path(__file__).resolve().parents[1] / "docs/protocol/vectors/secure-aggregation.json"
 COHORT = {"a": 20, "b": 30, "c": 50}
 UPDATE = {"w": [0.5, -0.001], "mean": [-1234.5]}
+ANSWER = {"rows": 7, "sums": [2.5, -0.75]}
 
 
 def _secrets(number: int) -> dict[str, bytes]:
@@ -37,13 +41,16 @@ def _public(private: bytes) -> bytes:
     return X25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
 
 
-def _words(context: pb.SumContext, query: Query) -> np.ndarray:
+def _words(context: pb.SumContext, query: Query) -> UpdateWords:
     spec = {"app": {"client": "a:b"}, "silos": [{"name": name, "dataset": "d"} for name in COHORT]}
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
     query.up.pack({name: np.array(it) for name, it in UPDATE.items()}, update := query.up.empty())
     header = pb.UpdateHeader(steps_done=5, steps_planned=8)
-    made = UpdateWords(JobTerms.of(resolve(parse(job))), query, context, "b", header, lambda: [update.data])
-    return np.concatenate(list(made.blocks()))
+    return UpdateWords(JobTerms.of(resolve(parse(job))), query, context, "b", header, lambda: [update.data])
+
+
+def _masked(words: np.ndarray, used: list[masks.Signed], long: Sequence[LongNumbers] = ()) -> str:
+    return b"".join(it.tobytes() for it in masks.masked([words.copy()], used, long)).hex()
 
 
 def vectors() -> dict[str, Any]:
@@ -60,7 +67,9 @@ def vectors() -> dict[str, Any]:
     used += [masks.pair_mask("b", key, peer, _public(own[peer]["mask key"]), roll) for peer in "ac"]
     shared = seal.exchange(X25519PublicKey.from_public_bytes(_public(own["a"]["seal key"])))
     shares = [(7 + 2**255 * point + 5 * point**2) % shamir.PRIME for point in (1, 2, 3)]
-    encoded, words = [it.to_bytes(shamir.SHARE_BYTES, "big") for it in shares], _words(context, query)
+    encoded, update = [it.to_bytes(shamir.SHARE_BYTES, "big") for it in shares], _words(context, query)
+    words, (form, answer) = np.concatenate(list(update.blocks())), encode(ANSWER, len(COHORT))
+    limbs = np.array(exact.limbs_of(Fraction(-0.1))).view(np.uint64)
     return {
         "begin": begin.hex(),
         "cohort": COHORT,
@@ -75,8 +84,14 @@ def vectors() -> dict[str, Any]:
         .hex(),
         "b's update in float32, after 5 of 8 steps, with default settings; mean is a buffer": UPDATE,
         "b's words": [str(it) for it in words.view(np.int64).tolist()],
-        "b's masked vector": b"".join(it.tobytes() for it in masks.masked([words], used)).hex(),
+        "b's masked vector": _masked(words, used),
         "-0.1 as an exact number": [str(it) for it in exact.limbs_of(Fraction(-0.1))],
+        "with carries, under the same masks": {
+            "b's masked vector": _masked(words, used, update.long_numbers),
+            "-0.1 as a masked exact number": _masked(limbs, used, [exact.run_of(0, 1)]),
+            "an answer": ANSWER,
+            "its masked words": _masked(answer, used, answers.long_numbers(form)),
+        },
     }
 
 

@@ -31,7 +31,8 @@ from umbel.aggregation.value_sum import BITS, ValueSum, integer_weights, positio
 from umbel.tensors.layout import Layout, Region
 
 BLOCK = 64 * 1024  # values; a block and its products fit into the second-level cache
-REST = 2.0**-32  # the M of the rounding errors, divided by M; it leaves room for 2^20 updates
+REST_BITS = 32
+REST = 2.0**-REST_BITS  # the M of the rounding errors, divided by M; it leaves room for 2^20 updates
 MOST_STEPS = 2**51 + 2**32  # in a sum, with room for rounding
 
 Floats = NDArray[np.float64]
@@ -206,7 +207,7 @@ class Accumulator:
             if max(int(part.max()), -int(part.min())) > (MOST_STEPS if region.trained else whole << BITS):
                 return None
             if not region.trained:
-                self._values[index].load(part, positions_of(region.dtype))
+                self._values[index].load(part, positions_of(region.dtype), whole)
                 continue
             self._sums[index] = part[:, 0]
             if self._fine:

@@ -8,6 +8,7 @@ of equal values is that value.
 
 from __future__ import annotations
 
+import itertools
 import math
 from typing import Any
 
@@ -47,6 +48,26 @@ def weighted_digits(values: NDArray[Any], weight: int) -> NDArray[np.int64]:
     return digits * weight
 
 
+def _lead_with_mean(digits: NDArray[np.int64], weight: int) -> None:
+    """Rewrites sums, with one row for each position, so that each begins where the first digit of its mean is."""
+    _carry(digits)
+    sign = np.where(digits[0] < 0, -1, 1)
+    digits *= sign
+    _carry(digits)
+    leading = np.ones(digits.shape[1], bool)
+    for higher, lower in itertools.pairwise(digits):
+        leading &= higher < weight
+        lower[leading] += higher[leading] << BITS
+        higher[leading] = 0
+    digits *= sign
+
+
+def _carry(digits: NDArray[np.int64]) -> None:
+    for lower, higher in itertools.pairwise(digits[::-1]):
+        higher += lower >> BITS
+        lower &= 2**BITS - 1
+
+
 class ValueSum:
     def __init__(self, count: int) -> None:
         self._top = np.full(count, LOWEST, np.int16)  # the position of each component's first digit
@@ -71,8 +92,10 @@ class ValueSum:
             digit[...] = 0
         rest[...] = largest[...] = 0  # they would reveal a part of an update
 
-    def load(self, totals: NDArray[np.int64], positions: range) -> None:
-        """``totals``: the sum of the silos' `weighted_digits`."""
+    def load(self, totals: NDArray[np.int64], positions: range, weight: int) -> None:
+        """``totals``: the sum of the silos' `weighted_digits`, in which digits may have been carried; it is
+        overwritten. ``weight``: the sum of the weights."""
+        _lead_with_mean(totals.T, weight)
         first = (totals != 0).argmax(axis=1)
         self._top[:] = positions[0] - first
         columns = first + np.arange(DIGITS)[:, np.newaxis]

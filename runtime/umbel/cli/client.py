@@ -104,6 +104,12 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     help="The job as this silo has approved it: its manifest (.yaml), or the file that the agent writes. Secure "
     "aggregation, differential privacy and analyses need it, and follow it whatever the server says.",
 )
+@click.option(
+    "--allow-old-encoding",
+    is_flag=True,
+    help="Under secure aggregation, work with a server or silos of Umbel 0.2, whose encoding reveals more about "
+    "metrics and answers than their sum. Never applies to a model with buffers.",
+)
 def client_command(
     server: str,
     server_name: str,
@@ -123,6 +129,7 @@ def client_command(
     secret_env: tuple[str, ...],
     algorithm: str,
     privacy: Path | None,
+    allow_old_encoding: bool,
 ) -> int:
     """Take part in a job as one silo.
 
@@ -152,7 +159,8 @@ def client_command(
         setup = replace(setup, privacy=str(privacy.absolute()))
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
     connect = _dialler(server, credentials, server_name or urlsplit(server).hostname or "")
-    options = _RunOptions(where, rank_host, reports, token, stop_seconds, guard, Rest(state, server_name or server))
+    rest = Rest(state, server_name or server)
+    options = _RunOptions(where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding)
     try:
         with workdir.provided(scratch, alone=where.size == 1 and not token) as own:
             if approved is not None and approved.terms.program:
@@ -179,6 +187,7 @@ class _RunOptions(NamedTuple):
     stop_seconds: float
     guard: Guard | None
     rest: Rest
+    old_encoding: bool
 
 
 def _dialler(server: str, credentials: Credentials | None, server_name: str) -> Connect:
@@ -204,7 +213,13 @@ async def _take_part(setup: Setup, connect: Connect, credentials: Credentials | 
         state = Path(setup.state)
         if options.reports and (job := await already_ended.ended_job(state, connect)):
             return ending.say_ended("Complete", state, job, options.reports)
-        protection = Protection(Path(setup.privacy) if setup.privacy else None, setup.silo, state, credentials)
+        protection = Protection(
+            Path(setup.privacy) if setup.privacy else None,
+            setup.silo,
+            state,
+            credentials,
+            old_encoding=options.old_encoding,
+        )
         if options.place.size == 1:
             code = UserCode(Process(setup), state)
             member = Member(code, connect, guard=options.guard, rest=options.rest, protection=protection)
@@ -233,7 +248,9 @@ async def _answer(
         raise CliError("a silo answers questions in one process; start one task, not several ranks")
 
     async def answer() -> None:
-        protection = Protection(Path(setup.privacy), setup.silo, Path(setup.state), credentials)
+        protection = Protection(
+            Path(setup.privacy), setup.silo, Path(setup.state), credentials, old_encoding=options.old_encoding
+        )
         member = AnsweringMember(AnsweringCode(setup), approved, connect, options.guard, protection)
         ending.say_ended(await member.run(), Path(setup.state), member.job_uid, options.reports)
 

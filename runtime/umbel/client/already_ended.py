@@ -16,7 +16,7 @@ from pathlib import Path
 from umbel.backoff import Backoff
 from umbel.client.ending import final_job
 from umbel.client.messages import hello
-from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION
+from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, SECURE_AGGREGATION
 from umbel.wire.transport import Connection, TransportError
 
 log = logging.getLogger("umbel.client")
@@ -62,7 +62,7 @@ async def _ask_uid(connection: Connection) -> str:
     silo."""
     try:
         session = await connection.session()
-        await session.send(hello((SECURE_AGGREGATION, EXAMPLE_PRIVACY)))
+        await session.send(hello((SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY)))
         async for message in session:
             return message.welcome.job_uid
         raise TransportError("the server ended the session", retry=True)

@@ -39,7 +39,9 @@ log = logging.getLogger("umbel.client")
 class MaskedTasks:
     """``file``: that of ``--privacy``. ``declared``: this silo's latest numbers of examples. Raises CliError."""
 
-    def __init__(self, file: Path, silo: str, state: Path, credentials: Credentials | None) -> None:
+    def __init__(
+        self, file: Path, silo: str, state: Path, credentials: Credentials | None, *, old_encoding: bool
+    ) -> None:
         if credentials is None:
             raise CliError("secure aggregation needs --tls, since the silo signs with the key of its certificate")
         self.declared: deque[int] = deque(maxlen=4)
@@ -48,6 +50,7 @@ class MaskedTasks:
         self._name = silo
         self._state = state
         self._credentials = credentials
+        self._old_encoding = old_encoding
         self._notices = Notices(state)
         self._changed = asyncio.Event()
         self._silo: MaskingSilo | None = None
@@ -67,7 +70,9 @@ class MaskedTasks:
         except (OSError, ValueError):
             fault = "the journal of secure sums cannot be read, so a repeated sum could reveal an update"
             raise CodeFault(f"{path}: {fault}; restore it, or start a new job with a new state folder") from None
-        self._silo = MaskingSilo(self._name, job_uid, self._terms, self._identity, journal, self._object)
+        self._silo = MaskingSilo(
+            self._name, job_uid, self._terms, self._identity, journal, self._object, old_encoding=self._old_encoding
+        )
 
     def _identity(self) -> Identity:
         """The files are read for each sum, because the agent renews them."""

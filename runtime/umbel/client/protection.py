@@ -15,7 +15,7 @@ from umbel.client.link import Link
 from umbel.client.transfer import Transfer
 from umbel.client.work import Reply, RunningTask
 from umbel.privacy.noise import Noise
-from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 
@@ -27,15 +27,23 @@ log = logging.getLogger("umbel.client")
 
 class Protection:
     """``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
-    client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello."""
+    client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the
+    silo accepts secure sums without carries."""
 
     def __init__(
-        self, file: Path | None = None, silo: str = "", state: Path = Path(), credentials: Credentials | None = None
+        self,
+        file: Path | None = None,
+        silo: str = "",
+        state: Path = Path(),
+        credentials: Credentials | None = None,
+        *,
+        old_encoding: bool = False,
     ) -> None:
         approved = privacy_file.read(file) if file else None
         self._terms = terms = approved.terms if approved else None
         self.silo = silo
         self._state = state
+        self._old_encoding = old_encoding
         self._budget: Budget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
@@ -44,13 +52,18 @@ class Protection:
         if file and terms and terms.secure_aggregation:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
-            self.masks = MaskedTasks(file, silo, state, credentials)
-        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *[SECURE_AGGREGATION] * bool(self.masks)]
+            self.masks = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding)
+        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *[SECURE_AGGREGATION, CARRIES] * bool(self.masks)]
 
     def disagreement(self, welcome: pb.Welcome) -> str:
         """Returns the first field in which the server's job is not the approved one; empty if there is none."""
         differing = (field for field, agrees in _compared(self._terms, self.silo, welcome) if not agrees)
         return next(differing, "")
+
+    def outdated(self, welcome: pb.Welcome) -> str:
+        """Returns why this silo does not accept the server's secure aggregation; empty if it does."""
+        accepted = self.masks is None or CARRIES in welcome.features or self._old_encoding
+        return "" if accepted else f"the server: {OLD_ENCODING}"
 
     def join(self, job_uid: str) -> None:
         """Raises CodeFault."""

@@ -204,6 +204,8 @@ class Member:
         self._backoff.reset()
         if field := self._protection.disagreement(welcome):
             raise Refused(f"the server's job has another {field} than this silo has approved; nothing is sent")
+        if fault := self._protection.outdated(welcome):
+            raise Refused(fault)
         if not self._code.joined:
             await self._join(welcome)
         self._require_same(welcome)

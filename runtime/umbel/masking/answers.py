@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable
 
 import numpy as np
 
-from umbel.aggregation.words import INTEGER, Entry, Form
+from umbel.aggregation.words import FLOAT, INTEGER, LIMB_BITS, LIMBS, Entry, Form
 from umbel.core.programs.answering import Answer
 from umbel.core.programs.tally import Tally
+from umbel.masking.carries import LongNumbers, Order
 from umbel.masking.server_sum import ServerSum
 from umbel.masking.silo import ANSWERS, MaskingSilo, OpenSum, Token
 from umbel.privacy.endorsement import framed
@@ -22,9 +23,19 @@ def subject_of(name: str, payload: bytes) -> bytes:
     return hashlib.sha256(framed(name, payload)).digest()
 
 
+def long_numbers(form: Form) -> list[LongNumbers]:
+    """Returns where an answer has its floats."""
+    runs, start = [], 0
+    for entry in form.entries:
+        if entry.type == FLOAT:
+            runs.append(LongNumbers(start, entry.words // LIMBS, LIMBS, LIMB_BITS, Order.BY_LIMB))
+        start += entry.words
+    return runs
+
+
 def masked_answer(silo: MaskingSilo, held: OpenSum, subject: bytes, answer: Answer) -> Answer:
     """Raises Objection."""
-    blocks = silo.mask(held, subject, lambda: iter([answer.words.copy()]))
+    blocks = silo.mask(held, subject, lambda: iter([answer.words.copy()]), long_numbers(answer.form))
     return Answer(Form((*answer.form.entries, CHECKSUM)), np.concatenate(list(blocks())))
 
 
@@ -43,14 +54,14 @@ class AnswerSum(ServerSum):
     ) -> None:
         (epoch, number, attempt), cohort = token, dict.fromkeys(silos, 0)
         context = pb.SumContext(kind=ANSWERS, job_uid=uid, epoch=epoch, round=number, attempt=attempt, subject=subject)
-        context.threshold = len(cohort)
+        context.threshold, context.carries = len(cohort), True
         context.cohort.update(cohort)
         super().__init__(context, send, now, patience)
 
     def unmasked(self, tally: Tally) -> bool:
         """Replaces the tally's masked sum. False: it is wrong."""
         total = tally.total()
-        if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words):
+        if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words, long_numbers(total.form)):
             return False
         tally.replace(Answer(Form(total.form.entries[:-1]), total.words[:-1]))
         return True

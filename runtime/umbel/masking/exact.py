@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from fractions import Fraction
 
+from umbel.masking.carries import LongNumbers, Order
+
 LIMBS, BITS, UNIT = 42, 52, 1074
 
 
@@ -12,6 +14,11 @@ def limbs_of(number: Fraction) -> list[int]:
     """The least significant limb comes first. Only the last one has a sign."""
     whole = (number.numerator << UNIT) // number.denominator
     return [*((whole >> BITS * place) % 2**BITS for place in range(LIMBS - 1)), whole >> BITS * (LIMBS - 1)]
+
+
+def run_of(start: int, count: int) -> LongNumbers:
+    """Describes ``count`` exact numbers from the word ``start`` on."""
+    return LongNumbers(start, count, LIMBS, BITS, Order.LOWEST_FIRST)
 
 
 def number_of(limbs: Sequence[int]) -> Fraction:

@@ -1,12 +1,14 @@
 """Masks: streams of AES-256-CTR, read as little-endian 64-bit words, which are added modulo 2^64.
 
-A masked vector ends with one more word, the sum of all others before masking. Sums keep that relation, so it shows
+A long number of several words is masked as a whole, with carries: see `umbel.masking.carries`.
+
+A masked vector ends with one more word, the sum of its numbers before masking. Sums keep that relation, so it shows
 whether exactly the right masks were removed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 from cryptography.hazmat.primitives import hashes
@@ -15,10 +17,13 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from umbel.aggregation.words import Words
+from umbel.masking import carries
+from umbel.masking.carries import LongNumbers
 from umbel.privacy.endorsement import framed
 
 PIECE = 16 * 1024  # words at a time, so that they and the key stream stay in the cache
 ZEROS = memoryview(bytes(8 * PIECE))
+BETWEEN_CARRIES = 512  # so many masks of 52 bits fit into a limb beside the sum of 128 silos
 
 Signed = tuple[bytes, int]  # a mask's key, and whether the mask is added (1) or subtracted (-1)
 
@@ -39,9 +44,11 @@ def pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll
 
 
 class Streams:
-    """Applies masks to consecutive parts of one vector."""
+    """Applies masks to consecutive parts of one vector. ``long``: its long numbers; the caller does the carrying."""
 
-    def __init__(self, masks: Iterable[Signed]) -> None:
+    def __init__(self, masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> None:
+        self.offset = 0  # of the next word
+        self._long = long
         self._streams = [(Cipher(algorithms.AES(key), modes.CTR(bytes(16))).encryptor(), sign) for key, sign in masks]
         self._random = np.empty(PIECE + 2, np.uint64)  # older versions of cryptography want room for one more block
 
@@ -50,23 +57,31 @@ class Streams:
         for start in range(0, len(words), PIECE):
             piece = words[start : start + PIECE]
             zeros, random = ZEROS[: piece.nbytes], self._random[: len(piece)]
+            widths = carries.widths_of(self._long, self.offset, len(piece))
+            self.offset += len(piece)
             for stream, sign in self._streams:
                 stream.update_into(zeros, into)
+                if widths is not None:
+                    random &= widths
                 (np.add if sign > 0 else np.subtract)(piece, random, out=piece)
 
 
-def masked(blocks: Iterable[Words], masks: Iterable[Signed]) -> Iterator[Words]:
+def masked(blocks: Iterable[Words], masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> Iterator[Words]:
     """Masks the blocks in place, and yields them and then the checksum."""
-    streams, checksum = Streams(masks), np.zeros(1, np.uint64)
+    streams, checksum = Streams(masks, long), np.zeros(1, np.uint64)
     for block in blocks:
-        checksum += block.sum()
+        offset = streams.offset
+        checksum += np.uint64(carries.checksum(block, long, offset))
         streams.apply(block)
+        carries.carry(block, long, offset)
         yield block
     streams.apply(checksum)
     yield checksum
 
 
-def unmask(total: Words, masks: Iterable[Signed]) -> bool:
+def unmask(total: Words, masks: Sequence[Signed], long: Sequence[LongNumbers] = ()) -> bool:
     """Removes masks from a sum of masked vectors. Returns whether its checksum is right."""
-    Streams((key, -sign) for key, sign in masks).apply(total)
-    return bool(total[:-1].sum() == total[-1])
+    for first in range(0, len(masks), BETWEEN_CARRIES):
+        Streams(((key, -sign) for key, sign in masks[first : first + BETWEEN_CARRIES]), long).apply(total)
+        carries.carry(total, long)
+    return carries.checksum(total[:-1], long) == int(total[-1])

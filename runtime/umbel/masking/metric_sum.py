@@ -64,7 +64,7 @@ class MetricSum(ServerSum):
     def result(self, into: Reducer) -> dict[str, frozenset[str]] | None:
         """Fills ``into``, and returns the silos behind each metric; None if there is no sum."""
         layout = self._layout
-        if self.stage is not Stage.DONE or layout is None or not self.unmask(self._total):
+        if self.stage is not Stage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
             return None
         if not layout.decode(self._total[:-1], len(self.survivors), into):
             return None

@@ -18,6 +18,7 @@ from umbel.aggregation import release
 from umbel.aggregation.release import Reducer, Sum
 from umbel.aggregation.words import Words
 from umbel.masking import exact
+from umbel.masking.carries import LongNumbers
 from umbel.sdk import pooled
 from umbel.wire import umbel_pb2 as pb
 
@@ -56,10 +57,15 @@ class Slot:
         return self.kind in pooled.CURVES or bool(pooled.classes_of(self.kind))
 
     @property
+    def exact_numbers(self) -> int:
+        """How many of them follow the three counts."""
+        return 0 if self.size else 4 if self.kind else 1
+
+    @property
     def length(self) -> int:
         if self.is_curve:
             return 3 + 2 * self.size
-        return 3 + (exact.LIMBS * (4 if self.kind else 1) if not self.size else self.size**2)
+        return 3 + exact.LIMBS * self.exact_numbers + self.size**2
 
     def encode(self, own: Sum, into: Integers) -> None:
         into[:3] = own.members, own.examples, own.clipped
@@ -106,6 +112,13 @@ class MetricWords:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
         self._head = 1 + len(COUNTED) + len(self._names)
         self.length = self._head + sum(slot.length for slot in self._slots)
+
+    def long_numbers(self) -> list[LongNumbers]:
+        runs, start = [], self._head
+        for slot in self._slots:
+            runs.append(exact.run_of(start + 3, slot.exact_numbers))
+            start += slot.length
+        return runs
 
     def _parts(self, words: Integers) -> Iterator[tuple[Slot, Integers]]:
         start = self._head

@@ -70,8 +70,8 @@ class MaskedRounds:
 
     def _context(self, kind: int, round: int, attempt: int, cohort: Mapping[str, int]) -> pb.SumContext:
         named = {"job_uid": self._uid, "epoch": self._core.engine.epoch, "round": round, "attempt": attempt}
-        threshold = self._job.spec.rounds.quorum
-        return pb.SumContext(kind=kind, **named, threshold=threshold, cohort=cohort, subject=self._model)  # type: ignore[arg-type]
+        named |= {"threshold": self._job.spec.rounds.quorum, "carries": True}
+        return pb.SumContext(kind=kind, **named, cohort=cohort, subject=self._model)  # type: ignore[arg-type]
 
     def _begin_updates(self, opened: do.OpenRound) -> None:
         model, spec = self._core.model, self._job.spec
@@ -175,4 +175,7 @@ class MaskedRounds:
     def _unmask_updates(self, updates: ServerSum) -> ev.Unmasked | None:
         model = self._core.model
         cohort = {silo: updates.context.cohort[silo] for silo in updates.survivors}
-        return update_words.take_total(model, model.words, cohort) if updates.unmask(model.words) else None
+        long = update_words.long_numbers(
+            model.query, model.strategy, fine=update_words.start_of(updates.context).unequal
+        )
+        return update_words.take_total(model, model.words, cohort) if updates.unmask(model.words, long) else None

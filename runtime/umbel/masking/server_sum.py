@@ -9,7 +9,7 @@ soon as the threshold has answered.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto
 from typing import Any
 
@@ -18,7 +18,8 @@ from google.protobuf.message import DecodeError
 
 from umbel.aggregation.words import Words
 from umbel.masking import masks, shamir
-from umbel.masking.silo_sum import points_of, roll_of
+from umbel.masking.carries import LongNumbers
+from umbel.masking.silo_sum import has_carries, points_of, roll_of
 from umbel.wire import umbel_pb2 as pb
 
 STEP_SECONDS = 20.0
@@ -159,8 +160,9 @@ class ServerSum:
         self._tell_all(survivors=pb.Names(names=self.survivors))
         self.tick(now)
 
-    def unmask(self, total: Words) -> bool:
-        """Removes the masks from the sum of the survivors' vectors. False: a share or a vector was wrong."""
+    def unmask(self, total: Words, long: Sequence[LongNumbers] = ()) -> bool:
+        """Removes the masks from the sum of the survivors' vectors. ``long``: their long numbers. False: a share or a
+        vector was wrong."""
         helpers, points = sorted(self._answers), points_of(self.context)
         weights, found = shamir.weights_at_zero([points[it] for it in helpers]), []
         for silo in self._sharers:
@@ -168,7 +170,7 @@ class ServerSum:
             if (left := self._masks_left_by(silo, secret)) is None:
                 return False
             found += left
-        return masks.unmask(total, found)
+        return masks.unmask(total, found, long if has_carries(self.context, self.keys) else ())
 
     def _masks_left_by(self, silo: str, secret: bytes) -> list[masks.Signed] | None:
         """A survivor leaves its own mask in the sum. A dropout leaves the masks that the survivors share with it."""

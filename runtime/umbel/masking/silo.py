@@ -6,7 +6,7 @@ Nothing that the server says is taken on trust. After an objection the silo is o
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,11 +18,12 @@ from umbel.manifest import rules
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 from umbel.masking import masks
+from umbel.masking.carries import LongNumbers
 from umbel.masking.identity import Identity, Objection
 from umbel.masking.journal import Entry, Journal
 from umbel.masking.metric_words import MetricWords, shapes_of
 from umbel.masking.silo_sum import SiloSum
-from umbel.privacy.terms import JobTerms
+from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.wire import umbel_pb2 as pb
 
 PIECE_BYTES = 60_000  # of words in one message; HTTP takes 64 KiB
@@ -66,7 +67,7 @@ class OpenSum:
 
 class MaskingSilo:
     """``identity``: reads this silo's files. ``object_``: gets the reason for each objection. ``sums``: the newest one
-    of each kind. ``measured``: by kind."""
+    of each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries."""
 
     def __init__(
         self,
@@ -76,6 +77,8 @@ class MaskingSilo:
         identity: Callable[[], Identity],
         journal: Journal,
         object_: Callable[[str], None],
+        *,
+        old_encoding: bool = False,
     ) -> None:
         self.silo = silo
         self.terms = terms
@@ -85,6 +88,7 @@ class MaskingSilo:
         self._identity = identity
         self._journal = journal
         self._object = object_
+        self._old_encoding = old_encoding
 
     def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
         """Returns what to send. A step that comes again, as on a new session, gets the same answer."""
@@ -123,7 +127,9 @@ class MaskingSilo:
         if current is None:
             yield {"keys": self._begin(held, step.begin)}
         elif kind == "all_keys":
-            yield {"shares": pb.BySilo(of=current.share(step.all_keys.of))}
+            shares = current.share(step.all_keys.of)
+            self._check_encoding(current)
+            yield {"shares": pb.BySilo(of=shares)}
         elif kind == "your_shares":
             current.open(step.your_shares.of)
             if held.measured is not None:
@@ -171,9 +177,15 @@ class MaskingSilo:
         if context.kind == UPDATES and not all(1 <= it <= terms.max_examples for it in context.cohort.values()):
             raise Objection("the cohort has a number of examples that no silo may declare")
 
+    def _check_encoding(self, current: SiloSum) -> None:
+        if not current.has_carries and not self._old_encoding:
+            older = ", ".join(sorted(silo for silo, keys in current.keys.items() if not keys.carries))
+            raise Objection(f"{older if current.context.carries else 'the server'}: {OLD_ENCODING}")
+
     def _metrics(self, current: SiloSum, own: Reducer) -> Iterator[dict[str, Any]]:
         layout = MetricWords(current.keys, list(self.terms.metrics), self.terms.threshold, self.terms.min_cohort)
-        data = b"".join(it.tobytes() for it in masks.masked([layout.encode(own)], current.take_masks()))
+        long = layout.long_numbers() if current.has_carries else []
+        data = b"".join(it.tobytes() for it in masks.masked([layout.encode(own)], current.take_masks(), long))
         for offset in range(0, len(data), PIECE_BYTES):
             yield {"words": pb.Words(offset=offset, data=data[offset : offset + PIECE_BYTES])}
 
@@ -206,15 +218,15 @@ class MaskingSilo:
         return earlier.steps if earlier and earlier.round == held.context.round else None
 
     def mask(
-        self, held: OpenSum, subject: bytes, blocks: Callable[[], Iterator[Words]]
+        self, held: OpenSum, subject: bytes, blocks: Callable[[], Iterator[Words]], long: Sequence[LongNumbers] = ()
     ) -> Callable[[], Iterator[Words]]:
         """Returns what yields the masked vector, as often as an upload needs it. ``subject``: the SHA-256 of what this
-        silo has worked on. Raises Objection."""
+        silo has worked on. ``long``: the vector's long numbers. Raises Objection."""
         if held.sum is None:
             raise Objection("this silo is out of the sum")
         if subject != held.context.subject:
             raise Objection("this silo got another model or question than the one that all silos have signed")
         if self.steps_before(held) not in (None, held.steps):
             raise Objection(f"{REPEATED}, and this training did other steps, or does not count them; {ANEW}")
-        taken = held.sum.take_masks()
-        return lambda: masks.masked(blocks(), taken)
+        taken, carried = held.sum.take_masks(), long if held.sum.has_carries else ()
+        return lambda: masks.masked(blocks(), taken, carried)

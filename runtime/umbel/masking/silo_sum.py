@@ -33,6 +33,12 @@ def roll_of(begin: bytes, everybody: Mapping[str, pb.SignedKeys]) -> bytes:
     return hashlib.sha256(framed(begin, *entries)).digest()
 
 
+def has_carries(context: pb.SumContext, keys: Mapping[str, pb.SiloKeys]) -> bool:
+    """Whether long numbers are masked as a whole. Umbel 0.2 cannot do that, and masks cancel only if all do the same.
+    Context and keys are signed, so the server cannot tell different silos different things."""
+    return context.carries and all(it.carries for it in keys.values())
+
+
 class SiloSum:
     """``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
     ``survivors``: after `confirm`."""
@@ -60,6 +66,7 @@ class SiloSum:
             seed_digest=hashlib.sha256(self._seed).digest(),
             metrics=metrics,
             bound=bound,
+            carries=True,
         ).SerializeToString()
         return self._identity.signed(self._advertised, self._statement(self._silo, self._advertised))
 
@@ -114,6 +121,10 @@ class SiloSum:
             except (InvalidTag, ValueError):
                 raise Objection(f"the shares of {peer} are not for this list of keys") from None
         self._masks = made
+
+    @property
+    def has_carries(self) -> bool:
+        return has_carries(self.context, self.keys)
 
     @property
     def has_masks(self) -> bool:

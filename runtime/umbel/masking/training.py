@@ -11,7 +11,7 @@ from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.work import JoinedJob
 from umbel.masking.identity import Objection
 from umbel.masking.silo import MaskingSilo, Measured, OpenSum, token_of
-from umbel.masking.update_words import Frames, Unfit, UpdateWords, layout_digest
+from umbel.masking.update_words import Frames, Unfit, UpdateWords, has_buffers, layout_digest
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of
 
@@ -43,11 +43,13 @@ def masked_update(
         raise Objection("the server gives this silo a weight that it has not declared")
     if query.down.half_precision and silo.terms.weighting != "Uniform":
         raise Objection("a sum of half-precision updates with unequal weights could be solved for them")
+    if held.sum is not None and not held.sum.has_carries and has_buffers(query):
+        raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)
     held.steps = [header.steps_done, header.steps_planned]
     if stopped and not header.steps_done:  # nothing says how far it came, so no later training counts as the same
         held.steps.append(1)
-    blocks = silo.mask(held, model, words.blocks)
+    blocks = silo.mask(held, model, words.blocks, words.long_numbers)
     metrics = {name: it for name, it in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)}
     _keep(silo, pb.SumContext.TRAINING_METRICS, task, model, context.cohort[silo.silo], metrics)
     named = {name: getattr(header, name) for name in ("job_uid", "round", "attempt", "epoch", "receipt")}

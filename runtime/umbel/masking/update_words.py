@@ -18,12 +18,14 @@ from numpy.typing import NDArray
 
 from umbel import algorithms
 from umbel.aggregation import checks
-from umbel.aggregation.accumulator import BLOCK, Accumulator
+from umbel.aggregation.accumulator import BLOCK, REST_BITS, Accumulator
 from umbel.aggregation.query import Query
 from umbel.aggregation.round import RoundAggregation
 from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, UpdateFacts
+from umbel.aggregation.value_sum import BITS, positions_of
 from umbel.aggregation.words import Words
 from umbel.masking import exact
+from umbel.masking.carries import LongNumbers, Order
 from umbel.masking.identity import Objection
 from umbel.privacy.terms import JobTerms
 from umbel.rounds import events as ev
@@ -61,8 +63,28 @@ def start_of(context: pb.SumContext) -> RoundStart:
 
 def length_of(query: Query, strategy: Strategy, *, fine: bool) -> int:
     """Returns the number of words in a masked update, with the checksum."""
-    layouts = [query.reply_vectors] * bool(query.replies) + [query.up]
-    return sum(Accumulator.words_in(it, fine=fine) for it in layouts) + COUNTS + exact.LIMBS * len(strategy.summed) + 1
+    values = sum(Accumulator.words_in(it, fine=fine) for it in _layouts(query))
+    return values + COUNTS + exact.LIMBS * len(strategy.summed) + 1
+
+
+def _layouts(query: Query) -> list[Layout]:
+    return [query.reply_vectors] * bool(query.replies) + [query.up]
+
+
+def has_buffers(query: Query) -> bool:
+    """Whether an update has buffers or integers. Without carries, their sum can show each silo's own values."""
+    return any(not region.trained for layout in _layouts(query) for region in layout.regions)
+
+
+def long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNumbers]:
+    """Returns where an update has numbers of several words."""
+    runs, start = [], 0
+    for region in (region for layout in _layouts(query) for region in layout.regions):
+        limbs, bits = (1 + fine, REST_BITS) if region.trained else (len(positions_of(region.dtype)), BITS)
+        if limbs > 1:
+            runs.append(LongNumbers(start, region.count, limbs, bits, Order.HIGHEST_FIRST))
+        start += region.count * limbs
+    return [*runs, exact.run_of(start + COUNTS, len(strategy.summed))]
 
 
 def take_total(model: GlobalModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
@@ -96,6 +118,7 @@ class UpdateWords:
             vectors.reset(weight_bound=strategy.weight_bound(), trained_bound=context.reply_bound, fine=start.unequal)
             self._parts.insert(0, (vectors, context.reply_bound))
         self.length = length_of(query, strategy, fine=start.unequal)
+        self.long_numbers = long_numbers(query, strategy, fine=start.unequal)
         self._digests: list[int] = []
         event = _event(header, self._examine())
         rescale = scale_of_update(terms, event, event.round)

@@ -22,6 +22,11 @@ if TYPE_CHECKING:
 
 # Features in Hello, which a client has only if its terms demand them. The first is in Welcome too.
 SECURE_AGGREGATION, EXAMPLE_PRIVACY = "secure-aggregation", "example-privacy"
+CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
+OLD_ENCODING = (
+    "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
+    "`umbel client --allow-old-encoding` if the model has no buffers"
+)
 
 
 @dataclass(frozen=True)

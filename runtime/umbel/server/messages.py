@@ -11,7 +11,7 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
-from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION, noise_of
+from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, SECURE_AGGREGATION, noise_of
 from umbel.rounds import actions as do
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
@@ -29,6 +29,10 @@ REFUSALS = {  # reason -> (message, permanent)
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "
         "it and its agent, or give `umbel client` the manifest with --privacy",
+        True,
+    ),
+    "CARRIES": (
+        "the model has buffers, and this client's secure aggregation would reveal their values; update it to Umbel 0.3",
         True,
     ),
     "QUESTIONS": ("the job asks questions; update this client, and give it the approved job with --privacy", True),
@@ -53,6 +57,11 @@ def features_needed(job: FederatedJob) -> set[str]:
     privacy = job.spec.privacy
     in_silos = privacy.differential_privacy is not None and privacy.differential_privacy.unit == "Example"
     return {*[SECURE_AGGREGATION] * bool(privacy.secure_aggregation), *[EXAMPLE_PRIVACY] * in_silos}
+
+
+def masking_features(job: FederatedJob) -> list[str]:
+    """Returns what Welcome says about secure aggregation."""
+    return [SECURE_AGGREGATION, CARRIES] if job.spec.privacy.secure_aggregation else []
 
 
 def ack(code: str, reason: str = "") -> pb.Ack:
@@ -95,7 +104,7 @@ def welcome(
             model_layout=layout(down),
             update_layout=layout(up),
             max_upload_bytes=up.nbytes,
-            features=[SECURE_AGGREGATION] if job.spec.privacy.secure_aggregation else [],
+            features=masking_features(job),
             noise_json=noise.text if (noise := noise_of(job)) else "",
             max_abs=job.spec.limits.max_abs,
             update_codec=codecs.agreed(codecs.named(job.spec.compression.updates), features, up),

@@ -585,7 +585,7 @@ class SumStep(_message.Message):
     def __init__(self, id: _Optional[bytes] = ..., begin: _Optional[bytes] = ..., keys: _Optional[_Union[SignedKeys, _Mapping]] = ..., all_keys: _Optional[_Union[AllKeys, _Mapping]] = ..., shares: _Optional[_Union[BySilo, _Mapping]] = ..., your_shares: _Optional[_Union[BySilo, _Mapping]] = ..., words: _Optional[_Union[Words, _Mapping]] = ..., survivors: _Optional[_Union[Names, _Mapping]] = ..., confirm: _Optional[bytes] = ..., signatures: _Optional[_Union[BySilo, _Mapping]] = ..., reveal: _Optional[_Union[BySilo, _Mapping]] = ..., out: bool = ...) -> None: ...
 
 class SumContext(_message.Message):
-    __slots__ = ("kind", "job_uid", "epoch", "round", "attempt", "threshold", "cohort", "subject", "layout", "rounds", "parameters", "state", "planned_steps", "reply_bound")
+    __slots__ = ("kind", "job_uid", "epoch", "round", "attempt", "threshold", "cohort", "subject", "layout", "rounds", "parameters", "state", "planned_steps", "reply_bound", "carries")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         KIND_UNSPECIFIED: _ClassVar[SumContext.Kind]
@@ -633,6 +633,7 @@ class SumContext(_message.Message):
     STATE_FIELD_NUMBER: _ClassVar[int]
     PLANNED_STEPS_FIELD_NUMBER: _ClassVar[int]
     REPLY_BOUND_FIELD_NUMBER: _ClassVar[int]
+    CARRIES_FIELD_NUMBER: _ClassVar[int]
     kind: SumContext.Kind
     job_uid: str
     epoch: int
@@ -647,21 +648,24 @@ class SumContext(_message.Message):
     state: _containers.ScalarMap[str, float]
     planned_steps: float
     reply_bound: float
-    def __init__(self, kind: _Optional[_Union[SumContext.Kind, str]] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., threshold: _Optional[int] = ..., cohort: _Optional[_Mapping[str, int]] = ..., subject: _Optional[bytes] = ..., layout: _Optional[bytes] = ..., rounds: _Optional[int] = ..., parameters: _Optional[_Mapping[str, float]] = ..., state: _Optional[_Mapping[str, float]] = ..., planned_steps: _Optional[float] = ..., reply_bound: _Optional[float] = ...) -> None: ...
+    carries: bool
+    def __init__(self, kind: _Optional[_Union[SumContext.Kind, str]] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., threshold: _Optional[int] = ..., cohort: _Optional[_Mapping[str, int]] = ..., subject: _Optional[bytes] = ..., layout: _Optional[bytes] = ..., rounds: _Optional[int] = ..., parameters: _Optional[_Mapping[str, float]] = ..., state: _Optional[_Mapping[str, float]] = ..., planned_steps: _Optional[float] = ..., reply_bound: _Optional[float] = ..., carries: bool = ...) -> None: ...
 
 class SiloKeys(_message.Message):
-    __slots__ = ("mask_key", "seal_key", "seed_digest", "metrics", "bound")
+    __slots__ = ("mask_key", "seal_key", "seed_digest", "metrics", "bound", "carries")
     MASK_KEY_FIELD_NUMBER: _ClassVar[int]
     SEAL_KEY_FIELD_NUMBER: _ClassVar[int]
     SEED_DIGEST_FIELD_NUMBER: _ClassVar[int]
     METRICS_FIELD_NUMBER: _ClassVar[int]
     BOUND_FIELD_NUMBER: _ClassVar[int]
+    CARRIES_FIELD_NUMBER: _ClassVar[int]
     mask_key: bytes
     seal_key: bytes
     seed_digest: bytes
     metrics: _containers.RepeatedCompositeFieldContainer[MetricShape]
     bound: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, mask_key: _Optional[bytes] = ..., seal_key: _Optional[bytes] = ..., seed_digest: _Optional[bytes] = ..., metrics: _Optional[_Iterable[_Union[MetricShape, _Mapping]]] = ..., bound: _Optional[_Iterable[str]] = ...) -> None: ...
+    carries: bool
+    def __init__(self, mask_key: _Optional[bytes] = ..., seal_key: _Optional[bytes] = ..., seed_digest: _Optional[bytes] = ..., metrics: _Optional[_Iterable[_Union[MetricShape, _Mapping]]] = ..., bound: _Optional[_Iterable[str]] = ..., carries: bool = ...) -> None: ...
 
 class MetricShape(_message.Message):
     __slots__ = ("name", "kind", "size")

@@ -49,6 +49,7 @@ def test_the_sum_of_words_has_the_bits_of_the_sum_of_updates(dtype: str, fine: b
     bounds = {"weight_bound": weights.sum() + 5, "trained_bound": 4096.0, "fine": fine}
     plain.reset(**bounds), server.reset(**bounds)
     total, reach = np.zeros(Accumulator.words_in(layout, fine=fine), np.int64), 4 if dtype == "float16" else 30
+    exact_sums = np.zeros(500, object)
     for weight, scale in zip(weights, (1.0, 0.3, 4.0), strict=True):
         buffers = draw.normal(size=500) * 10.0 ** draw.integers(-reach, reach, 500) * (draw.random(500) > 0.2)
         values = {"w": draw.normal(size=BLOCK + 7), "b": buffers, "n": np.array([0, -3, 2**53, int(weight)])}
@@ -56,12 +57,19 @@ def test_the_sum_of_words_has_the_bits_of_the_sum_of_updates(dtype: str, fine: b
         (silo := Accumulator(layout)).reset(**bounds)
         blocks = [(n, it.of(update)[s : s + BLOCK]) for n, it in enumerate(layout.regions) for s in (0, BLOCK)]
         total += np.concatenate([it for n, block in blocks for it in silo.encode(n, block, weight, scale)])
+        exact_sums += [int(weight) * Fraction(float(it)) for it in layout.views(update)["b"]]
         plain.fold(update, weight, scale)
     assert server.load(total, weights) == len(total)
     for index, region in enumerate(layout.regions):
         for start in range(0, region.count, BLOCK):
             place = (index, start, min(start + BLOCK, region.count))
-            assert server.mean(*place).tobytes() == plain.mean(*place).tobytes()
+            masked, unmasked = server.mean(*place), plain.mean(*place)
+            if fine and not region.trained and region.dtype != "int64":
+                # A large value of a tiny weight makes the plain sum drop low bits of the others. Only float64 has them.
+                assert masked.tolist() == [float(it / int(weights.sum())) for it in exact_sums]
+                np.testing.assert_allclose(masked, unmasked, rtol=1e-13)
+                masked, unmasked = masked.astype(np.float32), unmasked.astype(np.float32)
+            assert masked.tobytes() == unmasked.tobytes()
     total[-1] = 2**62
     server.reset(**bounds)
     assert server.load(total, weights) is None

@@ -6,6 +6,7 @@ import copy
 import hashlib
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -36,7 +37,9 @@ MODEL = hashlib.sha256(b"model").digest()
 
 
 class Silo:
-    def __init__(self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="") -> None:
+    def __init__(
+        self, name: str, *, pins=PINS, agent=None, authority=AUTHORITY, terms=TERMS, named="", old=False
+    ) -> None:
         certificate, key = authority.identity(pki.silo_id(pki.TRUST_DOMAIN, named or name))
         public = x509.load_pem_x509_certificate(certificate).public_key()
         endorsed = endorsement.endorse(agent or AGENTS[name], "uid", terms.digest, name, public)
@@ -44,7 +47,13 @@ class Silo:
         self.lines: list[str] = []
         self.objections: list[str] = []
         self.part = MaskingSilo(
-            name, "uid", terms, lambda: identity, Journal([], self.lines.append), self.objections.append
+            name,
+            "uid",
+            terms,
+            lambda: identity,
+            Journal([], self.lines.append),
+            self.objections.append,
+            old_encoding=old,
         )
 
     def tell(self, **step) -> pb.SumStep | None:
@@ -58,7 +67,7 @@ class Silo:
 
 def context(**changes) -> bytes:
     usual = {"job_uid": "uid", "round": 1, "threshold": 4, "cohort": dict.fromkeys(SILOS, 20), "subject": MODEL}
-    return pb.SumContext(kind=UPDATES, **usual | changes).SerializeToString(deterministic=True)
+    return pb.SumContext(kind=UPDATES, **usual | {"carries": True} | changes).SerializeToString(deterministic=True)
 
 
 def all_keys(silos: dict[str, Silo], begin: bytes = context(), **to_some: bytes) -> pb.AllKeys:
@@ -227,3 +236,25 @@ def test_an_upload_that_is_repeated_has_the_same_bytes_or_stops(tmp_path: Path) 
 
     with pytest.raises(Exception, match="the update has changed since it was first sent"):
         Repeating(Case(masks="Quorum"), tmp_path).run()
+
+
+@pytest.mark.parametrize("older", ["the server", "f"])
+def test_only_a_silo_that_allows_it_masks_without_carries(older: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    silos, begin = {name: Silo(name, old=name == "a") for name in SILOS}, context(carries=older == "f")
+    keys, today = all_keys(silos, begin), pb.SiloKeys
+    if older == "f":
+        with monkeypatch.context() as patched:
+            patched.setattr(pb, "SiloKeys", lambda carries, **others: today(**others))
+            keys.of["f"].CopyFrom(Silo("f").tell(begin=begin).keys)
+    assert silos["a"].tell(all_keys=keys).shares.of
+    assert silos["b"].tell(all_keys=keys).out
+    assert silos["b"].objections[0].startswith(f"{older}: secure aggregation as in Umbel 0.2")
+
+
+def test_no_silo_masks_buffers_without_carries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    monkeypatch.setattr("reference.masked.Protection", partial(Protection, old_encoding=True))
+    monkeypatch.setattr("umbel.masking.silo_sum.has_carries", lambda context, keys: False)
+    played = MaskedDeployment(Case(masks="Everyone", buffers=True), tmp_path)
+    played.run()
+    assert (played.end.outcome, played.vectors) == ("Failed", [])
+    assert "a sum of buffers shows each silo's" in caplog.text

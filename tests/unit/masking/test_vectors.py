@@ -69,3 +69,39 @@ def test_words_and_masks() -> None:
     assert struct.pack(f"<{len(words)}Q", *words).hex() == VECTORS["b's masked vector"]
     limbs = map(int, VECTORS["-0.1 as an exact number"])
     assert sum(limb << 52 * place for place, limb in enumerate(limbs)) == Fraction(-0.1) * 2**1074
+
+
+def with_carries(numbers: list[tuple[int, list[int], int]]) -> str:
+    """Masks a vector. Each number has its value, the places of its limbs from the lowest on, and their bits."""
+    length = sum(len(places) for _, places, _ in numbers)
+    numbers = [*numbers, (sum(value for value, _, _ in numbers), [length], 64)]
+    streams = [
+        (sign, Cipher(algorithms.AES(secret), modes.CTR(bytes(16))).encryptor().update(bytes(8 * length + 8)))
+        for sign, secret in (
+            (1, key(bytes.fromhex(VECTORS["secrets"]["b"]["seed"]), b"umbel own mask 1", ROLL)),
+            (-1, key(agreed("mask key", "a"), b"umbel pair mask 1", ROLL, b"a", b"b")),
+            (1, key(agreed("mask key", "c"), b"umbel pair mask 1", ROLL, b"b", b"c")),
+        )
+    ]
+    words = [0] * (length + 1)
+    for value, places, bits in numbers:
+        limbs = [(place, bits * n, 2 ** (64 if place == places[-1] else bits)) for n, place in enumerate(places)]
+        mask = sum(
+            sign * (struct.unpack_from("<Q", stream, 8 * place)[0] % size << shift)
+            for sign, stream in streams
+            for place, shift, size in limbs
+        )
+        for place, shift, size in limbs:
+            words[place] = (value + mask >> shift) % size
+    return struct.pack(f"<{len(words)}Q", *words).hex()
+
+
+def test_masks_with_carries() -> None:
+    wanted, words = VECTORS["with carries, under the same masks"], list(map(int, VECTORS["b's words"]))
+    buffer = int(Fraction(-1234.5) * 30 * 2 ** (37 - 7) * 2 ** (24 * 7))
+    update = [*((words[at], [at], 64) for at in (0, 1, 15, 16, 17)), (buffer, list(range(14, 1, -1)), 24)]
+    assert with_carries(update) == wanted["b's masked vector"]
+    exact = int(Fraction(-0.1) * 2**1074), list(range(42)), 52
+    assert with_carries([exact]) == wanted["-0.1 as a masked exact number"]
+    floats = [(int(it * 2**156), list(range(1 + n, 13, 2)), 52) for n, it in enumerate(wanted["an answer"]["sums"])]
+    assert with_carries([(7, [0], 64), *floats]) == wanted["its masked words"]

@@ -144,6 +144,8 @@ class AnsweringMember:
         if self.job_uid not in ("", welcome.job_uid):
             raise Refused("another job runs at this address now; start the client anew")
         self._code.context = agreed_context(self._approved, welcome, self._protection.silo)
+        if fault := self._protection.outdated(welcome):
+            raise Refused(fault)
         if not self.job_uid:
             self._protection.join(welcome.job_uid)
         self.job_uid = welcome.job_uid

@@ -15,7 +15,8 @@ from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
 from umbel.algorithms.algorithm import Algorithm
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
-from umbel.masking.update_words import length_of
+from umbel.masking.update_words import has_buffers, length_of
+from umbel.privacy.terms import CARRIES
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
@@ -138,6 +139,9 @@ class MemberSession:
             return "ALGORITHM"
         if not messages.features_needed(self._job).issubset(first.hello.features):
             return "PROTECTION"
+        old_masks = self._driver.masks is not None and CARRIES not in first.hello.features
+        if old_masks and has_buffers(self._driver.coordinator.model.query):
+            return "CARRIES"
         self._features = tuple(it for it in (codecs.ENCODED_MODELS, codecs.INT8_TENSORS) if it in first.hello.features)
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
 

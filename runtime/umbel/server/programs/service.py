@@ -102,7 +102,7 @@ class QuestionService:
         spec, metadata = self._job.spec, self._job.metadata
         return pb.Welcome(
             protocol_version=messages.common_version(hello.protocol_versions),
-            features=[QUESTIONS, *messages.features_needed(self._job)],
+            features=[QUESTIONS, *messages.masking_features(self._job)],
             job=f"{metadata.namespace}/{metadata.name}",
             job_uid=self._uid,
             epoch=self._driver.epoch,
