@@ -1,6 +1,6 @@
 """What was released so far. Each release has a folder here, named after its commit, with files as they were written for
-it. The tests beside the folders play all of them with today's product. A new release adds a folder; none is taken away,
-and no file in one is changed to suit the product.
+it. The tests beside the folders play all of them with today's product. A new release adds a folder, and its name below. None is
+taken away, and no file in one is changed to suit the product.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-RELEASES = sorted(folder for folder in HERE.iterdir() if (folder / "commands.yaml").exists())
+RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50")]  # the oldest first
 
 
 def files(pattern: str) -> pytest.MarkDecorator:
@@ -24,6 +24,11 @@ def files(pattern: str) -> pytest.MarkDecorator:
 def each() -> pytest.MarkDecorator:
     """Run a test once for every release, with its folder as the argument ``release``."""
     return pytest.mark.parametrize("release", RELEASES, ids=lambda folder: folder.name)
+
+
+def clients_of(release: Path) -> Path:
+    """Returns the folder of clients that were written for a release, or else for the last one before it."""
+    return release / "clients" if (release / "clients").exists() else clients_of(RELEASES[RELEASES.index(release) - 1])
 
 
 def taken_from(release: Path, part: str, folder: Path) -> Path:

@@ -10,7 +10,7 @@ import pytest
 from process import harness
 
 from .mixed import Federation, Result
-from .releases import each, taken_from
+from .releases import clients_of, each, taken_from
 
 pytestmark = pytest.mark.process
 
@@ -25,7 +25,7 @@ def play(release: Path, folder: Path) -> tuple[Result, Result]:
         {"server": None, "silo-1": old, "silo-2": None, "silo-3": old},
     )
     with harness.processes() as processes:
-        both = [Federation(processes, folder / str(n), release / "clients", r) for n, r in enumerate(runtimes)]
+        both = [Federation(processes, folder / str(n), clients_of(release), r) for n, r in enumerate(runtimes)]
         for federation in both:
             federation.start()
         for federation in both:

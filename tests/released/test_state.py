@@ -52,8 +52,10 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
 
 @files("stopped-run-with-results.tar.gz")
 def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path: Path) -> None:
-    """With a buffer, a private tensor and a best model. The release rounded bfloat16 weights after every step, and
-    today's server does not, so these may differ by that rounding."""
+    """With a buffer, a private tensor and a best model; the run of 7df7c50 also has SCAFFOLD and secure aggregation.
+
+    1e9b297 rounded bfloat16 weights after every step, and today's server does not, so these may differ by that rounding.
+    """
     run = unpacked(file, tmp_path)
     with processes() as started:
         assert resume(started, run) == 0, (tmp_path / "output").read_text()
@@ -61,7 +63,7 @@ def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path:
         found, expected = load_file(run / name), load_file(tmp_path / "expected" / name)
         assert found.keys() == expected.keys()
         for tensor, array in expected.items():
-            tolerance = 2**-6 if array.dtype == ml_dtypes.bfloat16 else 1e-6
+            tolerance = 2**-6 if array.dtype == ml_dtypes.bfloat16 and file.parent.name == "1e9b297" else 1e-6
             np.testing.assert_allclose(found[tensor].astype(float), array.astype(float), rtol=tolerance, err_msg=tensor)
 
 

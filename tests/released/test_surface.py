@@ -23,4 +23,5 @@ def test_nothing_is_gone(release: Path, tmp_path: Path) -> None:
         [sys.executable, ROOT / "hack/surface.py", tmp_path, ROOT], capture_output=True, text=True, check=False
     )
     assert compared.returncode == 0, compared.stdout + compared.stderr
-    assert "+ umbel.Algorithm\n" in compared.stdout, "what came after the release is new"
+    is_new = "+ umbel.Algorithm\n" in compared.stdout
+    assert is_new == (release.name != "7df7c50"), "a name is new only for the releases that lacked it"

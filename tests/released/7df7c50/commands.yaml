@@ -1,0 +1,13 @@
+# Commands and options that this release added.
+- line: new my-job --template torch
+- line: run job.yaml --dry-run --link 10Mbit
+- line: run --resume run/ --rounds 40
+- line: compare job.yaml other.yaml --seeds 3
+- line: build job/ --push registry.example.org/fl/job --builder buildah --no-check
+- line: table ward.csv --job job.yaml --decimal , --sheet Patients --rows 5
+- line: agent approve research/ct --site site.yaml
+- line: agent deny research/ct --site site.yaml --note later
+- line: agent fingerprint --site site.yaml
+- line: agent ledger --site site.yaml --open ward --spent 3
+- line: agent pending --site site.yaml --all
+- line: silo invite hospital-a -o hospital-a.bundle

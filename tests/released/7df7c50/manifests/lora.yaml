@@ -1,0 +1,20 @@
+# Three silos fine-tune a pretrained language model; only its adapters travel. The first run downloads the model.
+#   umbel run examples/lora/job.yaml
+#   python examples/lora/adapter.py runs/lora-<time>/model.safetensors lora-adapter
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata:
+  name: lora
+spec:
+  app:
+    client: client:app
+    config:
+      model: distilbert/distilgpt2  # or the absolute path of a folder that `save_pretrained` wrote, with the tokenizer
+      steps: 8
+  rounds:
+    total: 4
+    timeoutSeconds: 300
+  silos:
+    - {name: silo-1, dataset: statements}
+    - {name: silo-2, dataset: types}
+    - {name: silo-3, dataset: texts}
