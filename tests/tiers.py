@@ -75,20 +75,14 @@ def _is_left_out(markers: Collection[str], config: pytest.Config) -> bool:
     return _lacks_frameworks() and ("frameworks" in markers or tier_of(markers) == "system")
 
 
-class _NotImported(pytest.Module):
-    """A test module whose tests are all in a higher tier than the one that runs."""
-
-    def collect(self) -> list[pytest.Item]:
-        return []
-
-
-def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> pytest.Module | None:
-    # A test's own markers only raise its tier above that of its module. The exception is `essential`.
-    markers = {*module_markers(module_path), "essential"}
-    highest = parent.config.getoption("tier") or ("basic" if _lacks_frameworks() else "system")
-    if TIERS.index(tier_of(markers)) > TIERS.index(highest):
-        return _NotImported.from_parent(parent, path=module_path)
-    return None
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leaves out the modules whose tests are all in a higher tier than the one that runs."""
+    if not collection_path.match("test_*.py"):
+        return None
+    # A test's own markers can only raise its tier above that of its module. The exception is `essential`.
+    lowest = tier_of({*module_markers(collection_path), "essential"})
+    running = config.getoption("tier") or ("basic" if _lacks_frameworks() else "system")
+    return True if TIERS.index(lowest) > TIERS.index(running) else None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -1,6 +1,6 @@
 """What was released so far. Each release has a folder here, named after its commit, with files as they were written for
-it. The tests beside the folders play all of them with today's product. A new release adds a folder, and its name below. None is
-taken away, and no file in one is changed to suit the product.
+it. The tests beside the folders play all of them with today's product. A new release adds a folder, and its name to
+`RELEASES`. No folder is taken away, and no file in one is changed to suit the product.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
 def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path: Path) -> None:
     """With a buffer, a private tensor and a best model; the run of 7df7c50 also has SCAFFOLD and secure aggregation.
 
-    1e9b297 rounded bfloat16 weights after every step, and today's server does not, so these may differ by that rounding.
+    1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """
     run = unpacked(file, tmp_path)
     with processes() as started:
