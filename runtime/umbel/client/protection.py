@@ -48,7 +48,7 @@ class Protection:
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
         if approved and terms and terms.noise and terms.noise.unit == "Example":
-            self.noise = Noise(terms.noise, ledger_order=approved.ledger_order)
+            self.noise = Noise(terms.noise, ledger_order=approved.ledger_order, state=str(state.resolve()))
         if file and terms and terms.secure_aggregation:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 

@@ -30,7 +30,7 @@ def unnoised(model: Layout) -> str:
 
 
 def dp_sgd(noise: Noise) -> DpSgd:
-    return DpSgd(noise.terms.clip, noise.training(), secret=noise.seed is None)
+    return DpSgd(noise.terms.clip, noise.training(), secret=noise.seed is None, tight=noise.tight())
 
 
 def check(app: Client, noise: Noise, context: Context) -> str:

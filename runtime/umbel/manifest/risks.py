@@ -155,6 +155,9 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     if (noise := privacy.differential_privacy) is None:
         return
     yield from weak_budget(noise.epsilon, noise.delta)
+    if noise.accounting == "PLD" and not noise.is_tight:
+        needs = "it needs DP-SGD, an epsilon of at most 100 and a delta of at least 1e-8"
+        yield Risk("spec.privacy.differentialPrivacy.accounting", f"PLD has no effect, and Renyi is used: {needs}")
     if noise.unit == "Member" and (updates := spec.rounds.updates or len(spec.silos)) < FEW_UPDATES:
         fault = f"Member with {updates} updates a round: noise that hides a whole member leaves little of the model"
         remedy = "the server also sees each update without noise; for silos use Example"

@@ -4,35 +4,47 @@ from __future__ import annotations
 
 import math
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from umbel.privacy.budget import Allowance
-from umbel.privacy.terms import NoiseTerms
+from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
 Range = tuple[float, float]
 
 
 @dataclass(frozen=True)
 class Noise:
-    """``seed``: only a simulation has one, and is not private. ``ledger_order``: as in `PrivacyFile`."""
+    """``seed``: only a simulation has one, and is not private. ``ledger_order``: as in `PrivacyFile`. ``state``: the
+    state folder of a real silo."""
 
     terms: NoiseTerms
     seed: int | None = None
     ledger_order: float | None = None
+    state: str = ""
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> Noise:
-        return cls(**{**message, "terms": NoiseTerms(**message["terms"])})
+        return cls(**{**message, "terms": NoiseTerms.of(message["terms"])})
 
     def training(self) -> list[Allowance]:
         """Returns what one attempt may cost, at each order that is accounted for."""
         own = self.terms.allowance.part(self.terms.plan.training)
         return [own, own.at(self.ledger_order)] if self.ledger_order else [own]
+
+    def tight(self) -> Callable[[float, int], float] | None:
+        """Returns the noise multiplier of an attempt as a function of its sampling rate and steps, if the job has PLD
+        accounting. It takes the place of the first limit of `training`."""
+        if not isinstance(self.terms, TightNoiseTerms):
+            return None
+        from umbel.privacy.tight import tight_multiplier  # other jobs start faster without it
+
+        return partial(tight_multiplier, self.terms, self.state)
 
     def metric_widths(self, ranges: Mapping[str, Range]) -> dict[str, float]:
         """Returns the deviation of the noise on a sum of one value for each unit, for the metrics that may be released.

@@ -40,6 +40,12 @@ class NoiseTerms:
     rounds: int
     evaluations: int
 
+    @staticmethod
+    def of(fields: Mapping[str, Any]) -> NoiseTerms:
+        """The inverse of `asdict`. Raises TypeError."""
+        given = dict(fields)
+        return TightNoiseTerms(**given) if given.get("accounting") == "PLD" else NoiseTerms(**given)
+
     @cached_property
     def allowance(self) -> Allowance:
         return Allowance.of(self.epsilon, self.delta)
@@ -60,6 +66,18 @@ class NoiseTerms:
         if self.unit == "Member":
             return gaussian_epsilon(used.precision, self.delta)
         return epsilon_at(used.order, used.cost, self.delta)
+
+
+@dataclass(frozen=True)
+class TightNoiseTerms(NoiseTerms):
+    """The terms of DP-SGD with ``accounting: PLD``. Only they have that field, so earlier versions, which would report
+    too low an ε for this noise, refuse them and still understand all others."""
+
+    accounting: str = "PLD"
+
+    def spent(self, trainings: int, evaluations: int) -> float:
+        """With few examples in a batch, the first attempt can spend most of ε. Only each silo knows its batches."""
+        return self.epsilon if trainings else super().spent(trainings, evaluations)
 
 
 @dataclass(frozen=True)
@@ -122,7 +140,7 @@ class JobTerms:
         """Raises ValueError, also for terms of a later version: a field that is ignored would not be enforced."""
         try:
             fields = dict(json.loads(text))
-            return cls(**fields | {"noise": fields.get("noise") and NoiseTerms(**fields["noise"])})
+            return cls(**fields | {"noise": fields.get("noise") and NoiseTerms.of(fields["noise"])})
         except (TypeError, RecursionError) as error:
             raise ValueError(f"these are not the terms of a job ({error})") from None
 
@@ -158,7 +176,8 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
     total, every = spec.rounds.total, spec.evaluation.every_rounds
     releases = every and any(it.min is not None and it.max is not None for it in spec.metrics)
     evaluations = max(1, -(-total // every)) if releases else 0
-    return NoiseTerms(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
+    kind = TightNoiseTerms if given.is_tight else NoiseTerms
+    return kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)
 
 
 @dataclass(frozen=True)

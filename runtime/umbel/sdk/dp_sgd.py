@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from umbel.privacy.budget import Allowance
@@ -11,7 +11,7 @@ from umbel.privacy.budget import Allowance
 @dataclass(slots=True)
 class DpSgd:
     """``clip``: the bound for the norm of one example's gradient. ``limits``: the call may cost at most each of these.
-    ``secret``: False in a simulation, whose noise and batches follow the seed.
+    ``secret``: False in a simulation, whose noise and batches follow the seed. ``tight``: see `Noise.tight`.
 
     The adapter sets ``noise_multiplier`` once it has made sure that all of the call's training is DP-SGD with that
     noise. Otherwise the result is not sent.
@@ -21,3 +21,4 @@ class DpSgd:
     limits: Sequence[Allowance]
     secret: bool = True
     noise_multiplier: float | None = None
+    tight: Callable[[float, int], float] | None = None

@@ -2302,6 +2302,11 @@ spec:
                         maximum: 1000000
                         minimum: 0
                         exclusiveMinimum: true
+                      accounting:
+                        description: 'How the noise of DP-SGD is worked out. PLD needs less noise for
+                          the same ε, and Umbel 0.3 or later in every silo. Default: Renyi.'
+                        type: string
+                        enum: [Renyi, PLD]
                 default:
                   minCohort: 3
                   allowSmallCohort: false

@@ -139,6 +139,16 @@ class DifferentialPrivacy(Part):
     clip: Real = Field(
         gt=0, le=1e6, description="The largest 2-norm of one example's gradient, or of one member's update."
     )
+    accounting: Literal["Renyi", "PLD"] | None = Field(
+        default=None,
+        description="How the noise of DP-SGD is worked out. PLD needs less noise for the same ε, and Umbel 0.3 or "
+        "later in every silo. Default: Renyi.",
+    )
+
+    @property
+    def is_tight(self) -> bool:
+        """Whether PLD accounting applies. Beyond these bounds its rounding errors would not be small against δ."""
+        return self.accounting == "PLD" and self.unit != "Member" and self.epsilon <= 100 and self.delta >= 1e-8
 
 
 class Privacy(Part):

@@ -13,7 +13,7 @@ from umbel.core import example_privacy
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
-from umbel.privacy.terms import noise_of
+from umbel.privacy.terms import TightNoiseTerms, noise_of
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, Dataset
 
@@ -25,7 +25,11 @@ def noise_plan(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> Ite
     noise, plan = Noise(terms), terms.plan
     planned = terms.spent(terms.rounds, terms.evaluations)
     yield f"Differential privacy for each {terms.unit.lower()}, at delta {terms.delta:g}:"
-    yield f"  {terms.rounds} rounds spend epsilon {planned:.3g}; the rest of {terms.epsilon:g} is for repeated attempts"
+    spent = f"  {terms.rounds} rounds spend epsilon {planned:.3g}"
+    if isinstance(terms, TightNoiseTerms):
+        yield f"{spent} at most, with repeated attempts, by PLD accounting"
+    else:
+        yield f"{spent}; the rest of {terms.epsilon:g} is for repeated attempts"
     yield f"  the job ends as BudgetSpent after {plan.trainings} attempts"
     if not terms.rounds:
         yield "  nothing is trained"

@@ -14,6 +14,7 @@ from opacus.accountants.analysis.rdp import compute_rdp
 from umbel.privacy import randomness
 from umbel.privacy.budget import Allowance
 from umbel.sdk.context import Context
+from umbel.sdk.dp_sgd import DpSgd
 
 PRECISION = 1e-4  # of the noise multiplier, which is rounded up
 HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accountant overflow
@@ -30,6 +31,13 @@ class Draws:
             return cls(randomness.uniform, randomness.normal)
         (seeded,) = ctx.generator.spawn(1)
         return cls(seeded.random, seeded.standard_normal)
+
+
+def needed_noise(rate: float, steps: int, terms: DpSgd) -> float:
+    """Returns the least noise multiplier that keeps the job's own budget, and what a ledger was debited for it."""
+    own, *others = terms.limits
+    for_job = terms.tight(rate, steps) if terms.tight else least_noise(rate, steps, own)
+    return max([for_job, *(least_noise(rate, steps, limit) for limit in others)])
 
 
 @lru_cache(maxsize=1024)

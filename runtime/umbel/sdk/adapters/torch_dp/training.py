@@ -13,7 +13,7 @@ from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import PoissonBatches
 from umbel.sdk.adapters.torch_dp.gradients import Backward, ByExample
 from umbel.sdk.adapters.torch_dp.guard import Guard
-from umbel.sdk.adapters.torch_dp.noise import Draws, least_noise
+from umbel.sdk.adapters.torch_dp.noise import Draws, needed_noise
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.context import Context
 from umbel.sdk.dp_sgd import DpSgd
@@ -31,7 +31,7 @@ class PrivateTraining:
         self._draws = Draws.of(ctx, terms.secret)
         self.batches = PoissonBatches(loader, self._draws.uniform)
         self._planned = sum(length_of(part) or 0 for part in passes_of(self.batches, *length, ctx.round))
-        self._noise = max(least_noise(self.batches.rate, max(1, self._planned), limit) for limit in terms.limits)
+        self._noise = needed_noise(self.batches.rate, max(1, self._planned), terms)
         self._done = 0
         self._parameters: list[Tensor] = []
 
