@@ -1,6 +1,6 @@
 # Every target sets up what it needs and may be called again at any time.
-.PHONY: help run test test-frameworks test-system test-fast test-lowest test-newest test-oldest lint bench bench-science
-.PHONY: monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
+.PHONY: help run test test-frameworks test-system test-fast test-lowest test-lowest-short test-newest test-oldest
+.PHONY: lint bench bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
 
@@ -14,7 +14,7 @@ export MKL_NUM_THREADS := 1
 export PYTHONDONTWRITEBYTECODE :=
 
 help:  ## this list
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 20
 
 SETUP := hack/setup pyproject.toml constraints.txt
 
@@ -52,6 +52,9 @@ test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start n
 test-lowest:  ## the tests of `make test` with the lowest declared versions; TESTS=... selects some
 	@hack/setup lowest
 	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) $(TESTS)
+
+test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/analytics/tables tests/wire tests/process tests/examples
+test-lowest-short: test-lowest  ## the part of it that CI runs: the command line, the formats and a few whole jobs
 
 test-newest:  ## the tests of `make test` with the newest dependencies, on the newest Python that is installed
 	@hack/setup newest

@@ -63,6 +63,7 @@ nav:
           - platforms.md
           - monitoring.md
       - troubleshooting.md
+      - upgrading.md
   - Reference:
       - job.md
       - site.md

@@ -14,6 +14,7 @@ from __future__ import annotations
 import ast
 import importlib.util
 import os
+import sys
 from collections.abc import Collection
 from pathlib import Path
 from typing import NoReturn
@@ -22,6 +23,8 @@ import pytest
 
 TIERS = ("basic", "frameworks", "system")
 SYSTEM_MARKERS = frozenset({"api", "cluster", "slurm", "system"})
+
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="uses /proc, /dev/full or another facility of Linux")
 
 
 def tier_of(markers: Collection[str]) -> str:

@@ -9,6 +9,7 @@ from importlib import metadata
 
 import click
 import pytest
+from tiers import linux_only
 
 from umbel import exit_codes
 from umbel.cli import main
@@ -119,6 +120,7 @@ def test_a_terminal_that_lacks_a_character_shows_the_rest() -> None:
     assert b"{?}" in done.stdout
 
 
+@linux_only
 def test_a_full_disk_is_one_line_and_worth_another_try() -> None:
     with open("/dev/full", "w") as full:
         command = [sys.executable, "-m", "umbel", "--version"]

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from tiers import linux_only
 
 from umbel.client.files import read_tensors, write_tensors
 from umbel.client.usercode.private_parameters import put, take
@@ -24,6 +25,7 @@ def described(arrays: Mapping[str, Any]) -> dict[str, Any]:
     return {name: (array.dtype, array.shape, array.tolist()) for name, array in arrays.items()}
 
 
+@linux_only
 def test_they_reach_another_rank() -> None:
     with open(os.memfd_create("private"), "rb") as shared:
         received = take(shared.fileno(), put(shared.fileno(), ARRAYS))

@@ -7,10 +7,12 @@ import socket
 from typing import Any
 
 import pytest
+from tiers import linux_only
 
 from umbel.client.ranks import meeting
 
 
+@linux_only
 async def test_every_address_of_the_host_has_the_same_port(monkeypatch: pytest.MonkeyPatch) -> None:
     """The resolver is replaced, since no name has two loopback addresses on every machine."""
     hosts, resolve = ("127.0.0.1", "127.0.0.2"), socket.getaddrinfo

@@ -10,11 +10,14 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from tiers import linux_only
 
 from umbel.server.storage.history import History
 from umbel.server.storage.lock import StateLock
 
 from . import disk
+
+pytestmark = linux_only
 
 
 class SyncedDisk:

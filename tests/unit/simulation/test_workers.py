@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from safetensors.numpy import load_file
+from tiers import linux_only
 
 from umbel.errors import CliError
 from umbel.job import Strategy
@@ -96,6 +97,7 @@ def test_an_abandoned_round_leaves_nothing_behind(tmp_path: Path) -> None:
         ('parameters["w"] += 1', "import os; os._exit(3)", "a worker process ended while .* (exit code 3)"),
     ],
 )
+@linux_only
 def test_a_fault_that_ends_the_simulation_gives_one_line(tmp_path: Path, wrong: str, right: str, said: str) -> None:
     with pytest.raises(CliError, match=re.escape(said).replace(r"\.\*", ".*")):
         run(tmp_path, plan(), SOMETIMES.replace(wrong, right), machines=Machines(2))

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
+from tiers import linux_only
 
 from umbel.client.eligibility import machine as module
 from umbel.client.eligibility.machine import Machine, own_ticks
@@ -79,6 +80,7 @@ def test_a_load_that_becomes_unreadable_is_none(root: Path, text: str) -> None:
     assert machine.look().others is None
 
 
+@linux_only
 def test_own_time_includes_that_of_ended_children() -> None:
     """On this machine: a child burns CPU time, ends, and its time is still counted as this process' own."""
     before = own_ticks(Path("/proc"), os.getpid())

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tiers import linux_only
 from unit.operator.agent.bench import FINAL, Crash, Machine
 from unit.operator.agent.silo import client, site_file
 
@@ -252,6 +253,7 @@ def test_a_process_may_have_any_name() -> None:
     assert process_table.parse("nonsense") is None
 
 
+@linux_only
 def test_a_reused_process_number_is_not_mistaken() -> None:
     me = process_table.entry(1)
     assert me is not None
@@ -261,6 +263,7 @@ def test_a_reused_process_number_is_not_mistaken() -> None:
     assert process_table.session_of(other) == []
 
 
+@linux_only
 def test_a_process_from_before_a_reboot_is_not_mistaken(tmp_path: Path) -> None:
     stat = Path("/proc/1/stat").read_text()
     (tmp_path / launcher.PID).write_text(f"another-boot\n{stat}")

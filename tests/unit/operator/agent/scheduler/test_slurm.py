@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from tiers import linux_only
 
 from umbel_operator.agent.backends.slurm.scheduler.base import OutcomeUnknown, Rejected, Unavailable
 from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
@@ -91,6 +92,7 @@ def ended(pid: Path) -> bool:
     return not stat.exists() or stat.read_text().rpartition(")")[2].split()[0] in "ZX"
 
 
+@linux_only
 async def test_a_command_that_hangs_is_killed_with_its_children(program: Program, tmp_path: Path) -> None:
     program("scancel", f"sleep 1000 & echo $! >{tmp_path}/child; wait")
     with pytest.raises(Unavailable, match="scancel did not end within 5 s"):

@@ -1,0 +1,69 @@
+# The three tiers of tests, as CONTRIBUTING.md describes them. This workflow has never run: actionlint has checked it.
+name: tests
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 4 * * 1" # for the newest dependencies, which change without a commit
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: tests-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  PYTHON: python # that of setup-python, not the system's
+
+jobs:
+  basic:
+    name: make ${{ matrix.target }}, ${{ matrix.os }}, Python ${{ matrix.python }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 40
+    # A new version of a dependency is news, and no reason to block a change or a release.
+    continue-on-error: ${{ matrix.target == 'test-newest' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {target: test, os: ubuntu-24.04, python: "3.11"}
+          - {target: test, os: ubuntu-24.04, python: "3.12"}
+          - {target: test, os: ubuntu-24.04, python: "3.13"}
+          - {target: test, os: ubuntu-24.04, python: "3.14"}
+          - {target: test, os: macos-15, python: "3.13"}
+          - {target: test-lowest, os: ubuntu-24.04, python: "3.11"}
+          - {target: test-newest, os: ubuntu-24.04, python: "3.x"}
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - run: .ci/leaves-nothing make ${{ matrix.target }}
+
+  frameworks:
+    name: make test-frameworks
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: .ci/leaves-nothing make test-frameworks
+
+  system:
+    name: make test-system
+    runs-on: ubuntu-22.04 # its Slurm and containerd are the closest to those of Debian 12
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - uses: mamba-org/setup-micromamba@v2 # for Kubernetes, Helm, Apptainer and podman
+      - run: .ci/leaves-nothing make test-system
