@@ -1,4 +1,4 @@
-"""A plain training script. One line of job.yaml makes it train by DP-SGD; that needs Opacus to be installed."""
+"""A model, an optimizer and the loss of one example. Umbel trains them by DP-SGD, which needs Opacus."""
 
 import torch
 from sklearn.datasets import load_digits
@@ -30,12 +30,14 @@ def examples(ctx):
     return train, [(x[held], y[held])]
 
 
-def train(model, batches, ctx):
-    optimizer = torch.optim.SGD(model.parameters(), lr=ctx.config["learningRate"])
-    for x, y in batches:
-        optimizer.zero_grad()
-        cross_entropy(model(x), y).backward()
-        optimizer.step()
+def optimizer(model, ctx):
+    return torch.optim.SGD(model.parameters(), lr=ctx.config["learningRate"])
+
+
+def loss(model, batch):
+    """The batch has one example."""
+    x, y = batch
+    return cross_entropy(model(x), y)
 
 
 def evaluate(model, batches):
@@ -43,4 +45,4 @@ def evaluate(model, batches):
     return {"accuracy": (model(x).argmax(1) == y).float().mean()}
 
 
-app = umbel.torch.federate(network, train, evaluate, examples)
+app = umbel.torch.federate_loss(network, optimizer, loss, evaluate, examples)

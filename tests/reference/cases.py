@@ -68,13 +68,11 @@ REFUSED = {
         )
     },
     **{
-        (setting, ("noise", unit)): named
+        (("algorithm", name), ("noise", unit)): "spec.strategy.name"
         for unit in ("Member", "Example")
-        for setting, named in (
-            *((("algorithm", name), "spec.strategy.name") for name in MORE_THAN_AN_UPDATE),
-            (("buffers", True), "is a buffer"),
-        )
+        for name in MORE_THAN_AN_UPDATE
     },
+    (("buffers", True), ("noise", "Member")): "is a buffer",
     **{(("algorithm", name), ("noise", "Member")): "spec.strategy.name" for name in SINGLE_UPDATES},
     **{(("masks", level), ("noise", "Member")): "spec.privacy.secureAggregation" for level in ("Quorum", "Everyone")},
     **{(("noise", unit), ("continued", True)): "spec.continueFrom" for unit in ("Member", "Example")},

@@ -90,8 +90,6 @@ class CheckedClient(Caller):
             self._participant = Participant(self, buffers.reply)
         except UmbelError as error:
             raise AppError(str(error)) from None
-        if job.noise is not None and (fault := example_privacy.unnoised(job.model)):
-            raise AppError(fault)
         begins = bool(job.local_parameters) and files is not None and files.is_new
         if begins or job.model.frozen:
             self._make_own(dict(job.model.frozen), begins)

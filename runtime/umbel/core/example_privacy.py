@@ -15,13 +15,14 @@ from umbel.tensors.layout import Layout
 
 NOISE = "spec.privacy.differentialPrivacy"
 NOT_ENSURED = (
-    f"{NOISE}.unit: Example needs a client from `umbel.torch.federate`, which Umbel can train by DP-SGD; "
-    "write the client with it, or use unit: Member"
+    f"{NOISE}.unit: Example needs a client from `umbel.torch.federate` or `federate_loss`, which Umbel can "
+    "train by DP-SGD; write the client with one, or use unit: Member"
 )
 
 
 def unnoised(model: Layout) -> str:
-    """Returns why a model cannot be trained under differential privacy; empty if it can."""
+    """Returns why the server cannot add the noise for a model; empty if it can. DP-SGD takes a model with buffers,
+    because the adapter refuses a training that changes one."""
     for region in (it for it in model.regions if not it.trained):
         name = next(it.name for it in model.tensors if it.offset == region.start and it.count)
         remedy = "use GroupNorm in place of BatchNorm, and keep constants out of the model's state"

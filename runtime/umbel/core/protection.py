@@ -34,5 +34,5 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
     if isinstance(strategy, Algorithm):
         fault = f"{name} has a half in the silo, which does not go with {NOISE}"
         raise StrategyError(f"spec.strategy.name: {fault}; use a strategy of the server alone")
-    if fault := unnoised(model):
+    if privacy.differential_privacy.unit == "Member" and (fault := unnoised(model)):
         raise StrategyError(fault)

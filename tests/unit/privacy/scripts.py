@@ -49,9 +49,11 @@ def script(loss=mean, optimizer=sgd, before_step=None, after_step=None, reading=
 
 
 class Silo:
-    def __init__(self, train=None, model=network, loader=None, local=(), steps=None, **settings):
+    def __init__(self, train=None, model=network, loader=None, local=(), steps=None, app=None, **settings):
         data = DataLoader(DATA, 16) if loader is None else loader
-        self.app = umbel.torch.federate(model, train or script(), dict.fromkeys, lambda: (data, None), steps=steps)
+        self.app = app or umbel.torch.federate(
+            model, train or script(), dict.fromkeys, lambda: (data, None), steps=steps
+        )
         self.model, self.settings = make(self.app, 0, {}, local).arrays, settings
 
     def context(self, limits=(NO_NOISE,), clip=1.0, secret=False, round_=1, cut_at=None):

@@ -14,6 +14,7 @@ from opacus.layers import DPLSTM
 from scipy.stats import beta
 from torch import nn
 from torch.nn.functional import cross_entropy
+from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
 from umbel.privacy.budget import ORDERS, Allowance, _conversion
@@ -46,6 +47,21 @@ class Recurrent(nn.Module):
 
     def forward(self, x):
         return self.lstm(x.view(-1, 3, 2))[0][:, -1]
+
+
+class Packed(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.lstm, self.head = DPLSTM(2, 2, batch_first=True, bidirectional=True), nn.Linear(4, 3)
+
+    def forward(self, x):
+        lengths = 1 + (x[:, :2] > 0).sum(1)
+        packed = pack_padded_sequence(x.view(-1, 3, 2), lengths, batch_first=True, enforce_sorted=False)
+        return self.head(pad_packed_sequence(self.lstm(packed)[0], batch_first=True)[0].sum(1))
+
+
+def reflecting():
+    return nn.Sequential(nn.Unflatten(1, (2, 3)), nn.Conv1d(2, 1, 3, padding=1, bias=False, padding_mode="reflect"), nn.Flatten())
 
 
 def convolution():
@@ -89,6 +105,8 @@ CASES = {
     "own clipping": {"before_step": clip_again},
     "words": {"model": Words, "data": TOKENS},
     "recurrent": {"model": Recurrent},
+    "packed": {"model": Packed},
+    "reflected padding": {"model": reflecting},
     "convolution": {"model": convolution},
     "frozen": {"model": frozen},
     "private head": {"local": ["2.*"]},

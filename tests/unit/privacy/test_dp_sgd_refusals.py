@@ -31,6 +31,16 @@ class Positions(nn.Module):
         return (self.words(x) + self.places(torch.arange(4)[None])).mean(1)
 
 
+class Counter(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("positive", torch.tensor(0))
+
+    def forward(self, x):
+        self.positive += (x > 0).sum()
+        return x
+
+
 def mixup(model, x, y):
     return mean(model, 0.9999 * x + 0.0001 * x[torch.randperm(len(x))], y)
 
@@ -108,7 +118,9 @@ BEFORE_ROUND_1 = {
     "sampler": ({"loader": DataLoader(DATA, 4, sampler=WeightedRandomSampler([1] * 48, 48))}, "remove the sampler"),
     "ranks": ({"world_size": 2}, "has 2 ranks"),
     "BatchNorm": ({"model": lambda: network(nn.BatchNorm1d(4, affine=False, track_running_stats=False))}, "GroupNorm"),
-    "LSTM": ({"model": lambda: nn.LSTM(6, 3)}, "ModuleValidator.fix"),
+    "LSTM": ({"model": lambda: nn.LSTM(6, 3)}, "federate_loss"),
+    "training BatchNorm": ({"model": lambda: network(nn.BatchNorm1d(4).requires_grad_(False))}, "`.eval()`"),
+    "buffer": ({"model": lambda: network(Counter())}, "changed outside"),
     "sparse": (words(nn.Embedding(9, 3, sparse=True)), "sparse=True"),
     "max_norm": (words(nn.Embedding(9, 3, max_norm=0.1)), "'0.weight' changed outside"),
     "positions": ({"model": Positions, "loader": DataLoader(TOKENS, 16)}, "Embedding 'places' must get"),

@@ -61,7 +61,8 @@ def federate(module: Source, train: Train, evaluate: Evaluate, examples: Example
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
 
-    Under ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD.
+    Under ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD. For that, `federate_loss` takes
+    more models and gives a stronger guarantee.
     """
     return TorchClient(module, train, evaluate, examples, steps)
 

@@ -1,5 +1,11 @@
-"""DP-SGD (Abadi et al. 2016, arXiv 1607.00133) for a training script that knows nothing of it.
+"""DP-SGD (Abadi et al. 2016, arXiv 1607.00133) for PyTorch, in two ways.
 
-The script gets Poisson batches, and its `backward` leaves a clipped and noised gradient in ``.grad``. Whatever it then
-does with that gradient is post-processing. Opacus computes the examples' gradients and the cost.
+A client of `federate_loss` declares the loss of one example, and Umbel runs the loop: see `client`, `declared`, `units`
+and `clipping`. The bound on one example's effect then holds by construction.
+
+A script of `federate` keeps its own loop. It gets Poisson batches, and its `backward` leaves a clipped and noised
+gradient in ``.grad``: see `training`, `batches` and `gradients`. The bound then needs a loss that does not mix
+examples, which `probe` tests.
+
+In both ways `evaluation` measures one example at a time.
 """

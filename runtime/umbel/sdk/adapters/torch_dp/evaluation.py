@@ -19,6 +19,7 @@ from umbel.sdk.adapters.returned import by_name
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import FEWEST_ROWS
 from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.adapters.torch_dp.units import Persons, units_of
 from umbel.sdk.loaders import is_whole
 from umbel.sdk.reported_metrics import NotANumber, as_float, with_declared_names
 
@@ -37,21 +38,20 @@ class Means(dict[str, Any]):
         self.examples = examples
 
 
-def by_example(evaluate: Evaluate, held_out: Loader) -> Mapping[str, float]:
-    """Returns the mean accuracy of the examples. The other metrics are those of the last example, and are there only to
-    tell the silo's people that they are not released. Raises Unsupported."""
-    shares: list[float | None] = []
-    checked, returned = False, {}
-    for example in _examples_of(held_out):
-        returned = _metrics(evaluate, example(FEWEST_ROWS))
-        shares.append(share := _accuracy(returned))
-        if not checked and share is not None and 0 < share < 1 - ROUNDING:
-            checked = True
-            _check_share(evaluate, example, share)
-    if all(share is None for share in shares):
-        return returned
-    accuracy = math.fsum(share or 0.0 for share in shares) / len(shares)
-    return Means({**returned, ACCURACY: accuracy}, len(shares))
+def by_example(evaluate: Evaluate, held_out: Loader, persons: Persons | None = None) -> Mapping[str, float]:
+    """Returns the mean accuracy of the examples, or of the persons. The other metrics are those of the last example,
+    and are there only to tell the silo's people that they are not released. Raises Unsupported."""
+    accuracy, units, checked, returned = None, 0, False, {}
+    for unit in _units_of(held_out, persons):
+        units += 1
+        for example in unit:
+            returned = _metrics(evaluate, example(FEWEST_ROWS))
+            if (share := _accuracy(returned)) is not None:
+                accuracy = (accuracy or 0.0) + share / len(unit)
+            if not checked and share is not None and 0 < share < 1 - ROUNDING:
+                checked = True
+                _check_share(evaluate, example, share)
+    return returned if accuracy is None else Means({**returned, ACCURACY: accuracy / units}, units)
 
 
 def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
@@ -79,6 +79,16 @@ def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:
         return
     if without == share:
         raise refusal(refusals.NO_SHARE, "does not come from these examples")
+
+
+def _units_of(held_out: Any, persons: Persons | None) -> Iterator[list[Example]]:
+    if persons is None:
+        yield from ([example] for example in _examples_of(held_out))
+        return
+    if not isinstance(held_out, data.DataLoader) or isinstance(held_out.dataset, data.IterableDataset):
+        raise refusal(refusals.HELD_OUT, f"the persons of a {type(held_out).__name__}")
+    for rows in units_of(held_out.dataset, _indices(held_out), persons):
+        yield [partial(_loader_of, held_out, held_out.dataset[index]) for index in rows]
 
 
 def _examples_of(held_out: Any) -> Iterator[Example]:

@@ -18,6 +18,7 @@ from opacus.grad_sample.functorch import ft_compute_per_sample_gradient, prepare
 from opacus.layers.dp_rnn import DPRNNBase
 from opacus.validators import ModuleValidator
 from torch import Tensor, nn
+from torch.nn.utils.rnn import PackedSequence
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import Drawn, StandIn
@@ -60,6 +61,8 @@ class ByExample:
         self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
         self._batches, self._then, self._exact = batches, then, exact
         self._running: Backward | None = None
+        self._recurrent = [layer for layer in module.modules() if isinstance(layer, DPRNNBase)]
+        self._order: Tensor | None = None  # of the examples, while a recurrent layer reads a packed sequence
 
     @contextlib.contextmanager
     def attached(self) -> Iterator[None]:
@@ -67,8 +70,19 @@ class ByExample:
             """A copy of the module has this hook too. A method would be copied with all that it refers to."""
             return self._after_forward(layer, inputs, output) if layer in self._layers else None
 
+        def before_recurrent(_: nn.Module, inputs: tuple[Any, ...]) -> None:
+            if inputs and isinstance(packed := inputs[0], PackedSequence):
+                order = packed.sorted_indices
+                self._order = torch.arange(int(packed.batch_sizes[0])) if order is None else order
+
+        def after_recurrent(*_: Any) -> None:
+            self._order = None
+
         with contextlib.ExitStack() as stack:
-            for layer in (layer for layer in self._layers if type(layer) not in SAMPLERS):
+            for layer in self._recurrent:
+                stack.enter_context(layer.register_forward_pre_hook(before_recurrent))
+                stack.enter_context(layer.register_forward_hook(after_recurrent))
+            for layer in (layer for layer in self._layers if _sampler(layer) is ft_compute_per_sample_gradient):
                 with _computing(self._layers[layer]):
                     prepare_layer(layer)
                 stack.callback(vars(layer).pop, "ft_compute_sample_grad", None)
@@ -87,13 +101,17 @@ class ByExample:
         if output.requires_grad:
             output = output.clone() if output._is_view() else output  # a view loses its hooks if changed in place
             activations = [part.detach() for part in inputs]
-            output.register_hook(partial(self._at_output, layer, activations, self._batches.current))
+            output.register_hook(partial(self._at_output, layer, activations, self._batches.current, self._order))
         return output
 
-    def _at_output(self, layer: nn.Module, activations: list[Tensor], batch: Drawn | None, gradient: Tensor) -> None:
+    def _at_output(
+        self, layer: nn.Module, activations: list[Tensor], batch: Drawn | None, order: Tensor | None, gradient: Tensor
+    ) -> None:
         backward, name = self._backward(), self._layers[layer]
         if batch is not backward.batch:
             raise refusal(refusals.OTHER_DATA)
+        if order is not None and len(gradient) <= len(order):
+            activations, gradient = [_spread(part, order) for part in activations], _spread(gradient, order)
         inputs_fit = isinstance(layer, nn.EmbeddingBag) or activations[0].shape[:1] == (batch.rows,)
         if not inputs_fit or gradient.shape[:1] != (batch.rows,):
             raise refusal(refusals.ROWS, name)
@@ -139,11 +157,23 @@ class ByExample:
         self._then(backward)
 
 
+def _sampler(layer: nn.Module) -> Any:
+    """Returns the function that computes a layer's gradients by example. Those of Opacus pad only with zeros."""
+    pads_with_zeros = getattr(layer, "padding_mode", "zeros") == "zeros"
+    return SAMPLERS[type(layer)] if type(layer) in SAMPLERS and pads_with_zeros else ft_compute_per_sample_gradient
+
+
+def _spread(rows: Tensor, order: Tensor) -> Tensor:
+    """Returns the rows of one time step of a packed sequence at their examples' places, with zeros for the examples
+    that have ended. ``order``: the examples from the longest to the shortest."""
+    return rows.new_zeros(len(order), *rows.shape[1:]).index_copy_(0, order[: len(rows)].to(rows.device), rows)
+
+
 def _by_example(layer: nn.Module, activations: list[Tensor], gradient: Tensor) -> dict[Tensor, Tensor]:
     kind = next(p.dtype for p in layer.parameters() if p.requires_grad)
     inputs = [part.to(kind) if part.is_floating_point() else part for part in activations]
     with torch.autocast(gradient.device.type, enabled=False):
-        found = SAMPLERS.get(type(layer), ft_compute_per_sample_gradient)(layer, inputs, gradient.to(kind))
+        found = _sampler(layer)(layer, inputs, gradient.to(kind))
     if isinstance(layer, nn.Embedding) and layer.padding_idx is not None:
         found[layer.weight][:, layer.padding_idx] = 0  # which Opacus would train
     return {parameter: rows.detach() for parameter, rows in found.items() if parameter.requires_grad}
@@ -177,11 +207,10 @@ def _layers_of(module: nn.Module, path: str) -> Iterator[tuple[str, nn.Module]]:
 
 def _check_layers(module: nn.Module) -> None:
     for path, layer in module.named_modules():
-        if isinstance(layer, nn.modules.batchnorm._BatchNorm):
-            raise refusal(refusals.BATCH_NORM, _named(path, layer))
         if not any(p.requires_grad for p in layer.parameters(recurse=False)):
             continue
-        if (validator := ModuleValidator.VALIDATORS.get(type(layer))) is not None and validator(layer):
+        validator = ModuleValidator.VALIDATORS.get(type(layer))
+        if validator and not isinstance(layer, nn.modules.batchnorm._BatchNorm) and validator(layer):  # see `Guard`
             raise refusal(refusals.LAYER, _named(path, layer))
         if isinstance(layer, nn.Embedding | nn.EmbeddingBag) and layer.sparse:
             raise refusal(refusals.SPARSE, _named(path, layer))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -34,7 +35,11 @@ class Guard:
             register_optimizer_step_post_hook(self._after_step),
             patch.object(ReduceLROnPlateau, "step", _refuse_plateau),
             patch.object(torch.amp.GradScaler, "scale", _unscaled),
+            contextlib.ExitStack() as hooks,
         ):
+            for path, layer in self._module.named_modules():
+                if isinstance(layer, nn.modules.batchnorm._BatchNorm):
+                    hooks.enter_context(layer.register_forward_pre_hook(partial(_refuse_batch_statistics, path)))
             yield
 
     def check(self) -> None:
@@ -70,6 +75,12 @@ def _same(now: Tensor, kept: Tensor) -> bool:
     kept = kept.to(now.device, now.dtype)
     close = torch.equal(now, kept) or (now.shape == kept.shape and torch.allclose(now, kept, 0, 0, equal_nan=True))
     return bool(close)
+
+
+def _refuse_batch_statistics(path: str, layer: nn.Module, _: Any) -> None:
+    """With stored statistics and in evaluation mode, BatchNorm treats each example by itself."""
+    if layer.training or layer.running_mean is None:
+        raise refusal(refusals.BATCH_NORM, f"the {type(layer).__name__} {path!r}")
 
 
 def _refuse_plateau(*_: Any, **__: Any) -> None:

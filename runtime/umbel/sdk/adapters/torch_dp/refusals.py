@@ -4,27 +4,30 @@ from __future__ import annotations
 
 from umbel.sdk.api import Unsupported
 
+DECLARE = "give `umbel.torch.federate_loss` the loss of one example"
+
 NO_OPACUS = "Opacus is not installed; run `pip install opacus`, or add it to the job's image"
 LOADER = (
     "its batches are drawn at random from a data set with a length, which {found} does not allow; let `examples` "
     "return `DataLoader(dataset, batch_size=…)`, with `TensorDataset(x, y)` for tensors"
 )
 SAMPLER = "each example must have the same chance to be in a batch, which a {found} does not give; remove the sampler"
-BATCH_NORM = "{found} mixes the examples of a batch; use GroupNorm or LayerNorm"
-LAYER = (
-    "Opacus has no gradients by example for {found}; let the factory return "
-    "`opacus.validators.ModuleValidator.fix(model)`"
+BATCH_NORM = (
+    "{found} mixes the examples of a batch; use GroupNorm or LayerNorm, or keep pretrained statistics by calling "
+    "`.eval()` on that part in the factory, and no `.train()` later"
 )
+LAYER = f"Opacus has no gradients by example for {{found}}; {DECLARE}"
 SPARSE = "noise goes into all rows of {found}; remove `sparse=True`, and use a dense optimiser"
 ROWS = (
     "{found} must get and return one tensor with one row for each example of the batch; train on the batches alone, "
     "keep the batch in the first dimension, and give positions, such as `position_ids`, that dimension with "
-    "`.expand(len(x), -1)`"
+    f"`.expand(len(x), -1)`; or {DECLARE}"
 )
-NO_GRADIENTS = "Opacus cannot compute the gradients by example of {found}; keep parameters in layers like `nn.Linear`"
+NO_GRADIENTS = f"Opacus cannot compute the gradients by example of {{found}}; {DECLARE}"
 OUTSIDE_LAYER = (
     "the gradient of {found} is not the sum over the examples; use a parameter only by calling its layer, and the "
-    "optimiser's `weight_decay` or the strategy FedProx in place of a penalty in the loss"
+    "optimiser's `weight_decay` or the strategy FedProx in place of a penalty in the loss; "
+    f"or {DECLARE}"
 )
 OTHER_DATA = (
     "`train` must call `backward` once for each batch, before it takes the next; write `for x, y in batches`, without "
@@ -48,6 +51,10 @@ PLATEAU = "ReduceLROnPlateau reads a metric that has no noise; use a fixed sched
 SCALER = "a GradScaler changes the gradients before they are clipped; remove it, and use bfloat16 with autocast"
 TRAINER = "a Trainer owns the batches and the steps; use `umbel.torch.federate` with a loop `for x, y in batches`"
 RANKS = "it runs in one process, and this silo has {found} ranks; start one"
+NO_NUMBER = "`loss` returned {found}; return the example's loss as a tensor with one element"
+NO_OPTIMIZER = "`optimizer` returned a {found}; return one optimizer of torch.optim"
+COMPLEX = "its noise is for real parameters; store a complex one as a pair of real ones"
+PERSONS = "`persons` returned {found}; return an integer or a text for each row of the dataset that it gets"
 HELD_OUT = (
     "it calls `evaluate` on one example at a time, and cannot take {found} apart; let `examples` return the held-out "
     "data as `DataLoader(dataset, batch_size=…)`"
@@ -58,7 +65,7 @@ NO_SHARE = (
 )
 ACROSS = (
     "an example's gradient depends on the rest of its batch; compute one loss for each example, and end with "
-    "`.mean()` or `.sum()`"
+    f"`.mean()` or `.sum()`, or {DECLARE}"
 )
 UNEVEN_MEAN = (
     "with class weights or ignored targets, the mean of `cross_entropy` makes an example's gradient depend on the rest "

@@ -1,10 +1,10 @@
-"""One round of DP-SGD."""
+"""The noise of one round of DP-SGD, and how it gets into the gradients of a script's own loop."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch import Tensor, nn
@@ -19,28 +19,69 @@ from umbel.sdk.context import Context
 from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.loaders import length_of, passes_of
 
+if TYPE_CHECKING:
+    from umbel.sdk.adapters.torch_dp.units import UnitBatches
+
+
+class RoundNoise:
+    """The noise of one round, for exactly the steps that were planned. ``length``: the epochs of the round, and the
+    steps that replace them."""
+
+    def __init__(
+        self,
+        ctx: Context,
+        terms: DpSgd,
+        draws: Draws,
+        batches: PoissonBatches | UnitBatches,
+        length: tuple[float, int | None],
+    ) -> None:
+        self._terms, self._draws, self._batches, self._progress = terms, draws, batches, ctx._progress
+        self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
+        self._noise = needed_noise(batches.rate, max(1, self._planned), terms)
+        self._done = 0
+
+    def __str__(self) -> str:
+        return (
+            f"DP-SGD: sampling rate {self._batches.rate:.3g} (batches of about {self._batches.expected_size}), "
+            f"{self._planned} step{'s' * (self._planned != 1)} a round, noise multiplier {self._noise:.3g}, "
+            f"clip {self._terms.clip:g}"
+        )
+
+    def for_step(self, parameters: list[Tensor]) -> list[Tensor]:
+        """Returns the noise of the next step for each parameter, in at least float32. Raises Unsupported.
+
+        Every trained parameter gets noise, since the data may decide which ones a batch uses.
+        """
+        if self._done == self._planned:
+            raise refusal(refusals.MORE_STEPS, self._planned)
+        self._done += 1
+        return [self._like(parameter) for parameter in parameters]
+
+    def _like(self, parameter: Tensor) -> Tensor:
+        noise = torch.from_numpy(self._draws.normal(parameter.numel())).mul_(self._noise * self._terms.clip)
+        return noise.to(torch.promote_types(parameter.dtype, torch.float32)).to(parameter.device).view(parameter.shape)
+
+    def vouch(self) -> None:
+        """Allows the round's result to be sent. Raises Unsupported."""
+        if self._done != self._planned and not self._progress.stopped:
+            raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
+        self._terms.noise_multiplier = self._noise
+
 
 class PrivateTraining:
-    """``epochs``, ``steps``: the length of the round. ``is_mean``: whether the script's loss is a mean over the
-    examples, or else their sum. Each batch is one step, whether or not the optimiser takes one."""
+    """One round of a script's own loop. ``is_mean``: whether its loss is a mean over the examples, or else their sum.
+    Each batch is one step, whether or not the optimiser takes one."""
 
     def __init__(
         self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
     ) -> None:
-        self._terms, self._is_mean, self._progress = terms, is_mean, ctx._progress
-        self._draws = Draws.of(ctx, terms.secret)
-        self.batches = PoissonBatches(loader, self._draws.uniform)
-        self._planned = sum(length_of(part) or 0 for part in passes_of(self.batches, *length, ctx.round))
-        self._noise = needed_noise(self.batches.rate, max(1, self._planned), terms)
-        self._done = 0
+        self._clip, self._is_mean, draws = terms.clip, is_mean, Draws.of(ctx, terms.secret)
+        self.batches = PoissonBatches(loader, draws.uniform)
+        self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
         self._parameters: list[Tensor] = []
 
     def __str__(self) -> str:
-        return (
-            f"DP-SGD: sampling rate {self.batches.rate:.3g} (batches of about {self.batches.expected_size}), "
-            f"{self._planned} step{'s' * (self._planned != 1)} a round, noise multiplier {self._noise:.3g}, "
-            f"clip {self._terms.clip:g}"
-        )
+        return str(self._noise)
 
     @contextlib.contextmanager
     def epoch(self, module: nn.Module) -> Iterator[None]:
@@ -53,27 +94,19 @@ class PrivateTraining:
 
     def finish(self) -> None:
         """Vouches for the round. Raises Unsupported."""
-        if self._done != self._planned and not self._progress.stopped:
-            raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
-        self._terms.noise_multiplier = self._noise
+        self._noise.vouch()
 
     def _add_gradient(self, backward: Backward) -> None:
-        """Every trained parameter gets noise, since the data may decide which ones a batch uses."""
-        if self._done == self._planned:
-            raise refusal(refusals.MORE_STEPS, self._planned)
-        self._done += 1
-        clip, rows = self._terms.clip, backward.batch.rows
+        trained = [parameter for parameter in self._parameters if parameter.requires_grad]
+        totals, rows = self._noise.for_step(trained), backward.batch.rows
         undo_mean = rows if self._is_mean else 1
         norms = backward.norms() * undo_mean
         counted = torch.isfinite(norms) & (torch.arange(rows) < backward.batch.examples)
-        factors = (undo_mean * (clip / norms).clamp(max=1))[counted]
-        for parameter in (parameter for parameter in self._parameters if parameter.requires_grad):
-            kind = torch.promote_types(parameter.dtype, torch.float32)
-            noise = torch.from_numpy(self._draws.normal(parameter.numel())).mul_(self._noise * clip)
-            total = noise.to(kind).to(parameter.device).view(parameter.shape)
+        factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
+        for parameter, total in zip(trained, totals, strict=True):
             if (gradients := backward.by_example.get(parameter)) is not None:
                 gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
-                total += torch.tensordot(factors.to(total), gradients.to(kind), dims=1)
+                total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
             if parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
             parameter.grad += total / self.batches.expected_size if self._is_mean else total

@@ -1,0 +1,121 @@
+"""A torch client that declares the loss of one example, and leaves the training loop to Umbel."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import torch
+
+from umbel.sdk.adapters.arguments import build, with_context
+from umbel.sdk.adapters.common import Evaluate, Steps
+from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.torch import Source, TorchClient
+from umbel.sdk.adapters.torch_dp import evaluation, refusals
+from umbel.sdk.adapters.torch_dp.batches import indices_of
+from umbel.sdk.adapters.torch_dp.units import Persons, units_of
+from umbel.sdk.api import Client, Update
+from umbel.sdk.batches import Batches
+from umbel.sdk.context import Context
+
+if TYPE_CHECKING:
+    from umbel.sdk.adapters.torch_dp.declared import DeclaredTraining
+
+
+def federate_loss(
+    module: Source,
+    optimizer: Callable[..., torch.optim.Optimizer],
+    loss: Callable[..., torch.Tensor],
+    evaluate: Evaluate,
+    examples: ExamplesOf,
+    *,
+    persons: Persons | None = None,
+    steps: Steps = None,
+) -> Client:
+    """Makes a client that Umbel trains by DP-SGD in a loop of its own, so that no loss can mix examples.
+
+    ``optimizer(module)`` returns the optimizer of one round. ``loss(module, batch)`` returns the loss of a batch that
+    has one example. Both get the context too if they take a further argument. ``module``, ``evaluate``, ``examples``
+    and ``steps`` are those of `federate`; the training data must be a DataLoader with a ``batch_size``.
+
+    ``persons(dataset)`` returns an integer or a text for each row of a loader's dataset, which is the same for all rows
+    of one person. With it, a person is sampled, clipped and counted as one example.
+
+    In a job without DP-SGD the same loop runs without clipping and noise. The client needs Opacus.
+    """
+    return LossClient(module, optimizer, loss, evaluate, examples, persons, steps)
+
+
+class LossClient(TorchClient):
+    """The client of `federate_loss`. Its ``_train`` is the loss."""
+
+    def __init__(
+        self,
+        module: Source,
+        optimizer: Callable[..., torch.optim.Optimizer],
+        loss: Callable[..., torch.Tensor],
+        evaluate: Evaluate,
+        examples: ExamplesOf,
+        persons: Persons | None,
+        steps: Steps,
+    ) -> None:
+        if not callable(optimizer):
+            remedy = "give a function that makes it, such as `lambda model: torch.optim.SGD(model.parameters(), 0.1)`"
+            raise TypeError(f"`optimizer` is a {type(optimizer).__name__}; {remedy}")
+        with_context(loss, "loss")  # so that an error about its arguments has its name
+        super().__init__(module, loss, evaluate, examples, steps)
+        self._make_optimizer, self._persons = optimizer, persons
+        self._training: DeclaredTraining | None = None  # these two exist during a round
+        self._optimizer: torch.optim.Optimizer | None = None
+
+    def num_examples(self, ctx: Context) -> int:
+        """With ``persons``, the number of rows stays in the silo: it would tell how many rows one person has."""
+        if self._persons is None:
+            return super().num_examples(ctx)
+        loader: Any = self._examples.train(self._same_context(ctx))
+        indices = indices_of(loader)
+        return len(units_of(loader.dataset, indices, self._persons))
+
+    def check_dp_sgd(self, ctx: Context) -> str:
+        training = self._new_training(self._same_context(ctx))
+        training.try_loss()
+        return str(training.noise)
+
+    def _new_training(self, ctx: Context) -> DeclaredTraining:
+        self._require_opacus_and_one_rank(ctx)
+        from umbel.sdk.adapters.torch_dp.declared import DeclaredTraining
+
+        module = self._module(ctx).restored(self._guest)
+        if not module.training:  # it was loaded that way; parts that the factory has put into evaluation mode stay so
+            module.train()
+        loader, length = self._examples.train(ctx), self._length(ctx)
+        return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *given: self._train(*given, ctx))
+
+    def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
+        """There is no script whose loop would have to be made private."""
+
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        self._training = training = self._new_training(ctx)
+        try:
+            update = super()._fit(parameters, ctx)
+        finally:
+            self._training = self._optimizer = None
+        if training.noise is not None:
+            training.noise.vouch()
+        return update
+
+    def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
+        assert self._training is not None
+        return self._epochs_of(self._training.batches, ctx)
+
+    def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
+        assert self._training is not None
+        if self._optimizer is None:
+            self._optimizer = build(partial(self._make_optimizer, module), ctx)
+        if not isinstance(self._optimizer, torch.optim.Optimizer):
+            raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
+        self._training.train(self._optimizer, batches)
+
+    def _measure_privately(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
+        return evaluation.by_example(partial(self._call_evaluate, module, ctx=ctx), batches, self._persons)

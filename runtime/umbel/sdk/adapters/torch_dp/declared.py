@@ -1,0 +1,69 @@
+"""One round of DP-SGD in a loop of Umbel's own, for a client that declares the loss of one example."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import torch
+from torch import nn
+
+from umbel.sdk.adapters.torch_dp.clipping import ClippedGradients, Loss, part_size
+from umbel.sdk.adapters.torch_dp.guard import Guard
+from umbel.sdk.adapters.torch_dp.noise import Draws
+from umbel.sdk.adapters.torch_dp.training import RoundNoise
+from umbel.sdk.adapters.torch_dp.units import Part, Persons, UnitBatches
+from umbel.sdk.context import Context
+
+
+class DeclaredTraining:
+    """The batches and steps of one round. In a job without DP-SGD they are the same, without clipping and noise.
+
+    ``length``: the epochs of the round, and the steps that replace them.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        module: nn.Module,
+        loader: Any,
+        persons: Persons | None,
+        length: tuple[float, int | None],
+        loss: Loss,
+    ) -> None:
+        terms = ctx._dp_sgd
+        draws = Draws.of(ctx, terms is not None and terms.secret)
+        self.batches = UnitBatches(loader, persons, draws.uniform, part_size(module))
+        self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
+        self._gradients = ClippedGradients(module, loss, math.inf if terms is None else terms.clip)
+        self._module = module
+
+    def try_loss(self) -> None:
+        """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""
+        with self._guarded():
+            self._gradients.add(self.batches.first(), self._gradients.zeros())
+
+    def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[Part]]) -> None:
+        """Takes one step for each batch, also for an empty one. Raises Unsupported."""
+        with self._guarded():
+            for batch in batches:
+                self._step(optimizer, batch)
+
+    def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[Part]) -> None:
+        parameters = self._gradients.parameters
+        totals = self._gradients.zeros() if self.noise is None else self.noise.for_step(parameters)
+        for part in batch:
+            self._gradients.add(part, totals)
+        for parameter, total in zip(parameters, totals, strict=True):
+            parameter.grad = total.div_(self.batches.expected_size).to(parameter.dtype)
+        optimizer.step()
+        self._module.zero_grad()
+
+    @contextlib.contextmanager
+    def _guarded(self) -> Iterator[None]:
+        guard = Guard(self._module)
+        with guard.attached(), torch.enable_grad():
+            yield
+        guard.check()

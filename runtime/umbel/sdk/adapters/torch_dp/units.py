@@ -1,0 +1,161 @@
+"""The units that differential privacy protects, each an example or all examples of a person, and batches of them."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, islice
+from typing import Any
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from torch import Tensor
+from torch.utils import data
+from torch.utils._pytree import tree_flatten, tree_map, tree_unflatten
+
+from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp.batches import LOADING, indices_of
+from umbel.sdk.adapters.torch_dp.refusals import refusal
+
+Persons = Callable[[Any], Any]  # gets a dataset, and returns the person of each of its rows
+
+
+def units_of(dataset: Any, indices: Sequence[Any], persons: Persons | None) -> Sequence[Sequence[Any]]:
+    """Returns the indices of each unit's rows. Raises Unsupported."""
+    if persons is None:
+        return _Singles(indices)
+    given = persons(dataset)
+    names = given.tolist() if hasattr(given, "tolist") else list(given)
+    if len(names) != len(dataset):
+        raise refusal(refusals.PERSONS, f"{len(names)} values for {len(dataset)} rows")
+    rows: dict[Any, list[Any]] = {}
+    for index in indices:
+        name = names[index].item() if hasattr(names[index], "item") else names[index]  # a tensor hashes by identity
+        if not isinstance(name, int | str | bytes) or name in ("", b""):
+            raise refusal(refusals.PERSONS, f"an empty value or a {type(name).__name__}")
+        rows.setdefault(name, []).append(index)
+    return list(rows.values())
+
+
+class _Singles(Sequence[Sequence[Any]]):
+    """Units of one row each, without a list for each of millions of rows."""
+
+    def __init__(self, indices: Sequence[Any]) -> None:
+        self._indices = indices
+
+    def __len__(self) -> int:
+        return len(self._indices)
+
+    def __getitem__(self, place: Any) -> Any:
+        return [self._indices[place]]
+
+
+@dataclass(frozen=True, slots=True)
+class Stack:
+    """Examples of the same form, each as a batch of one row.
+
+    Every tensor in ``batches`` has a further first dimension, with one entry for each of the ``places``, which are the
+    examples' positions among those that were loaded. If ``stacked`` is False, it is the batch of a single example.
+    """
+
+    places: list[int]
+    batches: Any
+    stacked: bool = True
+
+    def single(self, number: int) -> Any:
+        return tree_map(lambda tensor: tensor[number], self.batches) if self.stacked else self.batches
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """The examples of some whole units. ``sizes``: each unit's number of examples, which follow one another."""
+
+    sizes: list[int]
+    stacks: list[Stack]
+
+
+class UnitBatches:
+    """A loader of Poisson batches: each unit is in each batch by chance, independently of all else.
+
+    A batch is an iterator of parts with at most ``part_size`` units, which limits the memory of a step. It has to be
+    read to its end. ``rate``: a unit's chance to be in a batch.
+    """
+
+    sampler = "Poisson"  # a round need not resume where the previous one stopped
+
+    def __init__(
+        self, loader: Any, persons: Persons | None, uniform: Callable[[int], NDArray[np.float64]], part_size: int
+    ) -> None:
+        indices = indices_of(loader)
+        self._loader, self._uniform, self._part_size = loader, uniform, part_size
+        self._units = units_of(loader.dataset, indices, persons)
+        self.expected_size: int = min(loader.batch_sampler.batch_size, len(self._units))
+        self.rate = self.expected_size / len(self._units)
+        self._length = len(loader) if persons is None else math.ceil(len(self._units) / self.expected_size)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Iterator[Part]]:
+        waiting: deque[int] = deque()  # each batch's number of parts; workers load ahead
+        settings = {name: getattr(self._loader, name) for name in LOADING} | {"collate_fn": _unchanged}
+        loaded = iter(data.DataLoader(self._parts(), batch_size=None, sampler=self._draw(waiting), **settings))
+        for first in loaded:
+            yield chain([first], islice(loaded, waiting.popleft() - 1))
+
+    def _draw(self, waiting: deque[int]) -> Iterator[list[int]]:
+        for _ in range(len(self)):
+            chosen = np.flatnonzero(self._uniform(len(self._units)) < self.rate).tolist()
+            starts = range(0, max(1, len(chosen)), self._part_size)  # an empty batch has one empty part
+            waiting.append(len(starts))
+            yield from (chosen[start : start + self._part_size] for start in starts)
+
+    def first(self) -> Part:
+        """Returns the first unit, for a trial whose result is not used."""
+        return self._parts()[[0]]
+
+    def _parts(self) -> _Parts:
+        return _Parts(self._loader.dataset, self._units, self._loader.collate_fn)
+
+
+@dataclass(frozen=True)
+class _Parts:
+    """A dataset whose keys are lists of units. A loader's workers can read it."""
+
+    dataset: Any
+    units: Sequence[Sequence[Any]]
+    collate: Callable[[list[Any]], Any]
+
+    def __getitem__(self, chosen: list[int]) -> Part:
+        rows = [self.units[unit] for unit in chosen]
+        items = [self.dataset[index] for indices in rows for index in indices]
+        return Part([len(indices) for indices in rows], _stacks(items, self.collate))
+
+
+def _unchanged(part: Part) -> Part:
+    return part
+
+
+def _stacks(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[Stack]:
+    """A script's `collate_fn` gets one example at a time, so that not even its padding depends on the others."""
+    if items and collate is data.default_collate:  # which only stacks, and is much faster for all at once
+        with contextlib.suppress(RuntimeError):  # the examples differ in shape
+            leaves, structure = tree_flatten(collate(items))
+            if all(isinstance(leaf, Tensor) for leaf in leaves):
+                return [Stack(list(range(len(items))), tree_unflatten([it[:, None] for it in leaves], structure))]
+    found, by_form = [], dict[Any, list[tuple[int, Any]]]()
+    for place, batch in enumerate(collate([item]) for item in items):
+        leaves, structure = tree_flatten(batch)
+        if all(type(leaf) is Tensor and leaf.layout == torch.strided for leaf in leaves):
+            form = (str(structure), *((leaf.shape, leaf.dtype, leaf.device) for leaf in leaves))
+            by_form.setdefault(form, []).append((place, batch))
+        else:
+            found.append(Stack([place], batch, stacked=False))
+    for same in by_form.values():
+        places, batches = zip(*same, strict=True)
+        found.append(Stack(list(places), tree_map(lambda *tensors: torch.stack(tensors), *batches)))
+    return found
