@@ -61,7 +61,9 @@ class Packed(nn.Module):
 
 
 def reflecting():
-    return nn.Sequential(nn.Unflatten(1, (2, 3)), nn.Conv1d(2, 1, 3, padding=1, bias=False, padding_mode="reflect"), nn.Flatten())
+    return nn.Sequential(
+        nn.Unflatten(1, (2, 3)), nn.Conv1d(2, 1, 3, padding=1, bias=False, padding_mode="reflect"), nn.Flatten()
+    )
 
 
 def convolution():
