@@ -51,14 +51,14 @@ test-fast: .venv/.test  ## the inner loop: the tests of `make test` that start n
 
 test-lowest:  ## the tests of `make test` with the lowest declared versions; TESTS=... selects some
 	@hack/setup lowest
-	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) $(TESTS)
+	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) -m "not pinned" $(TESTS)
 
 test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/analytics/tables tests/wire tests/process tests/examples
 test-lowest-short: test-lowest  ## the part of it that CI runs: the command line, the formats and a few whole jobs
 
 test-newest:  ## the tests of `make test` with the newest dependencies, on the newest Python that is installed
 	@hack/setup newest
-	build/newest/bin/python -m pytest --tier basic $(PARALLEL) $(TESTS)
+	build/newest/bin/python -m pytest --tier basic $(PARALLEL) -m "not pinned" $(TESTS)
 
 test-oldest: system-programs .venv/.frameworks  ## the tests of the API on the oldest supported Kubernetes, which is built first
 	UMBEL_KUBERNETES=oldest $(PY) -m pytest tests/api

@@ -26,9 +26,11 @@ def copied_to(path: Path) -> Iterator[None]:
     try:
         with _teed(1, file), _teed(2, file):
             yield
-    except Exception as error:  # it is printed only after the copying has ended
-        file.append(f"umbel: {error}\n".encode(errors="replace"))
-        raise
+    finally:
+        # An error is printed only after the copying has ended. An `except` would miss it with click before 8.3, which
+        # closes a command's resources without passing them the exception.
+        if isinstance(error := sys.exception(), Exception):
+            file.append(f"umbel: {error}\n".encode(errors="replace"))
 
 
 class _File:

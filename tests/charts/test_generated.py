@@ -20,6 +20,7 @@ FILES = chartdoc.files()
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: str(path.relative_to(ROOT)))
+@pytest.mark.pinned
 def test_file(path: chartdoc.Path) -> None:
     assert path.read_text("utf-8") == FILES[path], "run: make charts"
 

@@ -81,6 +81,7 @@ def test_python_compiles(block: Block) -> None:
         ("docs/protocol/vectors/version-1.json", "hack/vectors.py"),
     ],
 )
+@pytest.mark.pinned
 def test_fields_are_documented_from_the_models(page: str, script: str) -> None:
     made = subprocess.run([sys.executable, ROOT / script], capture_output=True, text=True, check=True).stdout
     assert (ROOT / page).read_text("utf-8") == made, f"run {script} --write"

@@ -14,6 +14,8 @@ from umbel_operator.hub.ca import rotation
 from .cohort import SILOS, gathered
 from .deployment import deployed, manifest
 
+pytestmark = pytest.mark.system  # openssl makes the certificates, as in a company
+
 EC = "ec -pkeyopt ec_paramgen_curve:P-384"
 
 

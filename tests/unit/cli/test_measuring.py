@@ -21,6 +21,7 @@ def run(tmp_path: Path) -> RunDirectory:
     return RunDirectory.create(tmp_path / "run", manifest, {}, text=b"")
 
 
+@pytest.mark.frameworks
 def test_what_the_machine_uses_is_added_up_over_a_resumed_run(run: RunDirectory) -> None:
     with measuring(run):
         sum(range(10**6))
@@ -30,6 +31,7 @@ def test_what_the_machine_uses_is_added_up_over_a_resumed_run(run: RunDirectory)
     assert 0 < first < run.measured_kwh < 0.01
 
 
+@pytest.mark.frameworks
 def test_nothing_is_measured_unless_that_is_asked_for(run: RunDirectory) -> None:
     run.energy.write_text("grid: FR\n")
     with measuring(run):
@@ -38,6 +40,7 @@ def test_nothing_is_measured_unless_that_is_asked_for(run: RunDirectory) -> None
     assert run.measured_kwh == 0
 
 
+@pytest.mark.frameworks
 def test_a_missing_package_is_named_before_anything_is_made(
     tmp_path: Path, run: RunDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

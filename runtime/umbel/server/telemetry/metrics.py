@@ -6,6 +6,7 @@ published. This happens on the event loop, which also answers Prometheus, so tha
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -75,7 +76,9 @@ class ServerMetrics:
         return self._made[name].labels(*self._series(name, labels))
 
     def _remove(self, name: str, **labels: str) -> None:
-        self._made[name].remove(*self._series(name, labels))
+        series = self._series(name, labels)
+        with contextlib.suppress(KeyError):  # prometheus-client 0.21 raises it for a series that does not exist
+            self._made[name].remove(*series)
 
     # ---- metrics that may change at any time
 

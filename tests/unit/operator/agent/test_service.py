@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 from click.testing import CliRunner
+from commands import umbel
 
 from umbel_operator.cli.at_silo.agent import agent
 
@@ -61,11 +62,11 @@ def test_a_unit_that_is_written_to_a_pipe(options: list[str], tmp_path: Path) ->
     os.mkfifo(pipe)
     pipe.chmod(0o622)
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
-    done = CliRunner().invoke(agent, ["service", *options, "-o", str(pipe)], catch_exceptions=False)
+    printed = umbel("agent", "service", *options, "-o", pipe)
     assert b"ExecStart=" in os.read(reader, 10_000)
     os.close(reader)
     assert pipe.stat().st_mode & 0o777 == 0o622
-    assert done.stdout == ""
+    assert printed == ""
 
 
 def test_a_line_for_cron_starts_the_agent_unless_it_runs(options: list[str], tmp_path: Path) -> None:
