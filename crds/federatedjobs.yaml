@@ -440,12 +440,13 @@ spec:
                 needs equal weights; use Uniform, or leave it out'
               fieldPath: .strategy.weighting
             - rule: >-
-                !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Example'
-                && (self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name == 'accuracy' && m.min
-                == 0.0 && m.max == 1.0))))
-              message: 'a range other than 0 to 1 for accuracy does not go with spec.privacy.differentialPrivacy.unit:
-                Example, which knows of no other metric how far one example can move it; remove min or
-                max from the others, which then stay in the silos'
+                !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit != 'Member'
+                && (self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in ['accuracy', 'precision',
+                'recall', 'auc'] && m.min == 0.0 && m.max == 1.0))))
+              message: 'a range other than 0 to 1 for accuracy, precision, recall or auc does not go with
+                spec.privacy.differentialPrivacy.unit: Example or Person, which knows of no other metric
+                how far one example can move it; remove min or max from the others, which then stay in
+                the silos'
               fieldPath: .metrics
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.rounds.stopWhen) && has(self.rounds.stopWhen.metric)
                 && !self.metrics.exists(m, m.name == self.rounds.stopWhen.metric && has(m.min) && has(m.max))))'
@@ -2281,10 +2282,10 @@ spec:
                     required: [unit, epsilon, delta, clip]
                     properties:
                       unit:
-                        description: 'What is protected. Example: by DP-SGD in each silo. Member: by clipping
-                          and noise at the server.'
+                        description: 'What is protected. Example, or Person for all rows of one person:
+                          by DP-SGD in each silo. Member: by clipping and noise at the server.'
                         type: string
-                        enum: [Example, Member]
+                        enum: [Example, Person, Member]
                       epsilon:
                         description: The ε of the whole job, its metrics included.
                         type: number
@@ -2297,7 +2298,8 @@ spec:
                         maximum: 0.1
                       clip:
                         description: >-
-                          The largest 2-norm of one example's gradient, or of one member's update.
+                          The largest 2-norm of one example's or person's gradient, or of one member's
+                          update.
                         type: number
                         maximum: 1000000
                         minimum: 0

@@ -22,12 +22,14 @@ site: {}
   # policy.privacy.secureAggregation: The least spec.privacy.secureAggregation that a job may have. Default: none.
   # policy.privacy.peers: The fingerprint of each other silo's agent by the silo's name, or Hub to trust the hub's CA
   #   for their keys. It goes with secureAggregation. Default: Hub.
+  # policy.privacy.declaredLoss: Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop
+  #   Umbel runs. Default: false
   # datasets: Data sets by name, at most 256. {} makes a data set known by name only.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
   # datasets.NAME.subPath: Folder in that volume. Default: the whole volume.
   # datasets.NAME.namespaces: Patterns of the hub's namespaces whose jobs may use it. Default: ['*']
   # datasets.NAME.jobs: Patterns of the names of jobs that may use it. Default: ['*']
-  # datasets.NAME.budget.unit: The unit that each job has to protect.
+  # datasets.NAME.budget.unit: The unit that each job has to protect. A budget for Example also takes jobs for Person.
   # datasets.NAME.budget.epsilon: The ε of all jobs together.
   # datasets.NAME.budget.delta: The δ at which that ε holds.
   # datasets.NAME.table.columns: The columns on offer. A job that declares another is refused.

@@ -177,7 +177,7 @@ def _terms(client: FederatedClient, site: SiteFile) -> Decision | None:
     level, noise = ("", None) if terms is None else (terms.secure_aggregation, terms.noise)
     if job_terms.LEVELS.index(level) < job_terms.LEVELS.index(least.secure_aggregation or ""):
         return Decision(PRIVACY_TOO_WEAK, f"secureAggregation {level or 'none'}, at least {least.secure_aggregation}")
-    if budget is not None and (noise is None or noise.unit != budget.unit):
+    if budget is not None and (noise is None or not budget.accepts(noise.unit)):
         return Decision(PRIVACY_TOO_WEAK, f"{client.dataset} needs differentialPrivacy with unit {budget.unit}")
     if terms is not None and least.pins is not None and (fault := job_terms.unpinned(client.silo, terms, least.pins)):
         return Decision(PEERS_NOT_PINNED, fault)

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
+
+import numpy as np
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.checks import ROUNDING
-from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, Reducer, Released, Releaser
+from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, Reducer, Released, Releaser, Sum
 from umbel.aggregation.strategy import Floats
+from umbel.privacy import counts
 from umbel.privacy.noise import Noise, Range
 from umbel.tensors.layout import Layout
 
@@ -49,8 +52,8 @@ class NoisedMeans:
 class NoisedReleaser(Releaser):
     """Releases only means with a range, and no count that depends on their values.
 
-    For members the server adds the noise, to a sum with equal weights. For examples each silo has added it, so that a
-    value outside the range is clipped only after the mean is taken.
+    For members the server adds the noise, to a sum with equal weights. Under DP-SGD each silo has added it to its
+    counts, so that a value outside the range is clipped only after these are pooled.
     """
 
     def __init__(self, ranges: Mapping[str, Range], floors: Floors, noise: Noise) -> None:
@@ -62,9 +65,11 @@ class NoisedReleaser(Releaser):
     def reducer(self) -> Reducer:
         if self._of_members:
             return _EqualWeights({name: self._ranges[name] for name in self._widths})
-        return Reducer(dict.fromkeys(self._widths, (-math.inf, math.inf)))
+        return Reducer({name: (-math.inf, math.inf) for metric in self._widths for name in counts.names_of(metric)})
 
     def release(self, phase: str, version: int, reducer: Reducer) -> Released:
+        shares = {} if self._of_members else _shares(self._widths, reducer)
+        reducer = reducer if self._of_members else _with_metrics(shares, reducer)
         released = super().release(phase, version, reducer)
         values, deviations = {}, {}
         for name in (it for it in released.values if not reducer.sums[it].cells):
@@ -73,10 +78,32 @@ class NoisedReleaser(Releaser):
                 drawn = width * float(self._noise.normal(1, phase, version, name)[0])
                 value, deviations[name] = (float(reducer.totals[name]) + drawn) / sum_.members, width / sum_.members
             else:
-                value, deviations[name] = released.values[name], width * math.sqrt(sum_.members) / sum_.examples
+                of_share = width * math.sqrt(sum_.members) / sum_.examples
+                value, deviations[name] = released.values[name], counts.deviation_of(name, shares[name], of_share)
             values[name] = min(max(value, low), high)
         withheld = {it: count for it, count in released.withheld.items() if it not in (NOT_FINITE, UNDECLARED)}
         return Released(values, released.examples, withheld, noise=deviations)
+
+
+def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
+    """Returns each metric's pooled counts, divided by the number of units. A metric of which some silo has sent only a
+    part is left out."""
+    found = {}
+    for metric in metrics:
+        sums = [reducer.sums.get(name, Sum()) for name in counts.names_of(metric)]
+        if all(it.members and it.kinds == {""} and it.examples == sums[0].examples for it in sums):
+            found[metric] = np.array([float(it.total / it.examples) for it in sums])
+    return found
+
+
+def _with_metrics(shares: Mapping[str, Floats], reducer: Reducer) -> Reducer:
+    """Returns a reducer that has the metrics in place of their counts. Noise can leave a ratio undefined."""
+    sums = {}
+    for metric, own in shares.items():
+        first, value = reducer.sums[counts.names_of(metric)[0]], counts.value_of(metric, own)
+        if math.isfinite(value):
+            sums[metric] = replace(first, total=first.examples * Fraction(value))
+    return replace(reducer, sums=sums)
 
 
 @dataclass

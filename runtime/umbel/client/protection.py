@@ -47,8 +47,13 @@ class Protection:
         self._budget: Budget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
-        if approved and terms and terms.noise and terms.noise.unit == "Example":
-            self.noise = Noise(terms.noise, ledger_order=approved.ledger_order, state=str(state.resolve()))
+        if approved and terms and terms.noise and terms.noise.in_silos:
+            self.noise = Noise(
+                terms.noise,
+                ledger_order=approved.ledger_order,
+                state=str(state.resolve()),
+                declared_loss=approved.declared_loss,
+            )
         if file and terms and terms.secure_aggregation:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 

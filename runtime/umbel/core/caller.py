@@ -34,7 +34,10 @@ NOTHING = "the round closes before the first step was finished, so there is noth
 UNCHANGED = (
     "the model came back from training unchanged; train the one that the client's code gets, or return the trained copy"
 )
-STAYS = "stays in the silo: DP-SGD releases only a plain `accuracy`, if spec.metrics gives it min 0 and max 1"
+STAYS = (
+    "stays in the silo: DP-SGD releases only `accuracy`, and `precision`, `recall` and `auc` from umbel.metrics for "
+    "one class, if spec.metrics gives them min 0 and max 1"
+)
 PRIVATE_GRADIENT = (
     "a private tensor in `Update.from_gradients` is kept as it is given; give its new value, and not its gradient"
 )
@@ -210,7 +213,7 @@ class Caller(ABC):
                 metrics,
                 example_privacy.noised(self.job, examples, metrics, work.round, work.silos[place]),
             )
-            for name in measured.keys() - metrics.keys():
+            for name in example_privacy.withheld(measured, metrics):
                 self.remark(work.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
         return Measurement(examples, metrics)
 
@@ -228,7 +231,7 @@ class Caller(ABC):
             "_terms": terms or GradientTerms(),
         }
         if self.job.noise is not None and not work.central:
-            fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise)
+            fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
         return parameters, self.context(work.silos[place], fields)
 

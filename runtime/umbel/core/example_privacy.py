@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+
+import numpy as np
 
 from umbel.core.work import JoinedJob
+from umbel.privacy import counts
 from umbel.privacy.noise import Noise
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.context import Context, changed
-from umbel.sdk.dp_sgd import DpSgd
-from umbel.sdk.pooled import Pooled
+from umbel.sdk.dp_sgd import BoundedCounts, DpSgd
+from umbel.sdk.pooled import Floats, Pooled
 from umbel.tensors.layout import Layout
 
 NOISE = "spec.privacy.differentialPrivacy"
 NOT_ENSURED = (
-    f"{NOISE}.unit: Example needs a client from `umbel.torch.federate` or `federate_loss`, which Umbel can "
-    "train by DP-SGD; write the client with one, or use unit: Member"
+    f"{NOISE}.unit: Example or Person needs a client from `umbel.torch.federate` or `federate_loss`, which "
+    "Umbel can train by DP-SGD; write the client with one, or use unit: Member"
 )
 
 
@@ -30,8 +33,16 @@ def unnoised(model: Layout) -> str:
     return ""
 
 
-def dp_sgd(noise: Noise) -> DpSgd:
-    return DpSgd(noise.terms.clip, noise.training(), secret=noise.seed is None, tight=noise.tight())
+def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
+    return DpSgd(
+        noise.terms.clip,
+        noise.training(),
+        secret=noise.seed is None,
+        tight=noise.tight(),
+        declared_loss=noise.declared_loss,
+        persons=noise.terms.unit == "Person",
+        metrics=counts.counted(ranges),
+    )
 
 
 def check(app: Client, noise: Noise, context: Context) -> str:
@@ -41,16 +52,29 @@ def check(app: Client, noise: Noise, context: Context) -> str:
     method = getattr(app, "check_dp_sgd", None)
     if method is None:
         raise Unsupported(NOT_ENSURED)
-    return str(method(changed(context, {"_dp_sgd": dp_sgd(noise)})))
+    return str(method(changed(context, {"_dp_sgd": dp_sgd(noise, {})})))
 
 
 def noised(job: JoinedJob, examples: int, metrics: Mapping[str, float], *place: object) -> dict[str, float]:
-    """Returns what may leave the silo. One example changes the accuracy by at most one over their number."""
+    """Returns what may leave the silo: each metric's counts with noise, divided by the number of examples."""
     assert job.noise is not None
-    found = {}
+    found: dict[str, float] = {}
     for name, width in job.noise.metric_widths(job.ranges).items():
-        if name in metrics and not isinstance(metrics[name], Pooled):
-            low, high = job.ranges[name]
-            value = (low + high) / 2 if math.isnan(metrics[name]) else min(max(metrics[name], low), high)
-            found[name] = value + width / examples * float(job.noise.normal(1, name, *place)[0])
+        if (shares := _shares(name, metrics.get(name))) is not None:
+            noise = width / examples * job.noise.normal(len(shares), name, *place)
+            found |= zip(counts.names_of(name), (shares + noise).tolist(), strict=True)
     return found
+
+
+def withheld(measured: Iterable[str], sent: Mapping[str, float]) -> list[str]:
+    """Returns the metrics of which nothing is sent."""
+    return [name for name in measured if name not in counts.SIZES or counts.names_of(name)[0] not in sent]
+
+
+def _shares(name: str, value: float | None) -> Floats | None:
+    """Returns None unless the adapter has bounded what one example adds to the metric."""
+    if isinstance(value, BoundedCounts):
+        return value.shares
+    if name != counts.ACCURACY or value is None or isinstance(value, Pooled):
+        return None
+    return np.array([0.5 if math.isnan(value) else min(max(value, 0.0), 1.0)])

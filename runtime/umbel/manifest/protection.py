@@ -15,7 +15,7 @@ from umbel.manifest.fields.whole import Spec
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
 
-ACCURACY = "accuracy"
+COUNTED = ["accuracy", "precision", "recall", "auc"]  # the metrics of umbel.privacy.counts
 MOST_MASKED = 128  # silos; each has a key and a mask for every other one
 
 
@@ -80,7 +80,12 @@ NOISE = Setting(
     lambda spec: spec.privacy.differential_privacy is not None,
     "has(self.privacy.differentialPrivacy)",
 )
-EXAMPLE, MEMBER = _unit("Example"), _unit("Member")
+MEMBER = _unit("Member")
+DP_SGD = Setting(
+    "privacy.differentialPrivacy.unit: Example or Person",
+    lambda spec: NOISE.holds(spec) and not MEMBER.holds(spec),
+    f"{NOISE.cel} && self.privacy.differentialPrivacy.unit != 'Member'",
+)
 
 _ENCODED = Setting(
     "an encoded update", lambda spec: spec.compression.updates != "None", "self.compression.updates != 'None'"
@@ -106,9 +111,11 @@ _STOPS = _unbounded("rounds.stopWhen", lambda spec: spec.rounds.stop_when.metric
 _KEEPS = _unbounded("model.keep", lambda spec: spec.model.keep.metric if spec.model.keep else None)
 
 _OTHER_RANGES = Setting(
-    "a range other than 0 to 1 for accuracy",
-    lambda spec: any(None not in (it.min, it.max) and (it.name, it.range) != (ACCURACY, (0, 1)) for it in spec.metrics),
-    f"self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name == '{ACCURACY}' && m.min == 0.0 && m.max == 1.0))",
+    f"a range other than 0 to 1 for {', '.join(COUNTED[:-1])} or {COUNTED[-1]}",
+    lambda spec: any(
+        None not in (it.min, it.max) and (it.name not in COUNTED or it.range != (0, 1)) for it in spec.metrics
+    ),
+    f"self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in {COUNTED} && m.min == 0.0 && m.max == 1.0))",
 )
 
 _LIST = "list the silos in spec.silos"
@@ -184,7 +191,7 @@ EXCLUSIONS = (
         "use Uniform, or leave it out",
     ),
     Exclusion(
-        EXAMPLE,
+        DP_SGD,
         _OTHER_RANGES,
         "metrics",
         "which knows of no other metric how far one example can move it",

@@ -10,6 +10,7 @@ from umbel.aggregation.release import Reducer
 from umbel.job import FederatedJob
 from umbel.masking.metric_words import MetricWords
 from umbel.masking.server_sum import ServerSum, Stage
+from umbel.privacy.terms import JobTerms
 from umbel.wire import umbel_pb2 as pb
 
 
@@ -50,7 +51,7 @@ class MetricSum(ServerSum):
         if self.stage is not Stage.COLLECTING:
             return
         if self._layout is None:
-            names, least = [it.name for it in self._job.spec.metrics], self._job.spec.privacy.min_cohort
+            names, least = JobTerms.of(self._job).sent_metrics, self._job.spec.privacy.min_cohort
             self._layout = MetricWords(self.keys, names, self.context.threshold, least)
             self._total, self.deadline = np.zeros(self._layout.length + 1, np.uint64), now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):

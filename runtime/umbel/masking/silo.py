@@ -183,7 +183,7 @@ class MaskingSilo:
             raise Objection(f"{older if current.context.carries else 'the server'}: {OLD_ENCODING}")
 
     def _metrics(self, current: SiloSum, own: Reducer) -> Iterator[dict[str, Any]]:
-        layout = MetricWords(current.keys, list(self.terms.metrics), self.terms.threshold, self.terms.min_cohort)
+        layout = MetricWords(current.keys, self.terms.sent_metrics, self.terms.threshold, self.terms.min_cohort)
         long = layout.long_numbers() if current.has_carries else []
         data = b"".join(it.tobytes() for it in masks.masked([layout.encode(own)], current.take_masks(), long))
         for offset in range(0, len(data), PIECE_BYTES):

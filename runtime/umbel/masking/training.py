@@ -76,7 +76,7 @@ def _check(silo: MaskingSilo, task: pb.Task) -> None:
 
 
 def _keep(silo: MaskingSilo, kind: int, task: pb.Task, model: bytes, examples: int, of: Mapping[str, float]) -> None:
-    ranges = silo.terms.ranges
-    own = Reducer(dict.fromkeys(ranges, (-math.inf, math.inf)) if silo.terms.noise else ranges)
+    terms = silo.terms
+    own = Reducer(dict.fromkeys(terms.sent_metrics, (-math.inf, math.inf)) if terms.noise else terms.ranges)
     own.add(examples, of)
     silo.measured[kind] = Measured(token_of(task), model, own)

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.privacy import counts
 from umbel.privacy.budget import Allowance
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
@@ -20,13 +21,14 @@ Range = tuple[float, float]
 
 @dataclass(frozen=True)
 class Noise:
-    """``seed``: only a simulation has one, and is not private. ``ledger_order``: as in `PrivacyFile`. ``state``: the
-    state folder of a real silo."""
+    """``seed``: only a simulation has one, and is not private. ``ledger_order``, ``declared_loss``: as in
+    `PrivacyFile`. ``state``: the state folder of a real silo."""
 
     terms: NoiseTerms
     seed: int | None = None
     ledger_order: float | None = None
     state: str = ""
+    declared_loss: bool = False
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> Noise:
@@ -50,8 +52,8 @@ class Noise:
         """Returns the deviation of the noise on a sum of one value for each unit, for the metrics that may be released.
         They share the budget of an evaluation equally."""
         bounded = {name: high - low for name, (low, high) in ranges.items() if math.isfinite(high - low)}
-        if self.terms.unit == "Example":  # a range is the hub's word, and the noise must not depend on that
-            bounded = {name: 1.0 for name in bounded if (name, tuple(ranges[name])) == ("accuracy", (0, 1))}
+        if self.terms.in_silos:  # a range is the hub's word, and the noise must not depend on that
+            bounded = dict.fromkeys(counts.counted(ranges), 1.0)
         if not bounded or not self.terms.evaluations:
             return {}
         multiplier = self.terms.allowance.part(self.terms.plan.evaluation / len(bounded)).noise_multiplier

@@ -15,6 +15,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from umbel.manifest.merging import merge
+from umbel.privacy import counts
 from umbel.privacy.budget import Allowance, Plan, epsilon_at, gaussian_epsilon
 
 if TYPE_CHECKING:
@@ -45,6 +46,11 @@ class NoiseTerms:
         """The inverse of `asdict`. Raises TypeError."""
         given = dict(fields)
         return TightNoiseTerms(**given) if given.get("accounting") == "PLD" else NoiseTerms(**given)
+
+    @property
+    def in_silos(self) -> bool:
+        """Whether the silos add the noise, by DP-SGD. Otherwise the server does."""
+        return self.unit != "Member"
 
     @cached_property
     def allowance(self) -> Allowance:
@@ -155,6 +161,11 @@ class JobTerms:
         }
 
     @property
+    def sent_metrics(self) -> list[str]:
+        """The names under which silos send their metrics."""
+        return counts.sent_names(self.ranges) if self.noise and self.noise.in_silos else list(self.metrics)
+
+    @property
     def text(self) -> str:
         return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
 
@@ -187,6 +198,7 @@ class PrivacyFile:
     ``peers``: the fingerprint of each other silo's agent by the silo's name; None: the hub's CA vouches for them.
     ``endorsement``: see `umbel.privacy.endorsement`. ``ledger_order``: the order at which the data set's ledger was
     charged for this job. ``table``: how the data set's table is read, and which of its columns are on offer.
+    ``declared_loss``: DP-SGD has to run in Umbel's own loop.
     """
 
     terms: JobTerms
@@ -194,6 +206,7 @@ class PrivacyFile:
     endorsement: str = ""
     ledger_order: float | None = None
     table: Mapping[str, Any] = field(default_factory=dict)
+    declared_loss: bool = False
 
     @classmethod
     def from_text(cls, text: str) -> PrivacyFile:
@@ -206,4 +219,11 @@ class PrivacyFile:
 
     @property
     def text(self) -> str:
-        return json.dumps(asdict(self), sort_keys=True)
+        """Has ``declared_loss`` only if that applies, since a client of Umbel 0.2 refuses a file with it. Such a client
+        must refuse the unit Person too, for which it would add no noise."""
+        fields, noise = asdict(self), self.terms.noise
+        if noise is not None and noise.unit == "Person":
+            fields["declared_loss"] = True
+        elif not (self.declared_loss and noise is not None and noise.in_silos):
+            del fields["declared_loss"]
+        return json.dumps(fields, sort_keys=True)

@@ -55,7 +55,7 @@ def refused(reason: str, seconds: float = 0.0) -> pb.Refused:
 def features_needed(job: FederatedJob) -> set[str]:
     """Returns the features without which a client would send what the job protects."""
     privacy = job.spec.privacy
-    in_silos = privacy.differential_privacy is not None and privacy.differential_privacy.unit == "Example"
+    in_silos = privacy.differential_privacy is not None and privacy.differential_privacy.unit != "Member"
     return {*[SECURE_AGGREGATION] * bool(privacy.secure_aggregation), *[EXAMPLE_PRIVACY] * in_silos}
 
 

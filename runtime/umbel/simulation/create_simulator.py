@@ -99,7 +99,7 @@ def _federated(job: JoinedJob, plan: Plan, server: GlobalModel) -> JoinedJob:
         replies=server.query.replies,
         codec=codecs.named(spec.compression.updates),
         max_abs=spec.limits.max_abs,
-        noise=server.noise if server.noise and server.noise.terms.unit == "Example" else None,
+        noise=server.noise if server.noise and server.noise.terms.in_silos else None,
     )
 
 

@@ -8,8 +8,9 @@ from manifests import job_manifest, silo_entries
 from umbel.job import JobError, mutable_while_running, parse, resolve
 
 QUORUM, EVERYONE = {"secureAggregation": "Quorum"}, {"secureAggregation": "Everyone"}
-EXAMPLE, MEMBER = (
-    {"differentialPrivacy": {"unit": unit, "epsilon": 1, "delta": 1e-6, "clip": 1}} for unit in ("Example", "Member")
+EXAMPLE, PERSON, MEMBER = (
+    {"differentialPrivacy": {"unit": unit, "epsilon": 1, "delta": 1e-6, "clip": 1}}
+    for unit in ("Example", "Person", "Member")
 )
 REFUSED = [
     (QUORUM, {"silos": silo_entries(map("s{}".format, range(129)), "d")}, "silos"),
@@ -29,6 +30,7 @@ REFUSED = [
     (EXAMPLE, {"rounds": {"stopWhen": {"metric": "loss", "atMost": 1}}}, "rounds.stopWhen.metric"),
     (EXAMPLE, {"metrics": [{"name": "loss", "min": 0, "max": 1}]}, "metrics"),
     (EXAMPLE, {"metrics": [{"name": "accuracy", "min": 0.9, "max": 1}]}, "metrics"),
+    (PERSON, {"metrics": [{"name": "recall", "min": 0, "max": 2}]}, "metrics"),
     (EXAMPLE, {"continueFrom": "earlier"}, "continueFrom"),
 ]
 

@@ -56,8 +56,8 @@ class Silo:
         )
         self.model, self.settings = make(self.app, 0, {}, local).arrays, settings
 
-    def context(self, limits=(NO_NOISE,), clip=1.0, secret=False, round_=1, cut_at=None):
-        self.terms = DpSgd(clip, limits, secret)
+    def context(self, limits=(NO_NOISE,), clip=1.0, secret=False, round_=1, cut_at=None, **demands):
+        self.terms = DpSgd(clip, limits, secret, **demands)
         self.progress = progress = Progress(ask=lambda: cut_at is not None and progress.done >= cut_at)
         seed_globals(0, round_, "a")
         return umbel.Context(silo="a", round=round_, _dp_sgd=self.terms, _progress=progress, **self.settings)

@@ -259,6 +259,19 @@ def test_without_differential_privacy_nothing_is_clipped():
     assert silo.app.fit(silo.model, umbel.Context(round=1)).parameters["weight"].item() == pytest.approx(7.5)
 
 
+def test_a_client_is_refused_if_the_job_or_the_site_demands_more():
+    with_persons = declared(persons=lambda dataset: range(len(dataset)))
+    assert declared().fit(declared_loss=True).keys() == with_persons.fit(declared_loss=True, persons=True).keys()
+    for silo, demand, reason in (
+        (Silo(), "declared_loss", "policy.privacy.declaredLoss"),
+        (Silo(), "persons", "persons=…"),
+        (declared(), "persons", "persons=…"),
+    ):
+        for call in (silo.app.fit, silo.app.evaluate):
+            with pytest.raises(umbel.Unsupported, match=reason):
+                call(silo.model, silo.context(**{demand: True}))
+
+
 def remembering():
     model = network()
     model.register_buffer("largest", torch.zeros(()))

@@ -1,14 +1,17 @@
-"""One example moves the accuracy by at most one over their number, however `evaluate` computes it."""
+"""One example moves a metric's counts by at most one, however `evaluate` computes it."""
 
 from __future__ import annotations
 
 import math
 
+import numpy as np
 import pytest
 import torch
+from sklearn.metrics import precision_score, recall_score, roc_auc_score
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset
 
 import umbel
+from umbel.privacy import counts
 
 from .scripts import DATA, Silo, network, script
 
@@ -47,7 +50,7 @@ FORMS = {
 def measured(evaluate, held_out, private=True):
     silo = Silo()
     app = umbel.torch.federate(network, script(), evaluate, lambda: (DataLoader(DATA, 16), held_out))
-    return app.evaluate(silo.model, silo.context() if private else umbel.Context())
+    return app.evaluate(silo.model, silo.context(metrics=list(counts.SIZES)) if private else umbel.Context())
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -86,3 +89,38 @@ def test_the_result_for_one_example_is_limited(value, counted):
 def test_an_accuracy_that_would_be_wrong_is_refused(evaluate, held_out, reason):
     with pytest.raises(umbel.Unsupported, match=reason):
         measured(evaluate, held_out)
+
+
+def scoring(model, batches):
+    scores, labels = (torch.cat(column) for column in zip(*batches, strict=True))
+    return {
+        "precision": umbel.metrics.precision(labels, scores > 0.5),
+        "recall": umbel.metrics.recall(labels, scores > 0.5, label=0),
+        "auc": umbel.metrics.auc(labels, scores),
+    }
+
+
+def test_precision_recall_and_auc_are_those_of_scikit_learn():
+    drawn = torch.Generator().manual_seed(0)
+    scores = (2 * torch.randn(300, generator=drawn) - 1).sigmoid()
+    labels = torch.bernoulli(scores, generator=drawn).long()
+    found = measured(scoring, loader(scores, labels)).metrics
+    assert found["precision"] == pytest.approx(precision_score(labels, scores > 0.5))
+    assert found["recall"] == pytest.approx(recall_score(labels, scores > 0.5, pos_label=0))
+    assert found["auc"] == pytest.approx(roc_auc_score(labels, np.digitize(scores, counts.EDGES)))
+    assert found["auc"] == pytest.approx(roc_auc_score(labels, scores), abs=0.005)
+
+
+def test_an_example_with_many_labels_has_a_weight_of_one():
+    def flat(model, batches):
+        return scoring(model, [(scores.ravel(), labels.ravel()) for scores, labels in batches])
+
+    scores, labels = X.sigmoid(), (X.roll(1, 1) > 0).long()
+    whole, without = (measured(flat, loader(scores[:rows], labels[:rows])).metrics for rows in (33, 32))
+    for name in ("precision", "recall", "auc"):
+        assert 0 < np.abs(33 * whole[name].shares - 32 * without[name].shares).sum() <= 1 + 1e-9
+
+
+def test_scores_that_are_no_probabilities_are_refused():
+    with pytest.raises(umbel.Unsupported, match="sigmoid"):
+        measured(scoring, loader(3 * X[:, 0], Y % 2))

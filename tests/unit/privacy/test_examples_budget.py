@@ -52,10 +52,10 @@ def test_a_damaged_count_is_spent_and_a_missing_one_has_all_earlier_rounds(tmp_p
 
 
 def test_metrics_get_the_noise_of_their_share_and_others_stay() -> None:
-    ranges = {"loss": (-math.inf, math.inf), "accuracy": (0.0, 1.0), "auc": (0.0, 1.0), "error": (0.0, 1.0)}
+    ranges = {"loss": (-math.inf, math.inf), "accuracy": (0.0, 1.0), "f1": (0.0, 1.0), "error": (0.0, 1.0)}
     noise = Noise(NoiseTerms("Example", 8.0, 1e-5, 1.0, 0, 10))
     job = JoinedJob("", 0, {}, Layout.of({"w": np.zeros(1)}), ranges=ranges, noise=noise)
-    metrics = {"loss": 1.0, "accuracy": 0.9, "error": 0.1, "auc": umbel.metrics.auc([0, 1], [0.1, 0.9])}
+    metrics = {"loss": 1.0, "accuracy": 0.9, "error": 0.1, "f1": umbel.metrics.f1([0, 1], [0, 1])}
     sent = [example_privacy.noised(job, 500, metrics) for _ in range(4000)]
     assert {name for it in sent for name in it} == {"accuracy"}
     values = np.array([it["accuracy"] for it in sent])

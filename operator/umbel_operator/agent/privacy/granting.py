@@ -129,4 +129,5 @@ async def _file(store: PrivacyStore, claim: Claim, grants: Grants, managed: Mana
         endorsement = endorse(await signing_key(store), client.job.uid, terms.digest, client.silo, key.public_key())
     table = claim.site.datasets[client.dataset].table
     settings = {} if table is None else table.model_dump(mode="json", by_alias=True, exclude_defaults=True)
-    return PrivacyFile(terms, peers, endorsement, None if ledger is None else ledger.order, settings).text
+    order, declared_loss = None if ledger is None else ledger.order, claim.site.policy.privacy.declared_loss
+    return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss).text

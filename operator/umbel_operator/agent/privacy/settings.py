@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator, model_validator
 
-from umbel.manifest.fields.scalars import Integer, Part, Real, SiloName
+from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, SiloName
 from umbel_operator.agent.settings.site_values import wrong
 
 Fingerprint = Annotated[str, Field(strict=True, pattern=r"^sha256:[0-9a-f]{64}$")]
@@ -38,6 +38,10 @@ class PrivacyMinimum(Part):
         description="The fingerprint of each other silo's agent by the silo's name, or Hub to trust the hub's CA for "
         "their keys. It goes with secureAggregation. Default: Hub.",
     )
+    declared_loss: Flag = Field(
+        default=False,
+        description="Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop Umbel runs.",
+    )
 
     @model_validator(mode="after")
     def _together(self) -> PrivacyMinimum:
@@ -56,6 +60,12 @@ class PrivacyMinimum(Part):
 class Budget(Part):
     """The differential privacy that all jobs together have to keep."""
 
-    unit: Literal["Example", "Member"] = Field(description="The unit that each job has to protect.")
+    unit: Literal["Example", "Person", "Member"] = Field(
+        description="The unit that each job has to protect. A budget for Example also takes jobs for Person."
+    )
     epsilon: Real = Field(ge=0.01, le=1000, description="The ε of all jobs together.")
     delta: Real = Field(ge=1e-15, le=0.1, description="The δ at which that ε holds.")
+
+    def accepts(self, unit: str) -> bool:
+        """Whether a job for this unit can be debited here. What hides a person hides each of their rows."""
+        return unit == self.unit or (unit, self.unit) == ("Person", "Example")

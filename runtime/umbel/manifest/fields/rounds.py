@@ -131,13 +131,14 @@ class Metric(Part):
 class DifferentialPrivacy(Part):
     """A privacy budget. Umbel works out the noise from it."""
 
-    unit: Literal["Example", "Member"] = Field(
-        description="What is protected. Example: by DP-SGD in each silo. Member: by clipping and noise at the server."
+    unit: Literal["Example", "Person", "Member"] = Field(
+        description="What is protected. Example, or Person for all rows of one person: by DP-SGD in each silo. "
+        "Member: by clipping and noise at the server."
     )
     epsilon: Real = Field(ge=0.01, le=1000, description="The ε of the whole job, its metrics included.")
     delta: Real = Field(ge=1e-15, le=0.1, description="The δ; well below one over the number of protected units.")
     clip: Real = Field(
-        gt=0, le=1e6, description="The largest 2-norm of one example's gradient, or of one member's update."
+        gt=0, le=1e6, description="The largest 2-norm of one example's or person's gradient, or of one member's update."
     )
     accounting: Literal["Renyi", "PLD"] | None = Field(
         default=None,

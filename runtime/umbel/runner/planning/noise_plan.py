@@ -12,6 +12,7 @@ from umbel.client.loader import LoadError, imports_from, load
 from umbel.core import example_privacy
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
+from umbel.privacy import counts
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import TightNoiseTerms, noise_of
 from umbel.sdk.api import Unsupported
@@ -39,10 +40,12 @@ def noise_plan(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> Ite
     else:
         yield from _in_silos(job, noise, folder, data)
     widths = noise.metric_widths({metric.name: metric.range for metric in job.spec.metrics})
-    divisor = "members that evaluate" if terms.unit == "Member" else "held-out examples, in each silo"
+    divisor = "members that evaluate" if terms.unit == "Member" else f"held-out {terms.unit.lower()}s, in each silo"
     for metric in job.spec.metrics:
         noised = f"gets noise of {widths.get(metric.name, 0):.4g} divided by the number of {divisor}"
-        yield f"  {metric.name} {noised if metric.name in widths else 'is not released'}"
+        of_counts = terms.in_silos and metric.name in widths and metric.name != counts.ACCURACY
+        subject = f"each count of {metric.name}" if of_counts else metric.name
+        yield f"  {subject} {noised if metric.name in widths else 'is not released'}"
 
 
 def _in_silos(job: FederatedJob, noise: Noise, folder: Path, data: Mapping[str, Path]) -> Iterator[str]:

@@ -69,6 +69,7 @@ def federate(module: Source, train: Train, evaluate: Evaluate, examples: Example
 
 class TorchClient(Adapter):
     _continues = False  # whether a trainer's schedule goes on over the rounds
+    _persons: Callable[[Any], Any] | None = None  # see `federate_loss`
 
     def __init__(
         self, module: Source, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None
@@ -117,6 +118,13 @@ class TorchClient(Adapter):
         """Returns a line on how this silo would train under ``ctx._dp_sgd``. Raises Unsupported."""
         return str(self._private_training(self._same_context(ctx)))
 
+    def _check_terms(self, ctx: Context) -> None:
+        """Raises Unsupported if the job or the site demands more of DP-SGD than this client gives."""
+        if ctx._dp_sgd is not None and ctx._dp_sgd.persons:
+            raise refusals.refusal(refusals.NO_PERSONS)
+        if ctx._dp_sgd is not None and ctx._dp_sgd.declared_loss:
+            raise refusals.refusal(refusals.OWN_LOOP)
+
     def _require_opacus_and_one_rank(self, ctx: Context) -> None:
         if ctx.world_size > 1:
             raise refusals.refusal(refusals.RANKS, ctx.world_size)
@@ -124,6 +132,7 @@ class TorchClient(Adapter):
             raise refusals.refusal(refusals.NO_OPACUS)
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        self._check_terms(ctx)
         found = super().evaluate(parameters, ctx)
         means = found.metrics
         return Evaluation(means.examples, means) if isinstance(means, evaluation.Means) else found
@@ -133,6 +142,7 @@ class TorchClient(Adapter):
             return None
         if self._continues:
             raise refusals.refusal(refusals.TRAINER)
+        self._check_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
         from umbel.sdk.adapters.torch_dp.noise import Draws
         from umbel.sdk.adapters.torch_dp.probe import Probe
@@ -252,7 +262,8 @@ class TorchClient(Adapter):
         with torch.set_grad_enabled(self._measures_gradients):
             try:
                 if ctx._dp_sgd is not None:
-                    return self._measure_privately(module, batches, ctx)
+                    evaluate = partial(self._call_evaluate, module, ctx=ctx)
+                    return evaluation.by_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
                 return self._call_evaluate(module, batches, ctx)
             except RuntimeError as error:
                 if self._measures_gradients or "does not require grad" not in str(error):
@@ -265,9 +276,6 @@ class TorchClient(Adapter):
         found = self._module(ctx).optimizers(search=self._keeps_optimizers != {False})
         self._keeps_optimizers.add(bool(found))
         return found
-
-    def _measure_privately(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
-        return evaluation.by_example(lambda single: self._call_evaluate(module, single, ctx), batches)
 
     def _module(self, ctx: Context) -> Module:
         if not self._made:

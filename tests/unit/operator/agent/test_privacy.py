@@ -203,6 +203,27 @@ def test_a_client_gets_terms_pins_and_an_endorsement_of_its_key(tmp_path: Path, 
     assert silo.conditions["PeersPinned"] == said
 
 
+@pytest.mark.parametrize(("unit", "reason"), [("Person", "PolicyAllows"), ("Example", "PrivacyTooWeak")])
+def test_a_budget_for_persons_refuses_a_job_that_protects_only_rows(unit: str, reason: str) -> None:
+    site = site_file(datasets={"named": {"budget": {**BUDGET, "unit": "Person"}}}, policy=policy())
+    assert decide(client(terms=noisy(1, unit).text), site, {}).reason == reason
+
+
+def test_a_job_for_persons_is_debited_from_the_existing_budget_for_examples(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    silo.open()
+    for name in ("first", "second", "third"):
+        assert silo.run(name, noisy(4, "Example" if name == "first" else "Person")) == "PolicyAllows"
+    assert silo.run("fourth", noisy(4, "Person")) == "BudgetSpent"
+
+
+@pytest.mark.parametrize("demanded", [False, True])
+def test_the_client_is_told_if_the_site_demands_a_declared_loss(demanded: bool, tmp_path: Path) -> None:
+    silo = Silo(tmp_path, declaredLoss=demanded)
+    assert silo.run("job", noisy(1)) == "PolicyAllows"
+    assert silo.handed("job").declared_loss == demanded
+
+
 def test_jobs_add_up_until_the_budget_is_spent(tmp_path: Path) -> None:
     silo = Silo(tmp_path)
     assert silo.run("first", noisy(4)) == "BudgetSpent", "a missing ledger counts as spent"

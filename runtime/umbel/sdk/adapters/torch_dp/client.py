@@ -12,7 +12,7 @@ from umbel.sdk.adapters.arguments import build, with_context
 from umbel.sdk.adapters.common import Evaluate, Steps
 from umbel.sdk.adapters.examples import ExamplesOf, Loader
 from umbel.sdk.adapters.torch import Source, TorchClient
-from umbel.sdk.adapters.torch_dp import evaluation, refusals
+from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import indices_of
 from umbel.sdk.adapters.torch_dp.units import Persons, units_of
 from umbel.sdk.api import Client, Update
@@ -40,7 +40,7 @@ def federate_loss(
     and ``steps`` are those of `federate`; the training data must be a DataLoader with a ``batch_size``.
 
     ``persons(dataset)`` returns an integer or a text for each row of a loader's dataset, which is the same for all rows
-    of one person. With it, a person is sampled, clipped and counted as one example.
+    of one person. With it, a person is sampled, clipped and counted as one example. ``unit: Person`` needs it.
 
     In a job without DP-SGD the same loop runs without clipping and noise. The client needs Opacus.
     """
@@ -82,7 +82,12 @@ class LossClient(TorchClient):
         training.try_loss()
         return str(training.noise)
 
+    def _check_terms(self, ctx: Context) -> None:
+        if ctx._dp_sgd is not None and ctx._dp_sgd.persons and self._persons is None:
+            raise refusals.refusal(refusals.NO_PERSONS)
+
     def _new_training(self, ctx: Context) -> DeclaredTraining:
+        self._check_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
         from umbel.sdk.adapters.torch_dp.declared import DeclaredTraining
 
@@ -116,6 +121,3 @@ class LossClient(TorchClient):
         if not isinstance(self._optimizer, torch.optim.Optimizer):
             raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
         self._training.train(self._optimizer, batches)
-
-    def _measure_privately(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
-        return evaluation.by_example(partial(self._call_evaluate, module, ctx=ctx), batches, self._persons)

@@ -1,29 +1,34 @@
 """Evaluates a model so that one example has a bounded effect on the metrics, whatever `evaluate` computes.
 
-`evaluate` gets one example at a time, in the form of the held-out data. Umbel limits each result to the range from 0 to
-1, and takes the mean. The batch has the example twice, because many scripts fail on a batch of one row.
+`evaluate` gets one example at a time, in the form of the held-out data. Umbel turns each result into counts with a
+total weight of at most 1, and adds these up. The batch has the example twice, because many scripts fail on one row.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any
 
 import numpy as np
 from torch.utils import data
 
+from umbel.privacy import counts
+from umbel.privacy.counts import ACCURACY
+from umbel.sdk import pooled
 from umbel.sdk.adapters.examples import Loader, size_of
 from umbel.sdk.adapters.returned import by_name
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import FEWEST_ROWS
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.adapters.torch_dp.units import Persons, units_of
+from umbel.sdk.dp_sgd import BoundedCounts
 from umbel.sdk.loaders import is_whole
+from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, as_float, with_declared_names
 
-ACCURACY = "accuracy"
+_LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 
 Example = Callable[[int], Loader]  # returns held-out data that consists of so many copies of one example
@@ -38,24 +43,60 @@ class Means(dict[str, Any]):
         self.examples = examples
 
 
-def by_example(evaluate: Evaluate, held_out: Loader, persons: Persons | None = None) -> Mapping[str, float]:
-    """Returns the mean accuracy of the examples, or of the persons. The other metrics are those of the last example,
-    and are there only to tell the silo's people that they are not released. Raises Unsupported."""
-    accuracy, units, checked, returned = None, 0, False, {}
+def by_example(
+    evaluate: Evaluate, held_out: Loader, wanted: Collection[str], persons: Persons | None = None
+) -> Mapping[str, float]:
+    """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
+    of the last example, and are there only to tell the silo's people that they are not released.
+
+    ``wanted``: the metrics that the job releases. Raises Unsupported.
+    """
+    totals: dict[str, Any] = {}
+    units, checked, returned = 0, False, {}
     for unit in _units_of(held_out, persons):
         units += 1
         for example in unit:
             returned = _metrics(evaluate, example(FEWEST_ROWS))
-            if (share := _accuracy(returned)) is not None:
-                accuracy = (accuracy or 0.0) + share / len(unit)
-            if not checked and share is not None and 0 < share < 1 - ROUNDING:
+            for name, own in _counts(returned, wanted):
+                totals[name] = totals.get(name, 0) + own / len(unit)
+            if not checked and 0 < (share := _accuracy(returned) or 0) < 1 - ROUNDING:
                 checked = True
                 _check_share(evaluate, example, share)
-    return returned if accuracy is None else Means({**returned, ACCURACY: accuracy / units}, units)
+    found = {
+        name: total / units if name == ACCURACY else BoundedCounts.from_shares(name, total / units)
+        for name, total in totals.items()
+    }
+    return Means({**returned, **found}, units) if found else returned
 
 
 def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
-    return with_declared_names(by_name(evaluate(batches)), [ACCURACY], "evaluate")
+    return with_declared_names(by_name(evaluate(batches)), counts.SIZES, "evaluate")
+
+
+def _counts(metrics: Any, wanted: Collection[str]) -> Iterator[tuple[str, Any]]:
+    """Yields what one example adds to the counts of each metric. An example with several labels, such as an image with
+    one for each pixel, divides its weight of 1 among them."""
+    if (accuracy := _accuracy(metrics)) is not None:
+        yield ACCURACY, accuracy
+    for name, value in metrics.items() if isinstance(metrics, Mapping) else ():
+        if name not in wanted or not isinstance(value, Pooled) or not value.cells:
+            continue
+        kind, _, label = value.kind.partition(":")
+        keys, weights = np.array(list(value.cells)), np.abs(np.array(list(value.cells.values()), np.float64))
+        if name == value.kind == counts.AUC:
+            places = _bins(keys >> 1) + counts.BINS * (keys & 1)
+            yield name, np.bincount(places, weights, 2 * counts.BINS) / weights.sum()
+        elif name == kind and name in (counts.PRECISION, counts.RECALL) and label.isdigit():
+            actual, predicted = (classes == int(label) for classes in np.divmod(keys, pooled.CLASSES))
+            missed = (actual if name == counts.RECALL else predicted) & (actual != predicted)
+            yield name, np.array([weights[actual & predicted].sum(), weights[missed].sum()]) / weights.sum()
+
+
+def _bins(fine: Any) -> Any:
+    """Returns the bins of the noised counts for those of `umbel.metrics.auc`. Raises Unsupported."""
+    if fine.min() < _LOWEST or fine.max() > _HIGHEST:
+        raise refusal(refusals.NO_PROBABILITY)
+    return np.searchsorted(_EDGES, fine, side="right")
 
 
 def _accuracy(metrics: Any) -> float | None:

@@ -55,6 +55,12 @@ NO_NUMBER = "`loss` returned {found}; return the example's loss as a tensor with
 NO_OPTIMIZER = "`optimizer` returned a {found}; return one optimizer of torch.optim"
 COMPLEX = "its noise is for real parameters; store a complex one as a pair of real ones"
 PERSONS = "`persons` returned {found}; return an integer or a text for each row of the dataset that it gets"
+NO_PROBABILITY = (
+    "`auc` is counted in bins of a probability, but a score is outside 0 to 1; give `umbel.metrics.auc` the result of "
+    "`sigmoid` or `softmax`"
+)
+OWN_LOOP = f"this site's policy.privacy.declaredLoss does not allow a training loop of the script's own; {DECLARE}"
+NO_PERSONS = "unit: Person needs each row's person; write the client with `umbel.torch.federate_loss(…, persons=…)`"
 HELD_OUT = (
     "it calls `evaluate` on one example at a time, and cannot take {found} apart; let `examples` return the held-out "
     "data as `DataLoader(dataset, batch_size=…)`"

@@ -1,0 +1,66 @@
+"""The metrics that a job releases under DP-SGD, as functions of counts to which each silo has added noise.
+
+A protected unit, an example or a person, has a weight of at most 1 in the counts of one metric. So it moves their
+vector by at most 1, and each count gets the same noise. A silo sends each count divided by its number of units, as a
+plain metric. The server's weighted mean of these is the pooled count, with or without secure aggregation.
+
+    accuracy    the right answers
+    precision   the true positives and the false positives
+    recall      the true positives and the false negatives
+    auc         the negatives and then the positives in each bin of the predicted probability, from the lowest bin up
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+ACCURACY, PRECISION, RECALL, AUC = "accuracy", "precision", "recall", "auc"
+_LOGITS = (0.25, 0.5, 0.75, 1, 1.5, 2, 2.5, 3, 4, 5, 6)  # each further bin adds noise
+EDGES = 1 / (1 + np.exp([*reversed(_LOGITS), 0, *(-it for it in _LOGITS)]))  # of the bins, as probabilities
+BINS = len(EDGES) + 1
+SIZES = {ACCURACY: 1, PRECISION: 2, RECALL: 2, AUC: 2 * BINS}  # each metric's number of counts
+RANGE = (0, 1)
+
+Floats = NDArray[np.float64]
+Ranges = Mapping[str, Sequence[float]]
+
+
+def counted(ranges: Ranges) -> list[str]:
+    """Returns the metrics that are released."""
+    return [name for name, ends in ranges.items() if name in SIZES and tuple(ends) == RANGE]
+
+
+def names_of(metric: str) -> list[str]:
+    """Returns the names under which a silo sends a metric's counts. A job cannot declare a name with ``#``."""
+    return [metric] if metric == ACCURACY else [f"{metric}#{place}" for place in range(SIZES[metric])]
+
+
+def sent_names(ranges: Ranges) -> list[str]:
+    """Returns the job's metrics, with the names of the counts in place of each one that is released."""
+    released = counted(ranges)
+    return [name for metric in ranges for name in (names_of(metric) if metric in released else [metric])]
+
+
+def value_of(metric: str, shares: Floats) -> float:
+    """Returns a metric from its counts divided by the number of units; NaN if a denominator is not positive."""
+    if metric == ACCURACY:
+        return float(shares[0])
+    if metric != AUC:
+        return float(shares[0] / shares.sum()) if shares.sum() > 0 else math.nan
+    negatives, positives = shares.reshape(2, BINS)
+    if min(negatives.sum(), positives.sum()) <= 0:
+        return math.nan
+    return float(positives @ (np.cumsum(negatives) - negatives / 2) / (positives.sum() * negatives.sum()))
+
+
+def deviation_of(metric: str, shares: Floats, noise: float) -> float:
+    """Returns the standard deviation of a metric if each share has that of ``noise``, by the delta method."""
+    if metric == ACCURACY:
+        return noise
+    step, value = 1e-9, value_of(metric, shares)
+    slopes = [(value_of(metric, shares + step * unit) - value) / step for unit in np.eye(len(shares))]
+    return noise * math.hypot(*slopes)
