@@ -19,6 +19,7 @@ from umbel.report import comparison, records
 from umbel.runner import program_results, tables
 from umbel.runner.background import in_background
 from umbel.runner.directory import RunDirectory, fresh_path
+from umbel.runner.forking import servers
 from umbel.runner.local import run_job, write_results
 from umbel.runner.planning import preflight
 from umbel.runner.progress import Plain, Quiet, Steps
@@ -114,6 +115,7 @@ def run(
     preflight.check_datasets(paths, loaded, "data")
     tables.check_given(loaded, paths, "data={{{!r}: PATH}}")
     settings = tables.for_all(loaded, table)
+    servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     directory = RunDirectory.create(_path(out, loaded), manifest, paths, text=text, tables=settings)
     presenter = Quiet() if quiet else Steps() if loaded.spec.app.program else Plain()
     with directory.held():

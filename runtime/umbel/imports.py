@@ -11,6 +11,8 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
+Hook = Callable[[ModuleType], None]
+
 
 @contextlib.contextmanager
 def without_collection() -> Iterator[None]:
@@ -38,10 +40,11 @@ def without_rest_of(*packages: str) -> None:
 
 
 class AfterImport:
-    """Calls ``then`` with each of the named modules, right after its code has run. It works while it is in
-    ``sys.meta_path``."""
+    """Calls ``then`` with each of the named modules, right after its code has run, and ``first`` right before. It works
+    while it is in ``sys.meta_path``."""
 
-    def __init__(self, names: Sequence[str], then: Callable[[ModuleType], None]) -> None:
+    def __init__(self, names: Sequence[str], then: Hook, first: Hook = lambda _: None) -> None:
+        self._first = first
         self._names = names
         self._then = then
 
@@ -51,12 +54,13 @@ class AfterImport:
         others = sys.meta_path[sys.meta_path.index(self) + 1 :]
         spec = next(filter(None, (finder.find_spec(name, path, target) for finder in others)), None)
         if spec is not None and spec.loader is not None:
-            spec.loader = _Loader(spec.loader, self._then)  # type: ignore[assignment]
+            spec.loader = _Loader(spec.loader, self._first, self._then)  # type: ignore[assignment]
         return spec
 
 
 class _Loader:
-    def __init__(self, inner: Any, then: Callable[[ModuleType], None]) -> None:
+    def __init__(self, inner: Any, first: Hook, then: Hook) -> None:
+        self._first = first
         self._inner = inner
         self._then = then
 
@@ -64,5 +68,6 @@ class _Loader:
         return getattr(self._inner, name)
 
     def exec_module(self, module: ModuleType) -> None:
+        self._first(module)
         self._inner.exec_module(module)
         self._then(module)

@@ -114,6 +114,10 @@ class Processes:
                 self._seen |= {p.pid: p for p in (root, *root.children(recursive=True))}
         return [p for p in self._seen.values() if _alive(p)]
 
+    def workers(self) -> list[psutil.Process]:
+        """Returns `family` without the fork servers and their keepers."""
+        return [process for process in self.family() if "umbel.runner.forking" not in process.cmdline()]
+
     def end(self) -> None:
         """Kill whatever is left, by id."""
         for _ in range(2):  # the second pass catches processes that were starting during the first

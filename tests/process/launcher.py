@@ -56,6 +56,7 @@ def main() -> None:
     if command == "run":
         launch_children()
     elif command == "server":
+        from umbel.rounds import transitions
         from umbel.rounds.members import membership
 
         keep_history(Path(sys.argv[sys.argv.index("--state") + 1]) / "history.jsonl")
@@ -64,7 +65,8 @@ def main() -> None:
                 point, _, round = entry.partition(":")
                 arm(point, int(round), number)
         if seconds := os.environ.get("UMBEL_TEST_GONE"):
-            membership.GONE_AFTER = float(seconds)
+            for module in (membership, transitions):
+                vars(module)["GONE_AFTER"] = float(seconds)
         if limit := os.environ.get("UMBEL_TEST_FSIZE"):
             fill_disk(int(limit))
         if rounds := os.environ.get("UMBEL_TEST_CENSUS"):
@@ -86,20 +88,13 @@ def main() -> None:
 
 def launch_children() -> None:
     """Makes `umbel run` start this file in place of ``-m umbel``, with the pauses that the test has set."""
-    from umbel.runner import restarts, supervisor
+    from umbel.runner import processes, restarts, supervisor
 
     if pause := os.environ.get("UMBEL_TEST_PAUSE"):
         supervisor.STORE_SECONDS = 10 * float(pause)
         restarts.PAUSES = (float(pause),) * len(restarts.PAUSES)  # type: ignore[assignment]
-    start = asyncio.create_subprocess_exec
-
-    @functools.wraps(start)
-    async def start_here(*command: Any, **options: Any) -> asyncio.subprocess.Process:
-        if command[1:3] == ("-m", "umbel"):
-            command = (command[0], __file__, *command[3:])
-        return await start(*command, **options)
-
-    asyncio.create_subprocess_exec = start_here
+    processes.MODULE = Path(__file__).stem
+    os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(Path(__file__).parent)]))
 
 
 def dial_soon() -> None:

@@ -93,7 +93,7 @@ def stopped(run: Run, processes: Processes) -> Stopped:
 
 def stop(stopped: Stopped) -> None:
     """Sends SIGTERM to the supervisor only. No other process may outlive it."""
-    everybody = stopped.run.processes.family()
+    everybody = stopped.run.processes.workers()
     assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
     stopped.run.signal(signal.SIGTERM)
     assert stopped.run.wait() == 130

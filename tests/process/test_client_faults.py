@@ -160,16 +160,16 @@ def test_a_run_goes_on_after_ctrl_c_and_after_its_supervisor_was_killed(run: Run
     run.control.await_all(SILOS, "fit", 2)
     run.released(1)
     everybody = run.processes.family()
+    assert len(run.processes.workers()) == 8, "the run, the server, and for each silo a client and its user's code"
     run.signal(signal.SIGINT)
     assert run.wait() == 130
-    assert len(everybody) == 8, "the run, the server, and for each silo a client and its user's code"
     assert not [p for p in everybody if p.is_running() and p.status() != psutil.STATUS_ZOMBIE]
     assert f"umbel run --resume {run.path}" in run.said()
     run.control.end("fit.2")
     run.start(None)
     run.control.await_all(SILOS, "fit", 3)
     run.released(2)
-    assert len(run.processes.family()) == 8
+    assert len(run.processes.workers()) == 8
     run.signal(signal.SIGKILL)
     run.wait()
     wait_for(lambda: not run.processes.family(), "everybody to be gone")

@@ -47,7 +47,7 @@ def test_a_killed_server_repeats_partial_work_and_a_dropout_over_http(run: Run) 
 def test_a_client_without_the_approved_terms_is_refused_with_the_remedy(run: Run, simulate: Simulate) -> None:
     run.control.order("fit", "hold")
     run.start(manifest(privacy=MASKS))
-    command = run.client("silo-1").cmdline()[3:]
+    command = [word for word in run.client("silo-1").cmdline()[3:] if word]  # a fork pads it with empty words
     place = command.index("--privacy")
     del command[place : place + 2]
     command[command.index("--state") + 1] = str(run.path / "other")

@@ -19,6 +19,7 @@ from umbel import exit_codes, lifeline
 from umbel.cli import streams
 from umbel.errors import CliError
 from umbel.imports import without_collection
+from umbel.wire import forks
 
 ENTRY_POINTS = "umbel.commands"
 FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -105,6 +106,7 @@ def umbel() -> None:
 def main(arguments: list[str] | None = None) -> None:
     """Run the command line, and exit with its code."""
     lifeline.hold()
+    forks.inherit()
     streams.show_everything()
     sys.exit(run(arguments))
 

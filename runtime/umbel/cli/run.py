@@ -17,6 +17,7 @@ from umbel.report.units import in_rounds, short
 from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
+from umbel.runner.forking import servers
 from umbel.runner.local import last_round, run_job, write_results
 from umbel.runner.planning import preflight
 from umbel.runner.planning.transfer_time import link_speed
@@ -70,6 +71,7 @@ def run_command(
         raise click.UsageError("--link works only with --dry-run, since it changes the estimate and not the run")
     if rounds is not None and resume is None:
         raise click.UsageError("--rounds works only with --resume; for a new run, set spec.rounds.total")
+    servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
         if job is not None or out is not None or dry_run or table or names:
             raise click.UsageError(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from umbel.cli.programs import table_options
-from umbel.runner.processes import ONE_THREAD
+from umbel.runner.variables import ONE_THREAD
 
 if TYPE_CHECKING:
     from umbel.simulation.executors.machines import Machines

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import sys
 
@@ -15,9 +16,14 @@ def main() -> None:
     if importlib.util.find_spec("fcntl") is None:  # file locks, signals and process groups are those of Unix
         print(NEEDS_WSL, file=sys.stderr)
         sys.exit(exit_codes.MISCONFIGURED)
-    try:
-        with without_collection():
-            from umbel.cli.main import main as run
-    except KeyboardInterrupt:
-        sys.exit(exit_codes.INTERRUPTED)
-    run()
+    with contextlib.ExitStack() as stack:
+        try:
+            with without_collection():
+                if sys.argv[1:2] == ["run"] and not {"--dry-run", "--help", "-h"} & set(sys.argv):
+                    from umbel.runner.forking import servers
+
+                    stack.enter_context(servers.ahead())
+                from umbel.cli.main import main as run
+        except KeyboardInterrupt:
+            sys.exit(exit_codes.INTERRUPTED)
+        run()

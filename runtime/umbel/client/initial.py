@@ -24,7 +24,7 @@ from umbel import lifeline
 from umbel.client.environment import workdir
 from umbel.client.files import write_tensors
 from umbel.client.loader import LoadError, load
-from umbel.client.usercode import breakpoints
+from umbel.client.usercode import breakpoints, shared_imports
 from umbel.errors import UmbelError, described, place_of
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsupported
 from umbel.sdk.arrays import as_array
@@ -32,6 +32,7 @@ from umbel.sdk.context import Context
 from umbel.sdk.seeding import seed_globals
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, Array, is_float, matches
+from umbel.wire import forks
 
 
 class InitialError(UmbelError):
@@ -167,7 +168,8 @@ def main(arguments: list[str] | None = None) -> int:
     if workdir.is_read_only():
         workdir.enter(str(given.out.parent))
     try:
-        app = load(given.client, given.path)
+        with shared_imports.watched():
+            app = load(given.client, given.path)
         made = make(app, given.seed, given.config, given.local_parameters)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
         private = sum(array.nbytes for name, array in made.arrays.items() if name not in arrays)
@@ -209,4 +211,5 @@ def _end(code: int) -> None:
 
 if __name__ == "__main__":
     lifeline.hold()
+    forks.inherit()
     _end(main())

@@ -7,6 +7,7 @@ import math
 import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from umbel import files
@@ -18,6 +19,7 @@ from umbel.report.units import as_best, short
 from umbel.runner import debugging, program_results, tables
 from umbel.runner.advice import AdvisingPresenter, SiloNotices
 from umbel.runner.directory import RunDirectory
+from umbel.runner.forking import servers
 from umbel.runner.identities import Identities
 from umbel.runner.measuring import measuring
 from umbel.runner.processes import CommandLines
@@ -71,7 +73,9 @@ def run_job(
         manifest = run.server_state.with_name("debugged.json")
         debugging.write(debugging.without_time_limits(job), manifest)
 
-    def make() -> Supervisor:
+    scheme = next(iter(job.spec.server.ports))
+
+    def make(fork_servers: servers.ForkServers) -> Supervisor:
         return Supervisor(
             CommandLines(
                 run,
@@ -79,7 +83,7 @@ def run_job(
                 job.spec.app.client,
                 manifest,
                 debugged,
-                next(iter(job.spec.server.ports)),
+                scheme,
                 job.spec.strategy.name,
                 needs_terms(job),
             ),
@@ -90,11 +94,13 @@ def run_job(
             presenter=advising,
             awaited=() if "gather_seconds" in job.spec.rounds.model_fields_set else list(silos),
             deadline=math.inf if debugged else job.spec.active_deadline_seconds,
+            fork_servers=fork_servers,
         )
 
+    forking = servers.started(run.facts.source, scheme, trains=not job.spec.app.program)
     try:
-        with debugging.terminal_kept(), measuring(run):
-            return supervise(make)
+        with forking as fork_servers, debugging.terminal_kept(), measuring(run):
+            return supervise(partial(make, fork_servers))
     finally:
         advising.close()
 

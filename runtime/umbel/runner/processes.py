@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from umbel import lifeline
 from umbel.client.environment import workdir
+from umbel.runner import variables
 from umbel.runner.directory import RunDirectory
+from umbel.runner.forking.servers import ForkServers
 from umbel.runner.identities import Identities
+from umbel.wire.spawn import Command, Spawned, spawn
 
-# The processes share the machine's cores, so that more threads in each would only wait for one another. The number of
-# threads would also change the order of sums, and so their last bits.
-ONE_THREAD = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VECLIB_MAXIMUM_THREADS")
+MODULE = "umbel"  # what the processes run, as with `python -m`
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,30 +64,30 @@ class CommandLines:
 
 def environment() -> dict[str, str]:
     """Returns the environment of the processes. They end together with this one."""
-    alone = {**dict.fromkeys(ONE_THREAD, "1"), "MALLOC_ARENA_MAX": "2", "PYTHONUNBUFFERED": "1"}
-    return {**os.environ, **alone, workdir.SOURCE: os.getcwd(), lifeline.VARIABLE: str(os.getpid())}
+    return {**variables.for_children(), workdir.SOURCE: os.getcwd()}
 
 
-async def start(arguments: Sequence[str], log: Path | None, debugging: bool = False) -> asyncio.subprocess.Process:
+async def start(arguments: Sequence[str], log: Path | None, debugging: bool, servers: ForkServers) -> Spawned:
     """Start an `umbel` command that appends its output to ``log``.
 
     It has a process group of its own. Ctrl-C at the terminal reaches only the supervisor, which then ends all processes
     in order. With ``log`` None, the command uses this terminal, and stays in this group, since others cannot read from
     it. ``debugging``: another process has the terminal, and `breakpoint()` does nothing in this one.
     """
-    command = (sys.executable, "-m", "umbel", *arguments)
     if log is None:
-        return await asyncio.create_subprocess_exec(*command, env=environment())
+        return await spawn(Command(MODULE, arguments, environment()), None)
     log.parent.mkdir(parents=True, exist_ok=True)
-    with log.open("ab") as output:
-        return await asyncio.create_subprocess_exec(
-            *command,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            env={**environment(), **({"PYTHONBREAKPOINT": "0"} if debugging else {})},
-            process_group=0,
+    with log.open("ab") as output, open(os.devnull, "rb") as nothing:  # noqa: ASYNC230  # it never blocks
+        command = Command(
+            MODULE,
+            arguments,
+            {**environment(), **({"PYTHONBREAKPOINT": "0"} if debugging else {})},
+            (nothing.fileno(), output.fileno(), output.fileno()),
+            own_group=True,
+            # The rule maxLoad tells the silo's own work from that of others by which processes descend from the client.
+            fork_server=None if "--eligibility" in arguments else servers.user_code,
         )
+        return await spawn(command, servers.clients if arguments[0] == "client" else servers.server)
 
 
 def see(log: Path | None) -> str:

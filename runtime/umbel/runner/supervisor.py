@@ -23,11 +23,13 @@ from umbel import exit_codes, files
 from umbel.rounds.reasons import DEADLINE_EXCEEDED, TOO_FEW_EXAMPLES
 from umbel.runner import port as ports
 from umbel.runner import processes
+from umbel.runner.forking.servers import ForkServers
 from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
 from umbel.runner.progress import Presenter
 from umbel.runner.restarts import Again, Done, GaveUp, Restarts, shortfall
 from umbel.runner.status import Status, StatusReader, read_endpoints
+from umbel.wire.spawn import Spawned
 
 POLL_SECONDS = 0.2
 START_POLL_SECONDS = 0.02  # until the server listens, because the clients are started only then
@@ -53,7 +55,7 @@ class RunResult:
 class Supervisor:
     """``silos``: the dataset of each silo. ``port``: the server's port for clients; 0 for any free one.
     ``awaited``: the silos that the server waits for while their first process lives. ``deadline``: the job's
-    ``activeDeadlineSeconds``."""
+    ``activeDeadlineSeconds``. ``fork_servers``: None to start every process as a new Python."""
 
     def __init__(
         self,
@@ -66,7 +68,9 @@ class Supervisor:
         presenter: Presenter,
         awaited: Collection[str] = (),
         deadline: float = math.inf,
+        fork_servers: ForkServers | None = None,
     ) -> None:
+        self._fork_servers = fork_servers or ForkServers()
         self._deadline = deadline
         self._listens_since = math.inf  # of the newest server process
         self._commands = commands
@@ -77,7 +81,7 @@ class Supervisor:
         self._presenter = presenter
         self._awaited = {name: str(place) for place, name in enumerate(silos) if name in awaited}
         self._run = commands.run
-        self._running: dict[str, asyncio.subprocess.Process] = {}
+        self._running: dict[str, Spawned] = {}
         self._failed: dict[str, str] = {}
         self._address = ""
         self._server_finished = False  # it has ended the job, and so has told the clients
@@ -182,7 +186,7 @@ class Supervisor:
         stopped."""
         loop = asyncio.get_running_loop()
         while not self._stopping.is_set():
-            process = await processes.start(command(), log, bool(self._commands.debugged))
+            process = await processes.start(command(), log, bool(self._commands.debugged), self._fork_servers)
             restarts.started(loop.time())
             self._running[name] = process
             if self._stopping.is_set():  # the stop came while the process was being started

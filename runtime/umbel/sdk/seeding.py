@@ -97,7 +97,12 @@ def seed_each(first: int, second: int, third: int) -> None:
 def while_importing() -> Iterator[None]:
     """Seeds the default generators for the import of the user's module, so that a model that is made there is the same
     in each process and each run. The seed is fixed, because a silo imports its code before it knows the job."""
-    seed_globals(0, 0, "")
+    first, second, third = seeds_of(0, 0, [""])[0]
+    random.seed(first)
+    np.random.seed(second)
+    if (torch := sys.modules.get("torch")) is not None:
+        # `seed_each` would look for GPUs. That starts CUDA, before the module could set CUDA_VISIBLE_DEVICES.
+        torch.manual_seed(third)
     sys.meta_path.insert(0, finder := _TorchSeeder())
     try:
         yield

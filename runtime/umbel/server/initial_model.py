@@ -6,6 +6,8 @@ The app is user code. It runs in a child process without data, so that it cannot
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import io
 import json
 import os
 import shutil
@@ -19,13 +21,14 @@ import numpy as np
 from safetensors import SafetensorError, safe_open
 from safetensors.numpy import load_file
 
-from umbel import lifeline
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.server.storage import model_uri
 from umbel.server.storage.tensors import CODES
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, Array, is_float
+from umbel.wire import forks
+from umbel.wire.spawn import Command, spawn
 
 INITIAL_SECONDS = 600
 PLAIN_MEANS = ("FedAvg", "FedProx")
@@ -150,23 +153,35 @@ async def from_app(job: FederatedJob, paths: list[str], *, optional: bool = Fals
             *("--out", str(out)),
             *(["--optional"] if optional else []),
         ]
-        child = await asyncio.create_subprocess_exec(
-            sys.executable,
-            *("-m", "umbel.client.initial", *arguments),
-            stderr=asyncio.subprocess.PIPE,
-            env={**os.environ, lifeline.VARIABLE: str(os.getpid())},  # it ends with this process
-        )
+        code, stderr = await _run_initial(arguments)
+        if code != 0:
+            raise InitialModelError(_fault_of_app(stderr.decode(errors="replace"), code))
+        return None if optional and not out.exists() else read_safetensors(out)
+
+
+async def _run_initial(arguments: list[str]) -> tuple[int, bytes]:
+    """Returns the exit code and the standard error of the process. Raises InitialModelError if it takes too long."""
+    server, stderr = forks.for_user_code(), asyncio.StreamReader()
+    reading, writing = os.pipe()
+    with io.FileIO(reading) as pipe:
         try:
-            _, stderr = await asyncio.wait_for(child.communicate(), INITIAL_SECONDS)
+            command = Command("umbel.client.initial", arguments, os.environ, (None, None, writing), fork_server=server)
+            child = await spawn(command, server)
+        finally:
+            os.close(writing)
+        try:
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stderr), pipe)
+            with contextlib.closing(transport):
+                async with asyncio.timeout(INITIAL_SECONDS):
+                    written = await stderr.read()
+                    return await child.wait(), written
         except TimeoutError:
             raise InitialModelError(f"the app's `initial` took longer than {INITIAL_SECONDS} s") from None
         finally:
             if child.returncode is None:
                 child.kill()
                 await child.wait()
-        if child.returncode != 0:
-            raise InitialModelError(_fault_of_app(stderr.decode(errors="replace"), child.returncode))
-        return None if optional and not out.exists() else read_safetensors(out)
 
 
 def _fault_of_app(stderr: str, status: int | None) -> str:

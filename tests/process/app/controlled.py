@@ -39,13 +39,14 @@ def order(place: str, ctx: umbel.Context) -> tuple[Path, str]:
 
 def obey(place: str, ctx: umbel.Context) -> None:
     at = Path(os.environ["UMBEL_TEST_CONTROL"]) / "at" / f"{ctx.silo}.{place}.{ctx.round}"
-    at.with_suffix(at.suffix + "~").write_text(str(os.getppid()))
+    client = os.getpgrp()  # it leads this process's group, and is not always its parent
+    at.with_suffix(at.suffix + "~").write_text(str(client))
     at.with_suffix(at.suffix + "~").rename(at)
     file, word = order(place, ctx)
     if word == "raise":
         raise RuntimeError(SECRET)
     if word == "die":
-        os.kill(os.getppid(), signal.SIGKILL)
+        os.kill(client, signal.SIGKILL)
         time.sleep(60)  # this process is killed with it
     if word == "crash":
         os.kill(os.getpid(), signal.SIGSEGV)

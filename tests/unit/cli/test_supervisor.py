@@ -53,7 +53,7 @@ class Stage:
         self.on_start: Callable[[list[str]], None] = lambda _: None
         monkeypatch.setattr(processes, "start", self.start)
 
-    async def start(self, arguments: Sequence[str], log: Path, debugging: bool) -> asyncio.subprocess.Process:
+    async def start(self, arguments: Sequence[str], log: Path, *_: object) -> asyncio.subprocess.Process:
         self.started.append(list(arguments))
         code = self.server if arguments[0] == "server" else self.client
         log.parent.mkdir(parents=True, exist_ok=True)

@@ -17,6 +17,7 @@ remote              the session's calls, as ordinary methods
 request_loop        the loop in the user's process
 private_parameters  passes private parameters between the ranks of a client
 children            ends workers that the user's process has left
+shared_imports      lets the silos of a local run share one import of torch
 breakpoints         replaces `breakpoint()` where nobody can type
 __main__            the start of the user's process
 """

@@ -17,7 +17,7 @@ PR_SET_CHILD_SUBREAPER = 36
 
 def adopt() -> frozenset[int]:
     """Makes this process inherit the orphans among its descendants. Returns its present children."""
-    _inherit(True)
+    inherit_orphans(True)
     return frozenset(_children())
 
 
@@ -30,10 +30,11 @@ def end(others: frozenset[int]) -> None:
                 os.kill(pid, signal.SIGKILL)
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(pid, 0)
-    _inherit(False)
+    inherit_orphans(False)
 
 
-def _inherit(inherits: bool) -> None:
+def inherit_orphans(inherits: bool) -> None:
+    """Sets whether descendants whose parent has ended become children of this process."""
     if sys.platform == "linux":
         ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, int(inherits), 0, 0, 0)
 

@@ -14,17 +14,17 @@ import logging
 import os
 import signal
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from umbel import lifeline
 from umbel.client.usercode import children
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import Message, Setup
 from umbel.errors import UmbelError
+from umbel.wire import forks
+from umbel.wire.spawn import Command, spawn
 
 log = logging.getLogger("umbel.client")
 
@@ -65,12 +65,14 @@ async def start(silo: str, connection: socket.socket, shared: Shared) -> Running
     """Starts the process. Its output goes to the same place as this process's."""
     others = children.adopt()
     descriptors = (connection.fileno(), *shared)
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "umbel.client.usercode", silo, ",".join(map(str, descriptors))),
-        pass_fds=descriptors,
-        process_group=0 if any(name in os.environ for name in SCHEDULERS) and not os.isatty(0) else None,
-        env={**os.environ, lifeline.VARIABLE: str(os.getpid())},
+    command = Command(
+        "umbel.client.usercode",
+        (silo, ",".join(map(str, descriptors))),
+        os.environ,
+        descriptors=descriptors,
+        own_group=any(name in os.environ for name in SCHEDULERS) and not os.isatty(0),
     )
+    process = await spawn(command, forks.for_user_code())
 
     async def ended() -> str:
         code = await process.wait()

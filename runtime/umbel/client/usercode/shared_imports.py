@@ -1,0 +1,78 @@
+"""Lets the silos of a local run share one import of torch, if that makes no difference to the user's code.
+
+A script may set a variable such as OMP_NUM_THREADS and import torch afterwards. It may also import another compiled
+package first, which decides whose copy of a C library both use. A torch that was imported earlier would undo either.
+So the process that makes the initial model, which imports the user's module before any silo does, watches what
+happens. The fork server is told to import torch only if the module imports the installed torch before it has done any
+of that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import sys
+from collections.abc import Iterator
+from importlib.machinery import ExtensionFileLoader, PathFinder
+from types import ModuleType
+
+from umbel.imports import AfterImport
+from umbel.wire import forks
+
+
+class _Watcher(AfterImport):
+    """An import hook that reports each module of `forks.SHARED` when its import begins, so that the fork server imports
+    it at the same time."""
+
+    def __init__(self, server: socket.socket) -> None:
+        super().__init__(forks.SHARED, self._imported, first=self._begins)
+        self._server = server
+        self._installed = PathFinder.find_spec("torch")  # before the user's code can change the import path
+        self._environment = dict(os.environ)  # as it is if only the shared modules have changed it
+        self._compiled = _compiled_packages()
+        self._shared: set[str] = set()
+
+    def _begins(self, module: ModuleType) -> None:
+        if module.__name__ != "torch" or self._is_first(module):
+            self.share(module.__name__)
+
+    def _is_first(self, torch: ModuleType) -> bool:
+        """Whether this is the installed torch, and the user's code has loaded no other compiled package before it."""
+        installed = self._installed is not None and self._installed.origin == torch.__file__
+        return installed and _compiled_packages() <= self._compiled
+
+    def _imported(self, module: ModuleType) -> None:
+        if module.__name__ in self._shared:
+            self._environment = dict(os.environ)
+
+    def share(self, name: str) -> None:
+        """Reports a module, unless the user's code has changed the environment or its package is not shared."""
+        package = name.rpartition(".")[0]
+        if name not in self._shared and (not package or package in self._shared) and os.environ == self._environment:
+            self._shared.add(name)
+            forks.share(self._server, name)
+
+
+def _compiled_packages() -> set[str]:
+    """Returns the packages outside the standard library of which an extension module is imported."""
+    scopes = {name: vars(module) for name, module in list(sys.modules.items()) if type(module) is ModuleType}
+    compiled = (name for name, scope in scopes.items() if isinstance(scope.get("__loader__"), ExtensionFileLoader))
+    return {name.partition(".")[0] for name in compiled} - sys.stdlib_module_names
+
+
+@contextlib.contextmanager
+def watched() -> Iterator[None]:
+    """Import the user's module in this block. Outside of `umbel run` it does nothing."""
+    server = forks.for_user_code()
+    if server is None:
+        yield
+        return
+    sys.meta_path.insert(0, watcher := _Watcher(server))
+    with server:
+        try:
+            yield
+        finally:
+            sys.meta_path.remove(watcher)
+        if "torch._dynamo" not in sys.modules:  # the first optimizer would import it, in each silo
+            watcher.share("torch._dynamo")

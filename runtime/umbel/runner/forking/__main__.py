@@ -1,0 +1,82 @@
+"""``python -m umbel.runner.forking DESCRIPTOR MODULES FOLDER PADDING``: a fork server.
+
+It imports the modules, and then answers the messages on the socket until that is closed. FOLDER has the user's modules;
+it is empty if the forks run none of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import runpy
+import socket
+import sys
+from collections.abc import Iterable
+from importlib.machinery import PathFinder
+
+from umbel import lifeline
+from umbel.imports import without_collection
+from umbel.runner.forking import keeper, renewal
+from umbel.wire import forks
+
+MAX_DESCRIPTORS = 32  # of one request
+
+
+def serve(requests: socket.socket, modules: Iterable[str], folder: str) -> renewal.Request:
+    """Returns only in a forked process, with the request for it."""
+    before = dict(os.environ)
+    _import(modules, folder)
+    while True:
+        message, descriptors, _, _ = socket.recv_fds(requests, 1, MAX_DESCRIPTORS)
+        if not message:
+            _reap(0)  # so that the CPU time of all forks counts for the run
+            os._exit(0)
+        if message != forks.START:
+            _import([forks.SHARED[message[0]]], folder)
+        elif os.fork() == 0:
+            requests.close()
+            set_by_imports = {name: value for name, value in os.environ.items() if before.get(name) != value}
+            return keeper.start(descriptors, set_by_imports)
+        for descriptor in descriptors:
+            os.close(descriptor)
+        _reap(os.WNOHANG)
+
+
+def _import(modules: Iterable[str], folder: str) -> None:
+    """Imports the modules, and ends this process if forks would then differ from new Pythons."""
+    descriptors = len(os.listdir("/proc/self/fd"))
+    with without_collection():
+        for name in modules:
+            importlib.import_module(name)
+    # A fork has none of the threads, and would share open files with all others. A started CUDA has both.
+    if len(os.listdir("/proc/self/task")) > 1 or len(os.listdir("/proc/self/fd")) > descriptors:
+        os._exit(1)
+    if folder and _hides_a_module(folder):
+        os._exit(1)
+
+
+def _hides_a_module(folder: str) -> bool:
+    """Whether the user has a module with the name of an imported one, such as ``profile.py``, which a fork would not
+    find. A folder without ``__init__.py`` has no loader, and never takes the place of an installed package."""
+    names = (name for name in list(sys.modules) if "." not in name and name != "__main__")
+    return any((spec := PathFinder.find_spec(name, [folder])) is not None and spec.loader is not None for name in names)
+
+
+def _reap(options: int) -> None:
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, options)[0]:
+            pass
+
+
+def main() -> None:
+    lifeline.hold()
+    descriptor, modules, folder, _ = sys.argv[1:]
+    request = serve(socket.socket(fileno=int(descriptor)), modules.split(","), folder)
+    # The fork ends as every Python does: it waits for its threads, runs its exit handlers and flushes its files.
+    sys.argv = ["-m", *request.arguments]
+    runpy.run_module(request.module, run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,76 @@
+"""The keeper: the parent of one forked process, on behalf of the process that has asked for it.
+
+The two speak lines of JSON over a connection of their own. The request comes first. The new process answers with its
+pid once it is ready for signals, and the keeper adds the exit code when the process and all its workers have ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import signal
+import socket
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
+
+from umbel import lifeline
+from umbel.client.usercode import children
+from umbel.runner.forking import renewal
+
+
+def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> renewal.Request:
+    """Forks the process. Returns only in that process, once it is ready to run the request's module.
+
+    ``descriptors``: the connection, and then those for the process. ``set_by_imports``: the environment variables that
+    the fork server's imports have set, as they would have in a new Python.
+    """
+    connection, passed = socket.socket(fileno=descriptors[0]), descriptors[1:]
+    with connection.makefile("rb") as stream:
+        request = renewal.Request(**json.loads(stream.readline()))
+    keeper = os.getpid()
+    children.inherit_orphans(True)
+    if pid := os.fork():
+        for descriptor in passed:
+            os.close(descriptor)
+        _keep(pid, connection)
+    renewal.renew(request, {**set_by_imports, lifeline.VARIABLE: str(keeper)})
+    lifeline.hold()
+    with connection:
+        _send(connection, pid=os.getpid())
+    renewal.place(passed, request.numbers)
+    return request
+
+
+def _keep(pid: int, connection: socket.socket) -> NoReturn:
+    try:
+        code = _wait(pid, connection)
+        with contextlib.suppress(ChildProcessError):  # usually there is no child, and then no need to search for any
+            os.waitpid(-1, os.WNOHANG)
+            children.end(frozenset())
+        _send(connection, code=code)
+    finally:
+        os._exit(0)
+
+
+def _wait(pid: int, connection: socket.socket) -> int:
+    """Returns the exit code of the process. Kills it if the connection closes, as it does when the asking side dies."""
+    woken, waking = os.pipe()
+    os.set_blocking(waking, False)
+    signal.set_wakeup_fd(waking)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    while True:
+        ended, status = os.waitpid(-1, os.WNOHANG)  # also collects orphans that have ended
+        if ended == pid:
+            return os.waitstatus_to_exitcode(status)
+        if ended:
+            continue
+        if connection.fileno() in select.select([connection.fileno(), woken], [], [])[0]:
+            os.kill(pid, signal.SIGKILL)
+            return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        os.read(woken, 1024)
+
+
+def _send(connection: socket.socket, **message: int) -> None:
+    connection.sendall(json.dumps(message).encode() + b"\n")

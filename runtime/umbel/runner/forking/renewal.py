@@ -1,0 +1,74 @@
+"""Makes a fork look like a process that has just started, both to its own code and to tools such as `ps`."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+ARGUMENTS_START, ARGUMENTS_END = 45, 46  # of the fields after the name in /proc/PID/stat; see proc(5)
+
+
+class Request(NamedTuple):
+    """What a fork is to run, as ``python -m module arguments`` would in ``directory``.
+
+    ``numbers``: those that the descriptors get which came with the request. ``group``: the process group to join; 0 for
+    a new one.
+    """
+
+    module: str
+    arguments: list[str]
+    environment: dict[str, str]
+    directory: str
+    numbers: list[int]
+    group: int
+
+
+def renew(request: Request, variables: Mapping[str, str]) -> None:
+    """Gives this process all that the request asks for but the descriptors. ``variables`` are set in addition."""
+    os.setpgid(0, request.group)
+    os.chdir(request.directory)
+    os.environ.clear()
+    os.environ.update({**request.environment, **variables})
+    sys.orig_argv = [sys.executable, "-m", request.module, *request.arguments]
+    _show_command_line(sys.orig_argv)
+    _reseed()
+
+
+def place(descriptors: Sequence[int], numbers: Sequence[int]) -> None:
+    """Moves each descriptor to its number."""
+    beyond = max(*descriptors, *numbers) + 1  # first out of the way, since one may have the number that another needs
+    copies = [fcntl.fcntl(descriptor, fcntl.F_DUPFD, beyond) for descriptor in descriptors]
+    for descriptor in descriptors:
+        os.close(descriptor)
+    for copy, number in zip(copies, numbers, strict=True):
+        os.dup2(copy, number)
+        os.close(copy)
+
+
+def _reseed() -> None:
+    """Gives new entropy to the generators and keys that were made at import, which all forks would otherwise share.
+    Python does so itself for the module `random`."""
+    if numpy_random := sys.modules.get("numpy.random"):
+        numpy_random.seed()
+    if torch := sys.modules.get("torch"):
+        torch.default_generator.seed()  # `torch.seed` would also look for GPUs
+    if sympy_random := sys.modules.get("sympy.core.random"):  # torch imports it
+        sympy_random.seed()
+    if multiprocessing := sys.modules.get("multiprocessing"):
+        multiprocessing.current_process().authkey = os.urandom(32)
+
+
+def _show_command_line(words: Sequence[str]) -> None:
+    """Overwrites the memory from which the kernel reads the command line. Python itself keeps a copy elsewhere."""
+    with contextlib.suppress(OSError, IndexError):  # without these fields, `ps` shows the fork server's command line
+        fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
+        start, end = int(fields[ARGUMENTS_START]), int(fields[ARGUMENTS_END])
+        if 0 < start < end:
+            room = end - start
+            ctypes.memmove(start, b"\0".join(map(os.fsencode, words))[: room - 1].ljust(room, b"\0"), room)

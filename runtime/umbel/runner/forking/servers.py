@@ -1,0 +1,117 @@
+"""Starts and ends the fork servers of a run."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from umbel.errors import CliError
+from umbel.runner import variables
+
+SWITCH = "UMBEL_FORK"
+END_SECONDS = 2.0  # a fork server needs longer only if it is in the middle of an import
+TITLE_BYTES = 2048  # a fork writes its own command line over that of the fork server, which must have room for it
+
+SERVER = ("umbel.cli.start", "umbel.cli.main", "umbel.cli.server", "umbel.server.app")
+CLIENT = ("umbel.cli.start", "umbel.cli.main", "umbel.cli.client")
+TRANSPORTS = {"grpcs": "umbel.wire.grpc.transport", "https": "umbel.wire.http.transport"}
+USER_CODE = ("umbel.client.usercode.preparation", "umbel.client.usercode.request_loop", "numpy.random")
+
+
+@dataclass(frozen=True, slots=True)
+class ForkServers:
+    """The sockets to the fork servers of a run. Where one is None, processes are started as new Pythons."""
+
+    server: socket.socket | None = None
+    clients: socket.socket | None = None
+    user_code: socket.socket | None = None
+
+
+def wanted() -> bool:
+    """Whether processes are forked. Raises CliError.
+
+    They are only on Linux: the system libraries of macOS, which NumPy uses, are not safe in a forked process.
+    """
+    value = os.environ.get(SWITCH) or "1"
+    if value not in ("0", "1"):
+        raise CliError(f"{SWITCH} is {value!r}; set it to 0 to start each process as a new Python, or to 1 to fork")
+    return value == "1" and sys.platform == "linux"
+
+
+class _ForkServer:
+    """A running fork server. Its output is discarded: if it fails, the process that is started in place of a fork
+    reports the same error."""
+
+    def __init__(self, modules: Sequence[str], folder: str = "") -> None:
+        self.socket, theirs = map(_above_streams, socket.socketpair())
+        with theirs:
+            arguments = (str(theirs.fileno()), ",".join(modules), folder, " " * TITLE_BYTES)
+            self._process = subprocess.Popen(
+                (sys.executable, "-m", "umbel.runner.forking", *arguments),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=[theirs.fileno()],
+                env=variables.for_children(),
+                process_group=0,  # Ctrl-C at the terminal is for the supervisor
+            )
+
+    def __enter__(self) -> socket.socket:
+        return self.socket
+
+    def __exit__(self, *_: object) -> None:
+        self.socket.shutdown(socket.SHUT_WR)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(END_SECONDS)
+        self.kill()
+
+    def kill(self) -> None:
+        self._process.kill()
+        self._process.wait()
+        self.socket.close()
+
+
+_ahead: list[_ForkServer] = []  # the one that `ahead` has started, until a run takes it over
+
+
+@contextlib.contextmanager
+def ahead() -> Iterator[None]:
+    """Starts the fork server for the job's server at once, so that it imports while `umbel run` itself does."""
+    with contextlib.suppress(CliError):  # the command reports it
+        if wanted():
+            _ahead.append(_ForkServer(SERVER))
+    try:
+        yield
+    finally:
+        if _ahead:
+            _ahead.pop().kill()
+
+
+@contextlib.contextmanager
+def started(folder: str, scheme: str, *, trains: bool) -> Iterator[ForkServers]:
+    """Runs the fork servers during the block.
+
+    ``folder``: where the user's modules are. ``scheme``: of the URL that clients connect to. ``trains``: False for an
+    analysis or a program, whose code needs a Python with a fixed hash seed and is never forked.
+    """
+    if not wanted():
+        yield ForkServers()
+        return
+    with contextlib.ExitStack() as stack:
+        yield ForkServers(
+            server=stack.enter_context(_ahead.pop() if _ahead else _ForkServer(SERVER)),
+            clients=stack.enter_context(_ForkServer((*CLIENT, TRANSPORTS[scheme]))),
+            user_code=stack.enter_context(_ForkServer(USER_CODE, folder)) if trains else None,
+        )
+
+
+def _above_streams(end: socket.socket) -> socket.socket:
+    """If the shell has closed a standard stream, a new socket gets its number, which a child needs for the stream."""
+    with end:
+        return socket.socket(fileno=fcntl.fcntl(end, fcntl.F_DUPFD_CLOEXEC, 3))

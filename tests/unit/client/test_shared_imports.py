@@ -1,0 +1,61 @@
+"""When the silos of a local run share the import of torch. An empty package stands in for torch."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from umbel.wire import forks
+
+BOTH = ["torch", "torch._dynamo"]
+SET = "os.environ['SOME_SETTING'] = '4'"
+WATCHED = """
+import os, sys
+from umbel.client.usercode import shared_imports
+from umbel.wire import forks
+
+forks.inherit()
+with shared_imports.watched():
+    {script}
+import torch
+"""
+
+
+@pytest.mark.parametrize(
+    ("script", "shared"),
+    [
+        ("import torch", BOTH),
+        ("import csv, torch._dynamo", BOTH),
+        ("import torch, safetensors", BOTH),
+        ("pass", []),
+        ("import importlib.util; importlib.util.find_spec('torch')", []),
+        (f"{SET}; import torch", []),
+        (f"import torch; {SET}", ["torch"]),
+        (f"import torch; {SET}; import torch._dynamo", ["torch"]),
+        ("import safetensors, torch", []),
+        ("sys.path.insert(0, 'another'); import torch", []),
+    ],
+)
+def test_torch_is_shared_only_if_an_earlier_import_changes_nothing(
+    script: str, shared: list[str], tmp_path: Path
+) -> None:
+    for package in (tmp_path / "torch", tmp_path / "another" / "torch"):
+        package.mkdir(parents=True)
+        (package / "__init__.py").write_text("import os; os.environ['SET_BY_TORCH'] = '1'")
+        (package / "_dynamo.py").touch()
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            subprocess.run(
+                [sys.executable, "-c", WATCHED.format(script=script)],
+                cwd=tmp_path,
+                env={**os.environ, forks.VARIABLE: str(theirs.fileno())},
+                pass_fds=[theirs.fileno()],
+                check=True,
+            )
+        assert [forks.SHARED[position] for position in ours.recv(16)] == shared
