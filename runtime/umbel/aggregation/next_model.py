@@ -22,10 +22,11 @@ Values = NDArray[Any]
 @dataclass(frozen=True, slots=True)
 class Applied:
     """``finite``: whether every component of the new model is finite. ``norm``: 2-norm of the mean update's trained
-    part."""
+    part. ``changed``: whether that part is not zero, or a buffer has a new value."""
 
     finite: bool
     norm: float
+    changed: bool
 
 
 class Means(Protocol):
@@ -54,7 +55,7 @@ def next_model(
     """
     up = accumulator.layout
     strategy.begin_step(aggregate, sum(r.count for r in up.regions if r.trained))
-    finite, squares, done = True, 0.0, 0
+    finite, changed, squares, done = True, False, 0.0, 0
     with np.errstate(over="ignore", invalid="ignore"):
         for index, region in enumerate(up.regions):
             for start, old, new in _blocks(region, down, up, model, out):
@@ -63,6 +64,8 @@ def next_model(
                 if region.trained:
                     squares += float(np.dot(change, change))
                     change = strategy.step(aggregate, change, slice(done + start, done + stop))
+                elif not changed:
+                    changed = bool((change.astype(old.dtype) != old if region.dtype in FLOATS else change).any())
                 if region.trained and region.dtype in masters:
                     master = masters[region.dtype][start:stop]
                     _move(master, change, master)
@@ -74,7 +77,7 @@ def next_model(
                     new[...] = change
             if region.trained:
                 done += region.count
-    return Applied(finite, math.sqrt(squares))
+    return Applied(finite, math.sqrt(squares), changed or squares > 0)
 
 
 def trained_mean(accumulator: Means) -> Floats:

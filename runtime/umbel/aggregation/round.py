@@ -7,15 +7,17 @@ The floating-point buffers of an update are values here, and everything else is 
 
 from __future__ import annotations
 
-from collections import defaultdict
+import math
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.accumulator import Accumulator
+from umbel.aggregation.departures import BUFFER_CLIP, ROUNDING
 from umbel.aggregation.next_model import Means, next_model
 from umbel.aggregation.noised import NoisedMeans
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy
@@ -26,17 +28,21 @@ from umbel.values import value
 
 SLACK = 1 + 1e-9  # for rounding errors in the bounds that a strategy computes
 LARGEST_SUM = 1e200  # for one update's scalar, so that the sum of all fits into a float64
+WIDE_SCALES = 32.0  # if a strategy's scales can be larger, ordinary updates fill too little of the sum's range
 
 
 @dataclass(frozen=True, slots=True)
 class RoundResult:
     """``finite``: whether the new model is finite. ``members``, ``examples``: how many are behind the sum.
-    ``update_norm``: 2-norm of the mean update's trained part."""
+    ``update_norm``: 2-norm of the mean update's trained part. ``changed``: whether the updates asked for any change.
+    ``departures``: counts by the kinds in `umbel.aggregation.departures`."""
 
     finite: bool
     members: int
     examples: int
     update_norm: float
+    changed: bool = True
+    departures: Mapping[str, int] = field(default_factory=dict)
 
 
 @value
@@ -52,7 +58,8 @@ class RoundAggregation:
     """Uses the same memory for all rounds. It is not thread-safe.
 
     ``largest_rescale``: the largest factor for partial updates, at least 1. ``noise``: for differential privacy of
-    members, whose sum is divided by ``divisor``; 0: by the number of invited members.
+    members, whose sum is divided by ``divisor``; 0: by the number of invited members. ``may_refine``: the sum may
+    use finer steps than the cohort alone calls for. Under secure aggregation the protocol fixes the steps.
     """
 
     def __init__(
@@ -65,7 +72,11 @@ class RoundAggregation:
         largest_rescale: float = 1.0,
         noise: Noise | None = None,
         divisor: int = 0,
+        may_refine: bool = False,
     ) -> None:
+        self._may_refine = may_refine
+        self._departures: Counter[str] = Counter()
+        self._step = 0.0  # at least the size of the sum's steps, if the strategy's scales make them coarse
         self._noise = noise
         self._divisor = divisor
         self._start = RoundStart(0, 0, 0, 0.0)
@@ -83,12 +94,12 @@ class RoundAggregation:
         self.strategy.configure(start)
         self._start = start
         self._sums.clear()
+        self._departures.clear()
         self._examples = 0
-        self.accumulator.reset(
-            weight_bound=self.strategy.weight_bound(),
-            trained_bound=self._bound * self.strategy.scale_bound(),
-            fine=start.unequal,
-        )
+        scale = self.strategy.scale_bound()
+        fine = start.unequal or (self._may_refine and scale > WIDE_SCALES)
+        self.accumulator.reset(weight_bound=self.strategy.weight_bound(), trained_bound=self._bound * scale, fine=fine)
+        self._step = self._bound * scale * 2.0 ** (-82 if fine else -50) if scale > 1 else 0.0
 
     def admit(self, facts: UpdateFacts, rescale: float = 1.0) -> AdmittedUpdate:
         """Ask the strategy how an update enters the sum. Nothing changes. ``rescale``: factor for partial work.
@@ -113,8 +124,7 @@ class RoundAggregation:
             raise
         self.accumulator.fold(update, admission.weight, admission.scale * admitted.rescale, wipe=True)
         self._examples += admitted.examples
-        for name, number in admission.sums.items():
-            self._sums[name] += Fraction(number)
+        self._count(admission)
 
     def fold_rows(self, updates: NDArray[np.uint8], admitted: Sequence[AdmittedUpdate]) -> None:
         """Add many small updates, one in each row, without overwriting them. Raises StrategyError like `fold`."""
@@ -127,8 +137,14 @@ class RoundAggregation:
         self.accumulator.fold_rows(updates, weights, scales)
         self._examples += sum(it.examples for it in admitted)
         for admission in admissions:
-            for name, number in admission.sums.items():
-                self._sums[name] += Fraction(number)
+            if admission.sums or admission.departure:
+                self._count(admission)
+
+    def _count(self, admission: Admission) -> None:
+        for name, number in admission.sums.items():
+            self._sums[name] += Fraction(number)
+        if admission.departure:
+            self._departures[admission.departure] += 1
 
     def load(self, words: NDArray[np.int64], weights: Floats, examples: int, sums: Mapping[str, Fraction]) -> bool:
         """Takes a sum of updates that the silos have admitted and encoded. False: it is out of range."""
@@ -177,8 +193,17 @@ class RoundAggregation:
         applied = next_model(model, self._down, means, self.strategy, aggregate, out, masters or {})
         self._sums.clear()
         if isinstance(accumulator, SingleUpdates):
+            self._departures[BUFFER_CLIP] = accumulator.clipped
             accumulator.clear()
-        return RoundResult(applied.finite, aggregate.members, self._examples, applied.norm)
+        elif self._step:
+            self._departures[ROUNDING] = int(applied.norm < 100 * self._rounding_error(aggregate))
+        departures = dict(+self._departures)
+        return RoundResult(applied.finite, aggregate.members, self._examples, applied.norm, applied.changed, departures)
+
+    def _rounding_error(self, aggregate: Aggregate) -> float:
+        """Returns the expected 2-norm of the mean update's rounding error. Each product is off by up to half a step."""
+        products = aggregate.members * sum(region.count for region in self._down.regions if region.trained)
+        return self._step * math.sqrt(products / 12) * self.strategy.weight_bound() / aggregate.weight
 
     def discard(self) -> None:
         """Delete the sums of an abandoned attempt."""

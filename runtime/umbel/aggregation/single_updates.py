@@ -23,13 +23,21 @@ class SingleUpdateStrategy(Strategy):
         """Returns the rows that `combine` gets."""
         return list(range(updates.members))
 
+    def outliers(self) -> int:
+        """Returns how many updates may be faulty although `select` has not looked at their buffers. The combined
+        buffers are clipped to the range that is left without so many of the smallest and of the largest values."""
+        return 0
+
     @abstractmethod
     def combine(self, values: Floats) -> Floats:
         """``values``: a block of components, with one row for each selected update."""
 
 
 class SingleUpdates:
-    """Takes the place of an `Accumulator`. All updates weigh the same."""
+    """Takes the place of an `Accumulator`. All updates weigh the same.
+
+    ``clipped``: how many values of the buffers were clipped because of `SingleUpdateStrategy.outliers`.
+    """
 
     def __init__(self, layout: Layout, strategy: SingleUpdateStrategy) -> None:
         self.layout = layout
@@ -37,6 +45,7 @@ class SingleUpdates:
         self._kept: list[Bytes] = []  # in batches, with one row for each update
         self._scales: list[float] = []
         self._selected: list[int] | None = None
+        self.clipped = 0
 
     @property
     def members(self) -> int:
@@ -52,7 +61,7 @@ class SingleUpdates:
     def clear(self) -> None:
         for updates in self._kept:
             updates[:] = 0
-        self._kept, self._scales, self._selected = [], [], None
+        self._kept, self._scales, self._selected, self.clipped = [], [], None, 0
 
     def fold(self, update: Bytes, weight: float, scale: float = 1.0, *, wipe: bool = False) -> None:
         self.fold_rows(update[np.newaxis], np.array([weight]), np.array([scale]))
@@ -67,11 +76,18 @@ class SingleUpdates:
     def mean(self, index: int, start: int, stop: int) -> Floats:
         if self._selected is None:
             self._selected = self._strategy.select(self)
-        values = self._values(index, start, stop)[self._selected]
+        every = self._values(index, start, stop)
+        values = every[self._selected]
         combined = self._strategy.combine(values)
         if self.layout.regions[index].trained:
             return combined
-        return np.asarray(np.clip(combined, values.min(axis=0), values.max(axis=0)))  # rounding may leave this range
+        combined = np.clip(combined, values.min(axis=0), values.max(axis=0))  # rounding may leave this range
+        if not (outliers := min(self._strategy.outliers(), (self.members - 1) // 2)):
+            return np.asarray(combined)
+        every.sort(axis=0)
+        clipped = np.clip(combined, every[outliers], every[-1 - outliers])
+        self.clipped += int(np.count_nonzero(clipped != combined))
+        return np.asarray(clipped)
 
     def trained_blocks(self) -> Iterator[Floats]:
         for index, region in enumerate(self.layout.regions):

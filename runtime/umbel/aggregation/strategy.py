@@ -68,12 +68,14 @@ class Admission:
 
     ``weight``: positive; it need not be normalised. The weights of all invited members together must not exceed
     `Strategy.weight_bound`. ``scale``: factor for the trained components, in magnitude at most `Strategy.scale_bound`.
-    ``sums``: numbers that are added up by name and returned in `Aggregate.sums`.
+    ``sums``: numbers that are added up by name and returned in `Aggregate.sums`. ``departure``: the name of a cap
+    that has acted on this update, under which the round's record counts it.
     """
 
     weight: float
     scale: float = 1.0
     sums: Mapping[str, float] = field(default_factory=dict)
+    departure: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@
 
 The update of a silo that did very few steps is multiplied by at most ``cap``. Its factor τ_eff/‖a_k‖₁ is needed before
 the round closes, so τ_eff is estimated from the steps that earlier updates planned. In the first round, the steps that
-the silo itself planned are used.
+the silo itself planned are used. The paper has no cap, so the default is high, and each use of it is counted.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar
 
+from umbel.aggregation.departures import STEP_CAP
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, StrategyError, UpdateFacts
 from umbel.algorithms.fedavg import FedAvg
 from umbel.manifest import rules
@@ -59,7 +60,7 @@ class FedNova(FedAvg):
         length = self.length(facts.steps_done)
         scale = min(1 / length, self._largest(self._planned or facts.steps_planned))
         weight = self.weight_of(facts)
-        return Admission(weight, scale, {"length": weight * length})
+        return Admission(weight, scale, {"length": weight * length}, STEP_CAP if scale < 1 / length else "")
 
     def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
         mean *= self.rate * aggregate.sums["length"] / aggregate.weight

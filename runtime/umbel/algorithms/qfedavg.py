@@ -17,6 +17,7 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.aggregation.departures import LOSS_CAP
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, StrategyError, UpdateFacts
 from umbel.manifest import rules
 
@@ -59,7 +60,8 @@ class QFedAvg(Strategy):
         scale = math.pow(relative + FLOOR, self._q)
         steepness = self._q / self._reference * math.pow(relative + FLOOR, self._q - 1)
         curvature = steepness * (self._lipschitz * facts.norm) ** 2 + self._lipschitz * scale
-        return Admission(1.0, scale, {"curvature": curvature, "relative": relative})
+        departure = LOSS_CAP if self._q and loss / self._reference > self._cap else ""
+        return Admission(1.0, scale, {"curvature": curvature, "relative": relative}, departure)
 
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:
         rate = self.parameters["serverLearningRate"]

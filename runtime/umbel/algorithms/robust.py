@@ -26,7 +26,13 @@ class TrimmedMean(FedAvg, SingleUpdateStrategy):
 
 class Krum(FedAvg, SingleUpdateStrategy):
     """x += η · the update with the lowest score (Blanchard 2017, arXiv 1703.02757), which is the sum of its
-    n − ``faulty`` − 2 smallest squared distances to the others. MultiKrum takes the mean of the ``kept`` lowest."""
+    n − ``faulty`` − 2 smallest squared distances to the others. MultiKrum takes the mean of the ``kept`` lowest.
+
+    Buffers have other units than weights, so they do not enter the score. They are clipped instead.
+    """
+
+    def outliers(self) -> int:
+        return int(self.parameters["faulty"])
 
     def select(self, updates: SingleUpdates) -> list[int]:
         """Digests order equal scores and the result, since the order of arrival must not change a bit of the model."""

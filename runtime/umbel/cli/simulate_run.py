@@ -117,7 +117,8 @@ def _print_result(run: RunDirectory, ended: Ended) -> None:
     rounds = ended.rounds - ended.resumed
     speed = f"{rounds / ended.seconds:.3g} rounds a second" if rounds else "no round"
     click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")
-    click.echo(f"model   {short(run.model)}")
+    if run.model.exists():
+        click.echo(f"model   {short(run.model)}")
     if ended.best:
         click.echo(f"best    {short(run.best)} ({ended.best})")
     click.echo(f"report  {short(run.report)}")

@@ -218,7 +218,7 @@ class Coordinator:
             return await self._undo(action, reasons.CHECKPOINT_FAILED)
         self.receipts.commit(action.round, self._receipts)
         record.lap("checkpoint", host.clock())
-        self.handle(ev.Committed(action.round, action.attempt))
+        self.handle(ev.Committed(action.round, action.attempt, result.changed))
 
     def _advance(self, population: int, in_use: set[int]) -> RoundResult:
         result = self.model.advance(population, in_use)

@@ -85,6 +85,7 @@ class GlobalModel:
             largest_rescale=rescale,
             noise=self.noise if terms and terms.unit == "Member" else None,
             divisor=rounds.updates or 0,
+            may_refine=job.spec.privacy.secure_aggregation is None,
         )
         self._algorithm = self.strategy if isinstance(self.strategy, Algorithm) else None
         self.reply_bound = self._algorithm.reply_bound(self._max_abs) if self._algorithm else 0.0

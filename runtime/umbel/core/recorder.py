@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from umbel.aggregation.departures import RESCALE_CAP
 from umbel.aggregation.factory import floors_of, releaser_of
 from umbel.aggregation.release import NOT_UNMASKED, Reducer, Released, Rounding
 from umbel.aggregation.round import RoundResult
@@ -49,6 +50,7 @@ class Recorder:
         self._unsent = 0  # its tasks
         self._training = self._evaluation = self._releaser.reducer()
         self._rounding = Rounding()
+        self._rescale_capped = 0  # updates of the latest attempt
 
     @property
     def best_round(self) -> int | None:
@@ -61,7 +63,7 @@ class Recorder:
     def open_round(self, action: do.OpenRound, now: float, date: float) -> None:
         self._open = RoundRecord(action.round, action.attempt, date, mark=now)
         self._open.seconds["gather"] = now - self.idle_since
-        self._unsent = len(action.cohort)
+        self._unsent, self._rescale_capped = len(action.cohort), 0
         self._training, self._rounding = self._releaser.reducer(), Rounding()
 
     def task_sent(self, now: float) -> None:
@@ -79,8 +81,15 @@ class Recorder:
         self._training.add(examples, metrics)
         if arrival.errors and not self._noised:
             self._rounding.add(examples, arrival.event.norm, arrival.errors)
+        if arrival.event.partial:
+            self._rescale_capped += self._exceeds_rescale_cap(arrival.event)
         self._open.update_arrived(now)
         self._unsent = 0
+
+    def _exceeds_rescale_cap(self, event: ev.UpdateArrived) -> bool:
+        rounds = self._job.spec.rounds
+        rescaled = rounds.partial_updates == "Rescale" and not event.gradients
+        return rescaled and event.steps_planned > rounds.rescale_cap * event.steps_done
 
     def close_round(self, action: do.Commit | do.Abandon, now: float) -> RoundRecord:
         record, self._unsent = self._open, 0
@@ -94,6 +103,9 @@ class Recorder:
         record.take("train", self._releaser.release("train", record.round, self._training))
         if record.examples is not None:
             record.update_norm, record.update_error = result.update_norm, self._rounding.released(floors_of(self._job))
+        if record.examples is not None and not self._noised:  # these counts have no noise
+            counts = {**result.departures, RESCALE_CAP: self._rescale_capped}
+            record.departures = {kind: count for kind, count in counts.items() if count}
         self.unreleased = record
 
     def take_back(self, record: RoundRecord) -> None:

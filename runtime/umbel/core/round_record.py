@@ -22,7 +22,8 @@ class RoundRecord:
     number of silos whose value was outside the declared range, by phase and metric. ``best``: describes this round's
     model if it is the best one so far. ``bytes_saved``: by encoding updates. ``update_error``: what rounding has
     changed in the updates that count, as a part of their norm; None if nothing, or unless it may be released.
-    ``evaluation``: the numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``."""
+    ``evaluation``: the numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``.
+    ``departures``: counts by the kinds in `umbel.aggregation.departures`; empty unless they may be released."""
 
     round: int
     attempt: int
@@ -47,6 +48,7 @@ class RoundRecord:
     pooled: dict[str, Any] = field(default_factory=dict)  # see `Released`
     noise: dict[str, float] = field(default_factory=dict)  # see `Released`
     epsilon: float | None = None  # what the job had spent of its privacy budget at the release
+    departures: dict[str, int] = field(default_factory=dict)
     mark: float = 0.0  # when the current phase began
     training_seconds: float = 0.0  # the sum for ``client_seconds`` while the round is open; not saved
     broadcast: float = 0.0  # seconds of ``train`` until all tasks were sent; not saved
@@ -63,7 +65,7 @@ class RoundRecord:
         """Remove everything that was computed from the silos' results."""
         self.train, self.evaluate, self.examples, self.update_norm = {}, {}, None, None
         self.clipped, self.best, self.client_seconds, self.update_error = {}, {}, None, None
-        self.pooled, self.noise = {}, {}
+        self.pooled, self.noise, self.departures = {}, {}, {}
         self.evaluation.pop("examples", None)
 
     def withhold(self, reasons: Mapping[str, int]) -> None:
@@ -106,6 +108,7 @@ class RoundRecord:
             **({"pooled": dict(self.pooled)} if self.pooled else {}),
             **({"noise": dict(self.noise)} if self.noise else {}),
             **({"epsilon": self.epsilon} if self.epsilon is not None else {}),
+            **({"departures": dict(self.departures)} if self.departures else {}),
             "examples": self.examples,
             "updateNorm": self.update_norm,
             "bytesUp": self.bytes_up,
@@ -144,4 +147,5 @@ class RoundRecord:
             {phase: dict(counts) for phase, counts in data.get("clipped", {}).items()},
             update_error=data.get("updateError"),
             evaluation=dict(data.get("evaluation", {})),
+            departures=dict(data.get("departures", {})),
         )

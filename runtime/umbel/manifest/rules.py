@@ -123,7 +123,7 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
                 "momentum": _decay(0.0),
                 "mu": Parameter(0.0, 0, 1000),
                 "clientLearningRate": Parameter(0.0, 0, 1000),  # only a proximal term needs it
-                "cap": Parameter(4.0, 1, 100),
+                "cap": Parameter(100.0, 1, 100),
             },
             _AS_IS,
             traits=(Trait.STEP_COUNTS,),

@@ -51,6 +51,7 @@ class Record:
     pooled: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # intervals and counts, by metric
     epsilon: float | None = None  # what the job had spent of its privacy budget
     noise: Mapping[str, float] = field(default_factory=dict)  # the standard deviation of each noised metric
+    departures: Mapping[str, int] = field(default_factory=dict)  # from the algorithm's paper, by kind
     test: Mapping[str, float] = field(default_factory=dict)  # on a simulation's central test set
     spread: Mapping[str, Mapping[str, float]] = field(default_factory=dict)  # over a simulation's clients, by metric
 
@@ -81,6 +82,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         pooled=dict(data.get("pooled") or {}),
         epsilon=float(data["epsilon"]) if "epsilon" in data else None,
         noise=_finite(data.get("noise")),
+        departures={str(kind): int(n) for kind, n in (data.get("departures") or {}).items()},
         test=_finite(data.get("test")),
         spread={str(name): _finite(values) for name, values in (data.get("spread") or {}).items()},
         update_error=float(data.get("updateError") or 0.0),

@@ -137,10 +137,12 @@ class CohortBound:
 
 @value
 class Committed:
-    """Answers `Commit`: the new model is computed, and its checkpoint is on disk."""
+    """Answers `Commit`: the new model is computed, and its checkpoint is on disk. ``changed``: whether the updates
+    have changed it."""
 
     round: int
     attempt: int
+    changed: bool = True
 
 
 @value

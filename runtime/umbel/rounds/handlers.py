@@ -210,6 +210,7 @@ def _committed(state: State, event: ev.Committed) -> None:
     if attempt is None or state.outcomes is None:
         return
     state.saved.commit(attempt.number, attempt.planned, state.outcomes)
+    state.saved.unchanged += not event.changed
     state.evaluate_at_once = True
     state.bound = frozenset()
     state.gather()

@@ -15,6 +15,9 @@ from umbel.rounds.comparison import SiloSet
 from umbel.rounds.return_rate import ReturnRate
 from umbel.rounds.stopping import Stopping
 
+# The end of the message of a job that is Complete with its initial model.
+UNCHANGED = "but no silo has changed the model: check that the client trains the weights that it returns"
+
 
 @dataclass(slots=True)
 class SavedState:
@@ -29,6 +32,7 @@ class SavedState:
     planned_updates: int = 0
     trainings: int = 0  # with ``evaluations``: the attempts that were charged to the privacy budget
     evaluations: int = 0
+    unchanged: int = 0  # committed rounds whose updates did not change the model
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: Stopping = field(default_factory=Stopping)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
@@ -76,6 +80,7 @@ class SavedState:
         plain = {name: getattr(self, name) for name in _PLAIN}
         return plain | {
             **({"charged": [self.trainings, self.evaluations]} if self.trainings or self.evaluations else {}),
+            **({"unchanged": self.unchanged} if self.unchanged else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
             "references": {name: [it.digest, it.size] for name, it in self.references.items()},
@@ -89,6 +94,7 @@ class SavedState:
             **{name: data[name] for name in _PLAIN},
             trainings=trainings,
             evaluations=evaluations,
+            unchanged=data.get("unchanged", 0),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=Stopping.from_json(data["stopping"]),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},

@@ -15,6 +15,7 @@ from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.members.membership import GONE_AFTER
+from umbel.rounds.saved_state import UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -50,7 +51,10 @@ def _check_job_deadline(state: State) -> None:
 
 
 def _finish_job(state: State, end: do.Finish) -> None:
-    state.saved.outcome, state.saved.reason, state.saved.message = end.outcome, end.reason, end.message
+    saved = state.saved
+    saved.outcome, saved.reason, saved.message = end.outcome, end.reason, end.message
+    if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
+        saved.message += f", {UNCHANGED}"
     _announce_end(state)
 
 

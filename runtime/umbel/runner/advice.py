@@ -10,9 +10,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from umbel.aggregation.departures import unexplained
 from umbel.client import notices
 from umbel.job import FederatedJob
 from umbel.rounds import reasons
+from umbel.rounds.saved_state import UNCHANGED
 from umbel.runner.processes import see
 from umbel.runner.progress import NOTHING, NewRounds, Presenter
 from umbel.runner.status import Status
@@ -94,6 +96,9 @@ class AdvisingPresenter:
             if any(record.withheld.get(reason) for reason in BELOW_THRESHOLD) and self._is_new("withheld"):
                 least = f"{self._privacy.min_cohort} silos with {self._privacy.min_examples} examples"
                 yield f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+            yield from (f"round {record.round}: {text}" for text in unexplained(record.departures, self._once))
+        if status.message.endswith(UNCHANGED) and self._is_new(UNCHANGED):
+            yield status.message
 
     def _waits_long(self, status: Status) -> bool:
         if status.phase != "Gathering" or status.reason not in (*TOLD_AT_ONCE, *TOLD_LATER):

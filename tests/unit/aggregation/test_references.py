@@ -32,6 +32,7 @@ CASES: dict[str, tuple[str, dict[str, float], Reference]] = {
     "FedAdam, corrected": ("FedAdam", {"biasCorrection": 1.0}, references.fedadam),
     "FedAdagrad, corrected": ("FedAdagrad", {"biasCorrection": 1.0, "beta1": 0.5}, references.fedadagrad),
     "FedNova": ("FedNova", {}, partial(references.fednova, planned=PLANNED)),
+    "FedNova, capped": ("FedNova", {"cap": 4.0}, partial(references.fednova, planned=PLANNED)),
     "FedNova, momentum": ("FedNova", {"momentum": 0.9}, partial(references.fednova, planned=PLANNED)),
     "FedNova, proximal": (
         "FedNova",

@@ -25,7 +25,8 @@ class Population(Membership):
     ``name`` turns a number below ``size`` into a client's name. ``examples`` returns the number of examples of each
     named client; it is called for the members of a cohort only. The same ``panel`` clients evaluate every model, so
     that a curve shows how the model changes and not how the sample does. A client without examples neither trains nor
-    evaluates, as a real one could not join.
+    evaluates, as a real one could not join. ``listed``: the clients are the silos of the manifest, and are selected
+    exactly as a server selects them.
     """
 
     def __init__(
@@ -37,13 +38,15 @@ class Population(Membership):
         panel: int,
         seed: int,
         presence: Presence | None = None,
+        listed: bool = False,
     ) -> None:
         super().__init__(frozenset(), 0.0)
         self._size = size
+        self._listed = listed
         self._name = name
         self._examples = examples
         self._presence = presence
-        self._everybody: dict[str, int] = {}  # their examples by name, if clients are selected by them
+        self._everybody: dict[str, int] = {}  # their examples by name, once all are counted
         self._numbers: dict[str, int] = {}
         self._panel = [name(number) for number in panel_of(size, panel, seed)]
 
@@ -65,9 +68,11 @@ class Population(Membership):
     def select_cohort(
         self, count: int, busy: Collection[str] = (), *, by_examples: bool, seed: int, round: int, attempt: int
     ) -> dict[str, int]:
-        """Select without replacement. If this is ``by_examples``, those of every client are counted the first time."""
-        if by_examples:
-            cohort = select(self._counted(busy), count, by_examples=True, seed=seed, round=round, attempt=attempt)
+        """Select without replacement. A server's rule looks at every client, so it is too slow for a large population
+        and used there only if the selection is ``by_examples``."""
+        if by_examples or self._listed:
+            candidates = self._counted(busy)
+            cohort = select(candidates, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)
             if self._presence:
                 self._presence.selected([self._numbers[name] for name in cohort])
             self._connect_only(cohort, busy)

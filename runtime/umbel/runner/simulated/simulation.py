@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from umbel.aggregation.departures import unexplained
 from umbel.client.loader import LoadError, imports_from, load
 from umbel.core.round_record import RoundRecord
 from umbel.errors import CliError
@@ -20,6 +21,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
+from umbel.rounds.saved_state import UNCHANGED
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
@@ -156,6 +158,7 @@ class _Progress:
         self._last: records.Record | None = None
         self._best: dict[str, Any] = {}
         self._faults = faults
+        self._explained: set[str] = set()  # kinds of departures
         self.checkpoints = Checkpoints(run, simulator.clients, faults)
         if (restored := self.checkpoints.restore()) is not None:
             self._simulator, self._best, self._last = restored
@@ -174,15 +177,25 @@ class _Progress:
         except KeyboardInterrupt:
             stopped = True
         finally:
-            tensors.write_model(self._run.model, simulator.layout, simulator.model)
+            self._write_model()
         self._show()
         end = simulator.end
+        if end and end.message.endswith(UNCHANGED):
+            self._presenter.note(end.message)
         outcome = end.outcome if end and not stopped else STOPPED
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""
         seconds = time.monotonic() - began
         return Ended(
             outcome, reason, simulator.version, tuple(self._recent), seconds, simulator.now, as_best(self._best), first
         )
+
+    def _write_model(self) -> None:
+        """The initial model is no result of a simulation that has failed or was stopped in round 1."""
+        simulator = self._simulator
+        if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
+            tensors.write_model(self._run.model, simulator.layout, simulator.model)
+        else:
+            self._run.model.unlink(missing_ok=True)
 
     def _keep_if_best(self, record: RoundRecord) -> None:
         """The simulator still has this round's model."""
@@ -193,6 +206,8 @@ class _Progress:
     def _take(self, record: records.Record) -> None:
         self._recent.append(record)
         self._unseen += 1
+        for text in unexplained(record.departures, self._explained):
+            self._presenter.note(f"round {record.round}: {text}")
         if record.evaluate or record.train:
             self._last = record
         if self._unseen == RECENT_ROUNDS or time.monotonic() - self._shown >= SHOW_SECONDS:

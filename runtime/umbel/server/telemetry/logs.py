@@ -25,6 +25,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "traces_missing": {},  # OpenTelemetry is not in the image
     "ready": {"federation": str, "admin": str, "http": str},
     "round": {"round": int, "attempt": int, "outcome": str, "reason": str, "seconds": float},
+    "departure": {"round": int, "message": str},
     "checkpoint_failed": {"reason": str},
     "release_withheld": {"round": int},
     "output_written": {},

@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from umbel.aggregation.departures import unexplained
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
 from umbel.rounds.reasons import RELEASING
@@ -59,6 +60,7 @@ class Publication:
         self._metrics = metrics
         self._traffic = traffic
         self._log = log
+        self._explained: set[str] = set()  # kinds of departures
         self._traces = traces or NoTraces()
         self._shown = ReleasedRounds.from_json(saved)
         self._stored = self._shown  # for the state file, which is written before a round is published
@@ -137,6 +139,8 @@ class Publication:
         self._log(
             "round", round=record.round, attempt=record.attempt, outcome=record.outcome, seconds=seconds, **fields
         )
+        for text in unexplained(record.departures, self._explained):
+            self._log("departure", round=record.round, message=text)
 
     def withdraw(self, record: RoundRecord) -> None:
         """Withhold the round's values, because the state file could not be written.

@@ -27,4 +27,5 @@ def members_of(clients: Clients, clock: Callable[[], float], complain: Callable[
         panel=plan.evaluators,
         seed=plan.evaluator_seed,
         presence=presence if device.eligible or device.rest_hours else None,
+        listed=bool(plan.silos),
     )
