@@ -51,6 +51,24 @@ Some published algorithms are settings that you combine with a strategy:
 
 {recipes}
 
+## Departures from the papers
+
+Each round in `history.jsonl` counts under `departures` where Umbel has not followed the paper. The console and the
+server's log explain each kind once.
+
+| kind | counts | when |
+|---|---|---|
+| `stepCap` | updates | FedNova would multiply an update with very few steps by more than `cap`. |
+| `lossCap` | updates | Under q-FedAvg a loss exceeds 16 times the previous round's mean, which is 1 in round 1. |
+| `rescaleCap` | updates | A partial update would need a larger factor than `rounds.rescaleCap`. |
+| `bufferClip` | values | Krum or MultiKrum has selected a buffer value among the `faulty` largest or smallest. |
+| `rounding` | 1 | The weighted updates are so small that the exact sum's rounding may exceed 1 % of them. |
+
+Above q = 4, q-FedAvg's cap is 2^(16/q) in place of 16. Under secure aggregation the server cannot count the three caps,
+and under differential privacy it releases no counts.
+
+If no update has changed the model in any round, the job is still Complete, and its message says so.
+
 ## Compatibility
 
 A combination that cannot work is refused before round 1. "Simulation" means that only `umbel simulate` accepts it.

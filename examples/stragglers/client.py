@@ -34,12 +34,13 @@ class Straggling(umbel.Client):
         pause = ctx.config["secondsPerStep"] * (ctx.config["slowdown"] if ctx.silo == ctx.config["slowSilo"] else 1)
         order = ctx.generator.permutation(len(y))
         batches = [order[i : i + BATCH] for i in range(0, len(order), BATCH)]
+        terms = umbel.Proximal(parameters, ctx)  # what FedProx adds to the gradients; 0 under FedAvg
         for batch in ctx.steps(batches, epochs=ctx.config["epochs"]):
             time.sleep(pause)
             error = np.exp(log_probabilities(parameters, x[batch]))
             error[np.arange(len(batch)), y[batch]] -= 1
-            parameters["weight"] -= 0.1 * x[batch].T @ error / len(batch)
-            parameters["bias"] -= 0.1 * error.mean(axis=0)
+            for name, gradient in (("weight", x[batch].T @ error / len(batch)), ("bias", error.mean(axis=0))):
+                parameters[name] -= 0.1 * (gradient + terms.gradient(name, parameters[name]))
         return umbel.Update(parameters)
 
     def evaluate(self, parameters, ctx):

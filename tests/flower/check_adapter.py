@@ -138,6 +138,20 @@ def test_what_cannot_be_carried_over_is_refused_by_name(server_app: Any, words: 
         federate(echo(), server_app).fit({"0": np.zeros(1)}, context())
 
 
+class Announcing(strategies.FedAvg):
+    starts = 0
+
+    def start(self, *given: Any, **named: Any) -> Any:
+        self.starts += 1
+        return super().start(*given, **named)
+
+
+def test_a_strategy_may_log_in_a_start_of_its_own() -> None:
+    strategy = Announcing()
+    initial = federate(echo(), starting(strategy)).initial(umbel.Context())
+    assert (strategy.starts, list(initial)) == (1, ["0"])
+
+
 def test_the_numbers_of_the_strategy_have_to_agree() -> None:
     client = federate(echo(), starting(strategies.FedAvgM(server_momentum=0.5)))
     with pytest.raises(FlowerError, match=r"momentum: 0\.5"):

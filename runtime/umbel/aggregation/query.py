@@ -56,6 +56,17 @@ class Query:
         return sum(region.count for region in trained(self.down))
 
     @cached_property
+    def places(self) -> Mapping[str, slice]:
+        """Where each trained tensor lies in a vector, by its name."""
+        places, start = {}, 0
+        for region in trained(self.down):
+            for tensor in self.down.tensors:
+                if (tensor.dtype, tensor.buffer) == (region.dtype, region.buffer):
+                    places[tensor.name] = slice(start, start + tensor.count)
+                    start += tensor.count
+        return places
+
+    @cached_property
     def dtype(self) -> np.dtype[Any]:
         """The type in which vectors travel, and in which silos keep them."""
         return np.dtype("float64" if any(it.dtype == "float64" for it in trained(self.down)) else "float32")

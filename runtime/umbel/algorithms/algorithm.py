@@ -7,7 +7,7 @@ arrays have one row for each client: a real silo has one row, and a simulation m
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol
 
 import numpy as np
@@ -19,6 +19,7 @@ from umbel.algorithms.fedavg import FedAvg
 AfterStep = Callable[[int, Floats], Floats | None]
 
 EMPTIED = "umbel/emptied"  # in a state, in place of the constructor's arrays once all of them are removed
+SCALAR = "reply/"  # before the name of a scalar reply, which travels among the metrics of an update
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +41,14 @@ class Silo(Protocol):
     @property
     def model(self) -> Floats:
         """The global model."""
+
+    @property
+    def round(self) -> int:
+        """The round's number, from 1."""
+
+    @property
+    def tensors(self) -> Mapping[str, slice]:
+        """Where each trained tensor lies in a vector, by its name."""
 
     @property
     def received(self) -> Mapping[str, Floats]:
@@ -64,32 +73,44 @@ class Silo(Protocol):
 @dataclass(frozen=True, slots=True)
 class Total:
     """A closed round. ``model``: the global model before it. ``update``, ``replies``: weighted means over the
-    ``members`` silos whose updates count. ``population``: the number of all silos of the job."""
+    ``members`` silos whose updates count. ``population``: the number of all silos of the job. ``round``: the round's
+    number, from 1. ``tensors``: where each trained tensor lies in a vector. ``scalars``: the weighted mean of each of
+    `Algorithm.scalar_replies`."""
 
     model: Floats
     update: Floats
     replies: Mapping[str, Floats]
     members: int
     population: int
+    round: int = 0
+    tensors: Mapping[str, slice] = field(default_factory=dict)
+    scalars: Mapping[str, float] = field(default_factory=dict)
 
 
 class Algorithm(FedAvg):
-    """Without an override it is FedAvg. Name a subclass as ``module:Class`` in ``spec.strategy.name``.
+    """Base class for algorithms with client-side logic. Name a subclass as ``module:Class`` in ``spec.strategy.name``.
 
     ``kept``: the server's arrays, which go into each checkpoint. ``broadcasts``: those among them that travel with the
     model; each is zero until it is set. ``replies``: the vectors that `train` returns. ``trainings``: how often `train`
     calls the client's `fit`. ``needs_steps``: a client that does not count its steps is refused. ``plain_rate``: the
     parameter with the learning rate, if the algorithm is right only for plain SGD. ``records``: `train` asks for
-    `Fit.paths`, so a simulation passes fewer clients at once.
+    `Fit.paths`, so a simulation passes fewer clients at once. ``scalar_replies``: the single numbers that `train`
+    returns beside its ``replies``.
     """
 
     broadcasts: ClassVar[tuple[str, ...]] = ()
     replies: ClassVar[tuple[str, ...]] = ()
+    scalar_replies: ClassVar[tuple[str, ...]] = ()
     trainings: ClassVar[int] = 1
     needs_steps: ClassVar[bool] = False
     plain_rate: ClassVar[str] = ""
     records: ClassVar[bool] = False
     _prefilled: bool | None = None  # whether a constructor has put something into ``kept``
+
+    def __init_subclass__(cls, **named: Any) -> None:
+        super().__init_subclass__(**named)
+        others = {name for name in cls.scalars if not name.startswith(SCALAR)}
+        cls.scalars = frozenset({*others, *(SCALAR + name for name in cls.scalar_replies)})
 
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)
@@ -99,13 +120,18 @@ class Algorithm(FedAvg):
     # ---- in the silo
 
     def train(self, silo: Silo) -> Mapping[str, Floats] | None:
-        """Calls ``silo.fit`` once. Returns the `replies` by name."""
+        """Calls ``silo.fit`` once. Returns the `replies` and the `scalar_replies` by name."""
         silo.fit()
         return None
 
     def personal(self, silo: Silo) -> Floats | None:
         """Returns the model that the silo evaluates and keeps at the end; None: the global one."""
         return None
+
+    @property
+    def is_personal(self) -> bool:
+        """Whether a subclass has its own `personal`."""
+        return type(self).personal is not Algorithm.personal
 
     # ---- at the server
 

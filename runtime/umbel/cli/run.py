@@ -189,6 +189,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
         click.echo(f"model   {short(run.model)}")
     if written.best:
         click.echo(f"best    {short(run.best)} ({written.best})")
+    if personal := run.personal_best:
+        click.echo(f"        measured on each silo's own model, {short(personal)}")
     click.echo(f"report  {short(run.report)}")
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 

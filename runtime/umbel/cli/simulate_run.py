@@ -121,6 +121,8 @@ def _print_result(run: RunDirectory, ended: Ended) -> None:
         click.echo(f"model   {short(run.model)}")
     if ended.best:
         click.echo(f"best    {short(run.best)} ({ended.best})")
+    if personal := run.personal_best:
+        click.echo(f"        measured on each silo's own model, {short(personal)}")
     click.echo(f"report  {short(run.report)}")
     if ended.outcome == "Stopped":
         click.echo(f"Continue with: umbel simulate --resume {short(run.path)}", err=True)

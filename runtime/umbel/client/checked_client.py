@@ -140,6 +140,10 @@ class CheckedClient(Caller):
         result, state = self._attempt(assignment, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
             return replace(result, receipt=self.files.propose(assignment, state))
+        may_be_best = isinstance(result, EvaluationReply) and assignment.best_round is not None
+        if may_be_best and self.files is not None and self._participant.has_own_models:
+            evaluated = self._participant.own_parameters(self._work(assignment, state))
+            self.files.best_personal.propose(evaluated, assignment.round)
         return result
 
     def _attempt(self, assignment: Assignment, state: State, dropped: Callable[[], bool]) -> tuple[Result, State]:

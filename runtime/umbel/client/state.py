@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from umbel import files
+from umbel.client.best_personal import BestPersonal
 from umbel.client.files import read_tensors, write_tensors
 from umbel.client.usercode.requests import Assignment
 from umbel.continuing import EarlierJob
@@ -39,6 +40,7 @@ class ClientFiles:
     def __init__(self, directory: Path, job_uid: str) -> None:
         self.directory = directory
         self.receipt = 0
+        self.best_personal = BestPersonal(directory, job_uid)
         self._uid = job_uid
         self._generations: set[int] = set()
         self._pending: str | None = None  # the task that has left the pending state
@@ -53,6 +55,7 @@ class ClientFiles:
             state, metadata = read_tensors(path)
             if metadata.get("job_uid") == earlier.uid:
                 write_tensors(self.directory / path.name, state, {**metadata, "job_uid": self._uid, "task": "earlier"})
+        self.best_personal.take_over(earlier)
         files.replace(self.directory / CONTINUED, earlier.uid.encode(), durable=True)
 
     def _find(self, path: Path, generation: str) -> None:
@@ -80,6 +83,7 @@ class ClientFiles:
             files.sync(self.directory)
             self._generations.add(task.committed_round)
             self._pending = None
+        self.best_personal.follow(task.best_round)
         wanted = set(self._up_to(task.version)[-KEPT:] or sorted(self._generations)[:1])
         if task.best_round is not None:
             wanted.update(self._up_to(task.best_round)[-1:])
@@ -115,6 +119,7 @@ class ClientFiles:
         for generation in self._up_to(-1 if task.best_round is None else task.best_round)[-1:]:
             if private := silo_state.private(read_tensors(self._path(generation))[0]):
                 write_tensors(self.directory / BEST, private, {**metadata, "round": str(task.best_round)})
+        self.best_personal.finish(task.best_round)
         path = self.directory / "model.safetensors"
         write_tensors(path, arrays, {**metadata, "round": str(task.round)})
         return path

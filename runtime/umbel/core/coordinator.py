@@ -164,7 +164,7 @@ class Coordinator:
             case do.CloseEvaluation():
                 host.queue(partial(self._close_evaluation, action))
             case do.Release():
-                recorder.idle_since = host.clock()
+                recorder.idle_since, recorder.evaluating = host.clock(), False
                 host.queue(partial(self._release, action, engine.snapshot()))
             case do.SaveState() | do.Finish():
                 host.queue(partial(self._save, action, engine.snapshot()))

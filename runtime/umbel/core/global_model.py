@@ -19,7 +19,7 @@ from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResul
 from umbel.aggregation.strategy import RoundStart
 from umbel.aggregation.words import Words
 from umbel.algorithms import query_of, strategy_of
-from umbel.algorithms.algorithm import Algorithm, Total
+from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
 from umbel.algorithms.fedasync import FedAsync
 from umbel.core import protection
 from umbel.job import FederatedJob
@@ -94,6 +94,7 @@ class GlobalModel:
         self._needed = [it for it in segments(down, up) if not it.trained or isinstance(self.strategy, FedAsync)]
         self._earlier: dict[int, list[NDArray[Any]]] = {}  # by version
         self._masters: dict[str, NDArray[np.float32]] = {}
+        self._scalar_sums: dict[str, Fraction] = {}  # weighted, of the algorithm's scalar replies
         self._round = 0
         self.restore(model, arrays or {})
 
@@ -150,6 +151,7 @@ class GlobalModel:
     def open(self, start: RoundStart) -> None:
         self._round, self._summed = start.round, 0
         self.aggregation.open(start)
+        self._scalar_sums = dict.fromkeys(self._algorithm.scalar_replies if self._algorithm else (), Fraction())
         if self._replies is not None:
             bound = self.strategy.weight_bound()
             self._replies.reset(weight_bound=bound, trained_bound=self.reply_bound, fine=start.unequal)
@@ -158,6 +160,10 @@ class GlobalModel:
         """Adds replies to the sums. A single one is overwritten."""
         if self.masked:
             return self._add_masked([arrival.reply for arrival, _ in accepted])
+        for name in self._scalar_sums:
+            for arrival, admitted in accepted:
+                number = Fraction(arrival.event.scalars[SCALAR + name])
+                self._scalar_sums[name] += Fraction(admitted.admission.weight) * number
         if self._needed:
             accepted = [(arrival, self._rebase(arrival, admitted)) for arrival, admitted in accepted]
         if len(accepted) == 1:
@@ -221,6 +227,7 @@ class GlobalModel:
         """Deletes the sums of an abandoned attempt, which may consist of a single update."""
         self.aggregation.discard()
         self.words[:] = 0
+        self._scalar_sums = {}
         if self._replies is not None:
             self._replies.clear()
 
@@ -239,7 +246,9 @@ class GlobalModel:
         query, sums = self.query, self.aggregation.accumulator
         means = np.split(trained_mean(self._replies), len(query.replies)) if self._replies else []
         replies = {name: mean[: query.size] for name, mean in zip(query.replies, means, strict=True)}
-        return Total(vector_of(query.down, self.model), trained_mean(sums), replies, sums.members, population)
+        scalars = {name: float(total / Fraction(sums.weight)) for name, total in self._scalar_sums.items()}
+        model, update = vector_of(query.down, self.model), trained_mean(sums)
+        return Total(model, update, replies, sums.members, population, self._round, dict(query.places), scalars)
 
 
 def _add_finitely(differences: NDArray[Any], received: NDArray[Any]) -> None:

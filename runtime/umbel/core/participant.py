@@ -7,12 +7,13 @@ state. It stores nothing: a state counts only once the server has committed the 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from umbel.core.caller import TRAINING_LOSS, Caller, Unsuitable
 from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work
+from umbel.sdk.steps import Progress
 from umbel.tensors.difference import Difference
 
 if TYPE_CHECKING:
@@ -33,6 +34,11 @@ class Participant:
     def records(self) -> bool:
         """Whether a training keeps the weights of each step."""
         return self._algorithm is not None and self._algorithm.records
+
+    @property
+    def has_own_models(self) -> bool:
+        """Whether clients evaluate something else than the global model."""
+        return bool(self._job.local_parameters) or (self._algorithm is not None and self._algorithm.is_personal)
 
     def train(self, work: Work) -> Trained:
         query = self._job.query
@@ -57,6 +63,10 @@ class Participant:
         if work.central:
             return self.caller.evaluate(replace(work, model=self._job.query.model_in(work.model)))
         return self.caller.evaluate(self.own_models(work))
+
+    def own_parameters(self, work: Work) -> dict[str, Any]:
+        """Returns the tensors that the work's one client evaluates. They are valid until the caller is used again."""
+        return self.caller.arguments(self.own_models(work), 0, Progress())[0]
 
     def own_models(self, work: Work) -> Work:
         """Returns the work with the models that the clients use: personal ones, or the global one."""

@@ -50,13 +50,18 @@ class Recorder:
         self._unsent = 0  # its tasks
         self._training = self._evaluation = self._releaser.reducer()
         self._rounding = Rounding()
+        self.evaluating = False
         self._rescale_capped = 0  # updates of the latest attempt
 
     @property
     def best_round(self) -> int | None:
-        """The next round's tasks are sent before a round is released, so this includes the unreleased one."""
-        best = (self.unreleased.best if self.unreleased else None) or self.best
-        return int(best["round"]) if best else None
+        """The next round's tasks are sent before a round is released, so this includes the unreleased one.
+
+        During an evaluation that may choose the first best model it is 0, which tells silos that the job keeps one.
+        """
+        if best := (self.unreleased.best if self.unreleased else None) or self.best:
+            return int(best["round"])
+        return 0 if self.evaluating and self._job.spec.model.keep else None
 
     # ---- training
 
@@ -138,6 +143,7 @@ class Recorder:
     # ---- evaluation
 
     def open_evaluation(self) -> None:
+        self.evaluating = True
         self._evaluation = self._releaser.reducer()
 
     def evaluation_counts(self, event: ev.EvaluationArrived) -> None:
@@ -150,6 +156,7 @@ class Recorder:
         return self.unreleased
 
     def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> Released:
+        self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation)
         record.take("evaluate", released)
         record.evaluation = {"silos": action.silos, "missing": action.missing}

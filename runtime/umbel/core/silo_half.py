@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
-from umbel.algorithms.algorithm import AfterStep, Algorithm, Fit
+from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
 from umbel.core import residual
 from umbel.core.between_steps import Recorder, Steering
 from umbel.core.caller import MODEL, Caller, Unsuitable
@@ -43,15 +43,25 @@ class SiloHalf:
         replies[:, : self._query.reply.nbytes - self._query.up.nbytes] = 0  # the padding is sent too
         with np.errstate(all="ignore"):
             returned = self._algorithm.train(self) or {}
-            if set(returned) != set(self._query.replies):
+            if set(returned) != {*self._query.replies, *self._algorithm.scalar_replies}:
                 raise Unsuitable(f"{name}: `train` returned {sorted(returned)}; return those of its `replies`")
             for key, vector in self._query.replies_in(replies).items():
                 vector[:] = returned[key]
         if self._trained is None:
             raise Unsuitable(f"{name}: `train` has to call `silo.fit` once")
+        for key in self._algorithm.scalar_replies:
+            self._add_scalar(self._trained, key, returned[key])
         kept = self._kept.items()
         states = [{**it, **{key: rows[n, ...] for key, rows in kept}} for n, it in enumerate(self._trained.states)]
         return replace(self._trained, models=replies[:0], replies=replies, states=[*states], failed=self._failed)
+
+    def _add_scalar(self, trained: Trained, name: str, value: Floats) -> None:
+        numbers = np.ravel(np.asarray(value, np.float64))
+        if len(numbers) not in (1, self._count):
+            fault = f"`train` returned {name!r} with shape {np.shape(value)}"
+            raise Unsuitable(f"{self._job.algorithm}: {fault}; return one number for each client")
+        for place, number in enumerate(np.broadcast_to(numbers, self._count).tolist()):
+            trained.scalars[place] = {**trained.scalars[place], SCALAR + name: number}
 
     def own_models(self) -> Bytes:
         with np.errstate(all="ignore"):
@@ -63,6 +73,14 @@ class SiloHalf:
     @cached_property
     def model(self) -> Floats:
         return vector_of(self._down, self._work.model)
+
+    @property
+    def round(self) -> int:
+        return self._work.round
+
+    @property
+    def tensors(self) -> Mapping[str, slice]:
+        return dict(self._query.places)
 
     @cached_property
     def received(self) -> Mapping[str, Floats]:

@@ -25,7 +25,8 @@ STRATEGIES: Mapping[str, tuple[str, Mapping[str, str]]] = {
 
 CONFIGURING = {"configure_train", "configure_fit", "configure_evaluate"}
 OBSERVING = {"aggregate_evaluate", "evaluate"}  # never called; they do not make the model
-HARMLESS = {"summary", "initialize_parameters"}
+# An own `start` runs until it calls Flower's, as the ServerApp's main function does. It cannot use the grid.
+HARMLESS = {"summary", "initialize_parameters", "start"}
 PRIVACY_MODS = ("localdp", "centraldp", "secagg")  # parts of their modules' names
 
 

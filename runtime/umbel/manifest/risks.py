@@ -73,11 +73,19 @@ def _strategy(spec: Spec) -> Iterator[Risk]:
             "code that keeps master weights of its own must read them back before each step, or the result is wrong"
         )
         yield Risk("spec.strategy.name", f"APFL sets the weights between local steps; {remedy}")
+    yield from _selection(spec)
     assumed = spec.strategy.parameters.get("clientLearningRate")
     for key, used in spec.app.config.items() if assumed else ():
         if key in RATE_KEYS and isinstance(used, float | int) and used != assumed:
             fault = f"is {assumed:g}, but spec.app.config.{key} is {used:g}"
             yield Risk("spec.strategy.parameters.clientLearningRate", f"{fault}; give the rate that the clients use")
+
+
+def _selection(spec: Spec) -> Iterator[Risk]:
+    everybody = len(spec.silos) == spec.rounds.updates
+    if spec.rounds.selection == "ByExamples" and spec.strategy.weighting == "Examples" and not everybody:
+        fault = "ByExamples with spec.strategy.weighting: Examples counts a silo's size twice, which favors large silos"
+        yield Risk("spec.rounds.selection", f"{fault}; make one of the two Uniform")
 
 
 def _trim(spec: Spec) -> Iterator[Risk]:

@@ -201,6 +201,12 @@ class RunDirectory:
     def silo_state(self, name: str) -> Path:
         return self.silo(name) / "state"
 
+    @property
+    def personal_best(self) -> Path | None:
+        """A pattern for the silos' own models of the best round; None if no silo has one."""
+        pattern = "silos/*/state/best-personal.safetensors"
+        return self.path / pattern if any(self.path.glob(pattern)) else None
+
     def silo_privacy(self, name: str) -> Path:
         return self.silo(name) / "privacy.json"
 

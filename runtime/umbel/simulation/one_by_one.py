@@ -119,6 +119,15 @@ class OneByOne(Clients, Caller):
                 found[place], self._remarks = it._replace(remarks=self._remarks), []
         return found
 
+    @property
+    def has_own_models(self) -> bool:
+        return self._participant.has_own_models
+
+    def own_model(self, work: Work) -> dict[str, Any]:
+        """Returns the tensors that the work's one client evaluates."""
+        with self._algorithm_faults():
+            return self._participant.own_parameters(work)
+
     @contextlib.contextmanager
     def _algorithm_faults(self) -> Iterator[None]:
         """They end the simulation, since every client would have them."""

@@ -80,6 +80,7 @@ class ClientState(Part):
     max_gb: Real = Field(default=2.0, gt=0, le=10**5, alias="maxGB", description="The most that all clients may need.")
     folders: Flag = Field(default=False, description="Each numbered client that is called gets a ctx.state_dir.")
     check: Flag = Field(default=True, description="Refuse a client that keeps state which would be lost.")
+    write: tuple[Text, ...] = Field(default=(), description="Clients whose own last and best models are written.")
 
 
 class SimulationSettings(Part):
@@ -160,6 +161,12 @@ class Plan:
     def number(self, name: str) -> int:
         """Returns the number for which `name` gives this name."""
         return self.names.index(name) if self.names else int(name.removeprefix("client-")) - 1
+
+    def has_client(self, name: str) -> bool:
+        try:
+            return 0 <= (number := self.number(name)) < self.population and self.name(number) == name
+        except ValueError:
+            return False
 
     def epochs(self, name: str) -> Any:
         """Returns a client's epochs by its config; None if the key that ``device.epochs`` names is missing."""
@@ -356,6 +363,10 @@ def _misfits(plan: Plan) -> Iterator[Fault]:
     if settings.population and CLIENT not in plan.dataset:
         fault = f"has no {CLIENT}" if plan.dataset else "is missing; population is given"
         yield Fault("dataset", fault, f"name the clients' datasets, like part-{CLIENT}")
+    for name in settings.client_state.write:
+        if not plan.has_client(name):
+            remedy = f"use names from {plan.name(0)} to {plan.name(plan.population - 1)}"
+            yield Fault("clientState.write", f"{name!r} is no client", remedy)
 
 
 def _beside_trace(plan: Plan) -> Iterator[Fault]:

@@ -245,6 +245,12 @@ class Simulator:
         parameters = self._server.strategy.parameters
         yield Work(self._received, self.version, self.version, [TEST], (), parameters, central=True)
 
+    def newest_for(self, silo: str) -> Work:
+        """Returns the exact newest model together with one client's state."""
+        broadcast, parameters = self._received.copy(), self._server.strategy.parameters
+        self._server.query.model_in(broadcast)[:] = self.model
+        return Work(broadcast, self.version, self.version, [silo], (), parameters, self._store.of([silo]))
+
     # ---- the host
 
     def clock(self) -> float:

@@ -90,5 +90,5 @@ def test_the_fast_check_rejects_the_same_updates_as_a_check_of_each_component(
 ) -> None:
     buffer = SMALL.empty()
     SMALL.pack({"weight": weight, "count": count}, buffer)
-    within = all(abs(int(n)) <= 10**12 for n in count) and all(abs(float(w)) <= 2.0 for w in weight)
+    within = all(abs(int(n)) <= 2**53 for n in count) and all(abs(float(w)) <= 2.0 for w in weight)
     assert (examine(buffer, SMALL, 2.0).fault is None) == within

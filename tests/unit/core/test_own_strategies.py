@@ -112,7 +112,7 @@ def test_an_exception_fails_the_job_and_names_its_place(tmp_path, method, start)
 def test_a_change_that_does_not_fit_the_model_fails_the_job(tmp_path, returned, said):
     run = simulated(tmp_path, f"def aggregate(self, total): return {returned}", "umbel.Algorithm")
     assert f"`aggregate` returned {said}; return the model's change, shape (1,)" in run.reason
-    assert (run.outcome, weight(run)) == ("Failed", 0)
+    assert (run.outcome, run.model) == ("Failed", {})
 
 
 def test_an_exception_in_initial_names_its_place(tmp_path):
@@ -170,3 +170,35 @@ def test_a_state_that_no_checkpoint_can_hold_is_named(tmp_path, capsys):
     run = umbel.run(job, out=tmp_path / "real", quiet=True)
     assert run.reason.startswith("StrategyFailed")
     assert said in run.reason
+
+
+SCALAR_REPLY = """
+scalar_replies = ("length",)
+def train(self, silo):
+    change = silo.fit().change[:, silo.tensors["w"]]
+    return {"length": silo.round * abs(change).sum(axis=1, keepdims=True)}
+def aggregate(self, total):
+    assert total.tensors == {"w": slice(0, 1)}
+    return total.scalars["length"] * 10**total.round
+"""
+
+
+def test_an_algorithm_knows_the_round_and_the_tensors_and_replies_with_a_number(tmp_path: Path) -> None:
+    run = simulated(tmp_path, SCALAR_REPLY, "umbel.Algorithm")
+    assert run.model["w"] == pytest.approx(3 * 10 + 2 * 3 * 100)
+    assert first_round(run)["train"] == {"loss": 2}
+
+
+@pytest.mark.process
+def test_a_scalar_reply_reaches_a_real_server(tmp_path: Path) -> None:
+    run = umbel.run(job_with(tmp_path, SCALAR_REPLY, "umbel.Algorithm"), out=tmp_path / "run", quiet=True)
+    assert run.model["w"] == pytest.approx(3 * 10 + 2 * 3 * 100)
+
+
+def test_a_scalar_reply_is_refused_under_secure_aggregation(tmp_path: Path) -> None:
+    job = job_with(tmp_path, SCALAR_REPLY, "umbel.Algorithm")
+    manifest = yaml.safe_load(job.read_text())
+    manifest["spec"]["privacy"] = {"secureAggregation": "Quorum"}
+    job.write_text(yaml.safe_dump(manifest))
+    with pytest.raises(umbel.UmbelError, match=r"has `scalar_replies`, which spec\.privacy\.secureAggregation"):
+        umbel.simulate(job, out=tmp_path / "run", quiet=True)

@@ -26,6 +26,7 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
+from umbel.runner.simulated.personal_models import PersonalModels
 from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.simulated.tracked import tracked
@@ -107,7 +108,7 @@ def _train(run: RunDirectory, plan: Plan, presenter: Presenter, machines: Machin
         check_memory(plan, simulator.layout.update_layout().nbytes)
         for warning in simulation_warnings(machines.source):
             faults(warning)
-        progress = _Progress(run, simulator, presenter, faults)
+        progress = _Progress(run, simulator, presenter, faults, PersonalModels(run, app, simulator.clients))
         del simulator  # a checkpoint may have replaced it
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
@@ -147,8 +148,14 @@ class _Progress:
     """Runs the simulator, writes each released round to the history, and shows the progress from time to time."""
 
     def __init__(
-        self, run: RunDirectory, simulator: Simulator | Baseline, presenter: Presenter, faults: _Faults
+        self,
+        run: RunDirectory,
+        simulator: Simulator | Baseline,
+        presenter: Presenter,
+        faults: _Faults,
+        personal: PersonalModels,
     ) -> None:
+        self._personal = personal
         self._run = run
         self._simulator = simulator
         self._presenter = presenter
@@ -194,6 +201,7 @@ class _Progress:
         simulator = self._simulator
         if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
             tensors.write_model(self._run.model, simulator.layout, simulator.model)
+            self._personal.write_last(simulator)
         else:
             self._run.model.unlink(missing_ok=True)
 
@@ -201,6 +209,7 @@ class _Progress:
         """The simulator still has this round's model."""
         if record.best:
             tensors.write_model(self._run.best, self._simulator.layout, self._simulator.model)
+            self._personal.write_best(self._simulator)
             self._best = record.best
 
     def _take(self, record: records.Record) -> None:

@@ -1,0 +1,42 @@
+"""Writes the models of the clients that ``clientState.write`` names, where `umbel run` leaves those of real silos."""
+
+from __future__ import annotations
+
+from umbel.client.best_personal import BEST
+from umbel.client.files import write_tensors
+from umbel.runner.directory import RunDirectory
+from umbel.sdk.api import Client
+from umbel.simulation.baselines import Baseline
+from umbel.simulation.clients import Clients
+from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.simulator import Simulator
+from umbel.tensors.layout import FILE_METADATA
+
+LAST = "model.safetensors"
+
+
+class PersonalModels:
+    """The writer of single clients' models. It does nothing for a baseline, or if no client is named."""
+
+    def __init__(self, run: RunDirectory, app: Client, clients: Clients) -> None:
+        self._run = run
+        self._names = clients.plan.settings.client_state.write
+        # The clients may train in other processes, but their state is in this one.
+        self._local = OneByOne(app, clients.plan, clients.job) if self._names else None
+
+    def write_last(self, simulator: Simulator | Baseline) -> None:
+        self._write(simulator, LAST)
+
+    def write_best(self, simulator: Simulator | Baseline) -> None:
+        """Call it while the simulator's newest round is the best one."""
+        if self._local is not None and self._local.has_own_models:
+            self._write(simulator, BEST)
+
+    def _write(self, simulator: Simulator | Baseline, file: str) -> None:
+        if self._local is None or not isinstance(simulator, Simulator):
+            return
+        metadata = {**FILE_METADATA, "job_uid": self._run.facts.uid, "round": str(simulator.version)}
+        for name in self._names:
+            folder = self._run.silo_state(name)
+            folder.mkdir(parents=True, exist_ok=True)
+            write_tensors(folder / file, self._local.own_model(simulator.newest_for(name)), metadata)
