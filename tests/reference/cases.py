@@ -97,6 +97,9 @@ class Case:
     noise: str = ""
     continued: bool = False
 
+    mixed = False  # the model has several tensors, of two dtypes
+    rescale_cap = 4.0
+
     def __str__(self) -> str:
         return "-".join(axis if value is True else value for axis, value in vars(self).items() if value)
 
@@ -157,8 +160,8 @@ class Case:
         return {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
 
 
-def all_pairs() -> list[Any]:
-    values = [[(axis, value) for value in of_axis] for axis, of_axis in AXES.items()]
+def all_pairs(axes: dict[str, tuple[Any, ...]] = AXES) -> list[Any]:
+    values = [[(axis, value) for value in of_axis] for axis, of_axis in axes.items()]
     return [pair for one, other in itertools.combinations(values, 2) for pair in itertools.product(one, other)]
 
 
@@ -166,12 +169,12 @@ def pairs_of(case: Case) -> set[Any]:
     return set(itertools.combinations(vars(case).items(), 2))
 
 
-def draw(seed: int = 0) -> list[Case]:
+def draw(seed: int = 0, kind: type[Case] = Case, axes: dict[str, tuple[Any, ...]] = AXES) -> list[Case]:
     """Each pair that is still missing gets a job whose other values are random."""
     choose, seen, cases = random.Random(seed).choice, set(REFUSED), []
-    for pair in all_pairs():
+    for pair in all_pairs(axes):
         while pair not in seen:
-            case = Case(**{axis: choose(values) for axis, values in AXES.items()} | dict(pair))
+            case = kind(**{axis: choose(values) for axis, values in axes.items()} | dict(pair))
             if pairs_of(case).isdisjoint(REFUSED):
                 cases.append(case)
                 seen |= pairs_of(case)

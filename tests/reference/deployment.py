@@ -179,7 +179,7 @@ class Deployment:
         silo.buffers.broadcast[:] = self.broadcasts[task.model_version]
         if task.model_codec:
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
-        received = self.layout.views(query.model_in(silo.buffers.broadcast))["w"].astype(float)
+        received = problem.vector(self.layout.views(query.model_in(silo.buffers.broadcast)))
         assignment, silo.app.steps_done = messages.assignment(task, buffer_values=True), 0
         result = silo.client.perform(assignment, silo.files.state_for(assignment), lambda: silo.app.steps_done == cut)
         return result, Answer(action.silo, task.model_version, cut, received)
@@ -218,7 +218,7 @@ class Deployment:
         reply[-len(data) :] = np.frombuffer(data, np.uint8)
         if transfer.codec:
             codecs.decode(transfer.codec, query.reply, reply)
-        answer.arrived = query.up.views(query.update_in(reply))["w"].astype(float)
+        answer.arrived = problem.vector(query.up.views(query.update_in(reply)))
         (examined,) = self.model.examine(reply[np.newaxis])
         if examined.fault:
             return self.core.handle(ev.UpdateSpoiled(answer.silo, task.round, task.attempt, examined.fault))

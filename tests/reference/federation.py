@@ -87,6 +87,8 @@ class Federation:
         self.normal, (self.z_training, self.z_evaluation) = normal, multipliers(case.total)
         self.case, self.name, self.p = case, case.algorithm, case.parameters
         self.eta = self.p["serverLearningRate"]
+        self.dtypes = problem.dtypes(case.dtype, case.mixed)
+        self.planned = []  # the steps that each earlier update had planned
         self.master = self.stored(problem.start())
         self.models = [Model(self.master, problem.VARIANCE)]
         self.silos = {name: Silo(alpha=self.p.get("alpha", 0.0)) for name in problem.SILOS}
@@ -96,12 +98,15 @@ class Federation:
         for round_ in rounds:
             self.metrics.append((self.train(round_.updates), self.evaluate(round_.evaluations)))
 
-    def stored(self, values):
-        return np.asarray(values).astype(self.case.dtype).astype(float)
+    def stored(self, values, *, masters=False):
+        """Rounds each weight to its tensor's type. The server's ``masters`` have at least 32 bits."""
+        dtypes = {name: "f4" if masters and it != "float64" else it for name, it in self.dtypes.items()}
+        named = problem.tensors(values + np.zeros(problem.SIZE), self.case.mixed)
+        return problem.vector({name: it.astype(dtypes[name]) for name, it in named.items()})
 
     def wide(self, values):
-        """What a silo keeps, and the server's weights, have at least 32 bits."""
-        return values if self.case.dtype == "float64" else np.asarray(values).astype("f4").astype(float)
+        """What a silo keeps has the model's widest type, and at least 32 bits."""
+        return values if "float64" in self.dtypes.values() else np.asarray(values).astype("f4").astype(float)
 
     def decoded(self, codec, exact, arrived, priority=None):
         if codec == "None":
@@ -118,6 +123,9 @@ class Federation:
         return arrived
 
     # ---- in a silo
+
+    def steps_of(self, name):
+        return 1 if self.case.gradients else problem.STEPS[name]
 
     def descend(self, name, start, steps, correction=0.0, mu=0.0, anchor=0.0):
         """Returns the update as it is sent, and by how much it means the weights to change."""
@@ -138,7 +146,7 @@ class Federation:
         name, silo, model = answer.silo, self.silos[answer.silo], self.models[answer.version]
         x = self.decoded(self.case.model_codec, model.weights, answer.received)
         start = x if self.case.gradients else self.stored(x + silo.residual)
-        steps = 1 if self.case.gradients else answer.cut or problem.STEPS[name]
+        steps = answer.cut or self.steps_of(name)
         losses = problem.loss(name, x, silo.head), problem.loss(name, start, silo.head)
         mu = self.p["alpha"] if self.name == "FedDyn" else self.p.get("mu", 0.0)
         update, _ = self.descend(name, start, steps, model.control - silo.control, mu, start)
@@ -189,7 +197,7 @@ class Federation:
         for update, it in zip(updates, answers, strict=True):
             staleness = round_ - 1 - it.version
             if it.cut and self.name not in AS_IS:
-                update *= problem.STEPS[it.silo] / it.cut
+                update *= min(self.steps_of(it.silo) / it.cut, self.case.rescale_cap)
             if self.name != "FedAsync":
                 update /= np.sqrt(1 + staleness)
             elif staleness:
@@ -201,12 +209,15 @@ class Federation:
             updates = (len(answers) * updates + noise) / self.case.updates
         uniform = self.name in UNIFORM or self.case.uniform
         combine = self.combiner(updates, np.ones(len(answers), int) if uniform else examples)
-        self.master = self.wide(self.master + self.step(combine, updates, steps, losses))
+        planned = np.array([self.steps_of(it.silo) for it in answers])
+        self.master = self.stored(self.master + self.step(combine, updates, steps, planned, losses), masters=True)
+        self.planned.extend(planned)
         model = Model(self.stored(self.master), newest.variance)
         if self.case.buffers:
             got = [(it.silo, self.models[it.version]) for it in answers]
-            model.variance = combine(np.array([problem.next_variance(name, it.variance) for name, it in got]))
-            model.count = round(combine(np.array([Fraction(it.count + problem.STEPS[name]) for name, it in got])))
+            variances = np.array([problem.next_variance(name, it.variance) for name, it in got])
+            counts = np.array([Fraction(it.count + problem.STEPS[name]) for name, it in got])
+            model.variance, model.count = self.buffer(combine, variances), round(self.buffer(combine, counts))
         if self.name == "SCAFFOLD":
             model.control = self.wide(sum(silo.control for silo in self.silos.values()) / len(self.silos))
         self.models.append(model)
@@ -225,7 +236,19 @@ class Federation:
             weights = np.isin(np.arange(count), np.argsort(scores)[: self.p.get("kept", 1)]).astype(int)
         return lambda rows: weights @ rows / int(weights.sum())
 
-    def step(self, combine, updates, steps, losses):
+    def buffer(self, combine, rows):
+        """Krum does not score buffers. They stay within the range that the faulty silos cannot widen."""
+        ordered, faulty = np.sort(rows, axis=0), self.p.get("faulty", 0)
+        return np.minimum(np.maximum(combine(rows), ordered[faulty]), ordered[-1 - faulty])
+
+    def length(self, steps):
+        """Returns FedNova's ‖a‖₁: the sum of the weights that the gradients have in the local change."""
+        momentum, shrink = self.p.get("momentum", 0.0), self.p.get("mu", 0.0) * problem.RATE
+        if shrink:
+            return (1 - (1 - shrink) ** steps) / shrink
+        return steps / (1 - momentum) - momentum * (1 - momentum**steps) / (1 - momentum) ** 2
+
+    def step(self, combine, updates, steps, planned, losses):
         mean, p = combine(updates), self.p
         if self.name == "FedAvgM":
             self.first = p["momentum"] * self.first + mean
@@ -238,9 +261,13 @@ class Federation:
                 self.second = self.second - (1 - p["beta2"]) * square * np.sign(self.second - square)
             else:
                 self.second = p["beta2"] * self.second + (1 - p["beta2"]) * square
-            return self.eta * self.first / (np.sqrt(self.second) + p["tau"])
+            t = len(self.models)  # Kingma and Ba 2014, section 2
+            bias = np.sqrt(1 - p.get("beta2", 0) ** t) / (1 - p["beta1"] ** t) if p.get("biasCorrection") else 1.0
+            return self.eta * bias * self.first / (np.sqrt(self.second) + p["tau"])
         if self.name == "FedNova":
-            return self.eta * combine(steps) * combine(updates / steps[:, None])
+            expected = self.length(np.mean(self.planned) if self.planned else planned)
+            factors = np.minimum(1 / self.length(steps), p.get("cap", np.inf) / expected)
+            return self.eta * combine(self.length(steps)) * combine(updates * factors[:, None])
         if self.name == "q-FedAvg":
             q, gradients = p["q"], -updates / problem.RATE
             curvatures = q * losses ** (q - 1) * (gradients**2).sum(axis=1) + losses**q / problem.RATE

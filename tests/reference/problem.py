@@ -10,6 +10,7 @@ SILOS = "abcdef"
 EXAMPLES = dict(zip(SILOS, (20, 35, 50, 15, 90, 40), strict=True))
 HELD_OUT = dict(zip(SILOS, (30, 12, 14, 60, 25, 19), strict=True))
 STEPS = dict(zip(SILOS, (3, 5, 4, 3, 4, 5), strict=True))
+WITHOUT_Z = "d"  # in the torch twin, the silo that does not use one of the tensors
 RATE = 0.125
 SIZE = 1024  # one block of the codecs
 VARIANCE = np.array([1e8, 1.0, 1.0])  # at the start
@@ -17,7 +18,7 @@ EPSILON, DELTA, CLIP = 100.0, 1e-5, 11.0  # some updates are longer, and some sh
 
 
 @cache
-def _shape(silo):
+def shape_of(silo):
     draw = np.random.default_rng(ord(silo))
     return draw.uniform(0.5, 2.0, SIZE), draw.normal(0.3, 0.5, SIZE)
 
@@ -26,8 +27,23 @@ def start():
     return np.linspace(-1.0, 1.0, SIZE)
 
 
+def dtypes(dtype, mixed):
+    """Returns the type of each trained tensor, in the order in which they make up the weights."""
+    return {"w": dtype, "z": "float64" if dtype == "float32" else "float32", "b": dtype} if mixed else {"w": dtype}
+
+
+def tensors(weights, mixed):
+    """Returns views of the weights by name. A ``mixed`` model has a matrix and two vectors."""
+    return {"w": weights[:600].reshape(20, 30), "z": weights[600:900], "b": weights[900:]} if mixed else {"w": weights}
+
+
+def vector(named):
+    """Returns a copy of the weights among the tensors, in float64."""
+    return np.concatenate([np.ravel(named[name]).astype(float) for name in "wzb" if name in named])
+
+
 def gradient(silo, weights, head):
-    curvature, centre = _shape(silo)
+    curvature, centre = shape_of(silo)
     return curvature * (weights - centre + head / 10)
 
 

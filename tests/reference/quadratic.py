@@ -17,7 +17,9 @@ class Quadratic(umbel.Client):
     faulty = False  # the next training returns values beyond the job's limit
 
     def initial(self, ctx):
-        model = {"w": problem.start().astype(ctx.config["dtype"])}
+        mixed = ctx.config.get("mixed", False)
+        dtypes = problem.dtypes(ctx.config["dtype"], mixed)
+        model = {name: it.astype(dtypes[name]) for name, it in problem.tensors(problem.start(), mixed).items()}
         if ctx.config["buffers"]:
             model |= {"variance": umbel.buffer(problem.VARIANCE.astype("f4")), "count": umbel.buffer(np.int32(0))}
         return model | ({"head": np.zeros(())} if ctx.config["private"] else {})
@@ -26,7 +28,7 @@ class Quadratic(umbel.Client):
         return problem.EXAMPLES[ctx.silo]
 
     def training_loss(self, parameters, ctx):
-        return problem.loss(ctx.silo, parameters["w"].astype(float), parameters.get("head", 0.0))
+        return problem.loss(ctx.silo, problem.vector(parameters), parameters.get("head", 0.0))
 
     def check_dp_sgd(self, ctx):
         return "no DP-SGD"
@@ -34,18 +36,19 @@ class Quadratic(umbel.Client):
     def fit(self, parameters, ctx):
         if ctx._dp_sgd is not None:
             ctx._dp_sgd.noise_multiplier = 1.0
-        weights, head = parameters["w"].astype(float), parameters.get("head", 0.0)
+        weights, head, mixed = problem.vector(parameters), parameters.get("head", 0.0), "z" in parameters
         metrics = {"loss": problem.loss(ctx.silo, weights, head)}
         if ctx.config["gradients"]:
             ctx.progress(1, 1)
             weights = problem.gradient(ctx.silo, weights, head)
         else:
             terms = umbel.Proximal(parameters, ctx)
-            parameters["w"] = weights
+            parameters.update(views := problem.tensors(weights, mixed))
             for _ in ctx.steps(range(problem.STEPS[ctx.silo])):
-                weights -= problem.RATE * (problem.gradient(ctx.silo, weights, head) + terms.gradient("w", weights))
+                pull = problem.vector({name: terms.gradient(name, it) + 0 * it for name, it in views.items()})
+                weights -= problem.RATE * (problem.gradient(ctx.silo, weights, head) + pull)
                 self.steps_done += 1
-        result = {"w": weights + 5000 * self.faulty}
+        result = problem.tensors(weights + 5000 * self.faulty, mixed)
         if "variance" in parameters:
             result["variance"] = problem.next_variance(ctx.silo, parameters["variance"].astype(float))
             result["count"] = parameters["count"] + problem.STEPS[ctx.silo]
@@ -55,7 +58,7 @@ class Quadratic(umbel.Client):
         return umbel.Update(result, metrics, gradients=ctx.config["gradients"])
 
     def evaluate(self, parameters, ctx):
-        weights, head = parameters["w"].astype(float), parameters.get("head", 0.0)
+        weights, head = problem.vector(parameters), parameters.get("head", 0.0)
         variance = parameters.get("variance", problem.VARIANCE).astype(float)
         loss = problem.held_out_loss(ctx.silo, weights, head, variance, ctx.round)
         metrics = {"accuracy": problem.accuracy(loss)} if ctx.config["metric"] == "accuracy" else {"loss": loss}

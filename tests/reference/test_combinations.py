@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import shutil
 from dataclasses import replace
@@ -37,11 +38,17 @@ def no_waiting_for_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
 
-def assert_weights(found: np.ndarray, wanted: np.ndarray) -> None:
+def assert_weights(found: np.ndarray, wanted: np.ndarray, dtype: np.dtype) -> None:
     """A value next to a rounding boundary of a 16-bit type may fall to the other side. Most values may not."""
-    errors, tight = np.abs(found.astype(float) - wanted), 1e-8 if found.dtype == np.float64 else 2e-5
+    errors, tight = np.abs(found - wanted), 1e-8 if dtype == np.float64 else 2e-5
     assert np.quantile(errors, 0.9) <= tight
-    assert errors.max() <= tight + 8 * float(ml_dtypes.finfo(found.dtype).eps)
+    assert errors.max() <= tight + 8 * float(ml_dtypes.finfo(dtype).eps)
+
+
+def assert_model(found: dict[str, np.ndarray], wanted: np.ndarray) -> None:
+    """The error of one tensor reaches the others, so the least precise type sets the tolerance."""
+    coarsest = min((found[name].dtype for name in "wzb" if name in found), key=lambda it: it.itemsize)
+    assert_weights(problem.vector(found), wanted, coarsest)
 
 
 def check(case: Case, folder: Path) -> Deployment:
@@ -51,7 +58,7 @@ def check(case: Case, folder: Path) -> Deployment:
     wanted = Federation(case, played.rounds, played.noise and played.noise.normal)
     for version, model in enumerate(wanted.models):
         found = played.layout.views(played.model.query.model_in(played.broadcasts[version]))
-        assert_weights(found["w"], model.weights)
+        assert_model(found, model.weights)
         if case.buffers:
             np.testing.assert_allclose(found["variance"], model.variance, rtol=1e-6)
             assert found["count"] == model.count
@@ -65,11 +72,25 @@ def check(case: Case, folder: Path) -> Deployment:
     assert played.board.best.get("round") == wanted.best
     for name, silo in wanted.silos.items():
         final = load_file(folder / name / "model.safetensors")
-        assert_weights(final["w"], wanted.personal(name, wanted.models[-1].weights, wanted.models[-1])[0])
+        assert_model(final, wanted.personal(name, wanted.models[-1].weights, wanted.models[-1])[0])
         assert final.get("head", 0.0) == silo.head
         if case.private and case.keep:
             assert load_file(folder / name / "best-private.safetensors")["head"] == wanted.best_silos[name].head
+        check_best_personal(folder / name / "best-personal.safetensors", name, wanted, played)
     return played
+
+
+def check_best_personal(file: Path, name: str, wanted: Federation, played: Deployment) -> None:
+    """A silo is left the model that it evaluated in the best round, unless that is simply the global one."""
+    case, best = played.case, wanted.best
+    evaluated = best is not None and any(it.silo == name for it in played.rounds[best - 1].evaluations)
+    if not (best and (case.private or case.algorithm in ("Ditto", "APFL"))):
+        assert not file.exists()
+    elif evaluated:
+        then, found = copy.copy(wanted), load_file(file)
+        then.silos = wanted.best_silos
+        assert_model(found, then.personal(name, wanted.models[best].weights, wanted.models[best])[0])
+        assert found.get("head", 0.0) == then.silos[name].head
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
@@ -142,7 +163,7 @@ def test_real_processes_give_the_same_bits(case: Case, tmp_path: Path) -> None:
     sent = [[it["bytesUp"] for it in history_of(tmp_path / run)] for run in ("virtual", "real")]
     assert sent[0] == sent[1] or not case.masks
     for name in problem.SILOS:
-        for file in ("model.safetensors", *["best-private.safetensors"] * (case.private and case.keep)):
+        for file in ("model.safetensors", *(it.name for it in (tmp_path / name).glob("best-*"))):
             found, wanted = (load_file(it / file) for it in (tmp_path / "real/silos" / name / "state", tmp_path / name))
             assert all(found[tensor].tobytes() == array.tobytes() for tensor, array in wanted.items())
 
