@@ -77,7 +77,7 @@ def test_the_plain_framework_takes_the_model(heading: str, tmp_path: Path) -> No
 def test_a_plain_pipeline_takes_the_model(tmp_path: Path) -> None:
     client = (ROOT / "examples/frameworks/sklearn/client.py").read_text()
     (tmp_path / "client.py").write_text(client + PIPELINE)
-    loads(under("scikit-learn")[1], "model", tmp_path)
+    loads(under("scikit-learn")[0], "model", tmp_path)
 
 
 def test_every_block_is_tried() -> None:

@@ -229,6 +229,7 @@ class Caller(ABC):
             "state": silo_state.part(state, USER) if state else {},
             "_progress": progress,
             "_terms": terms or GradientTerms(),
+            "_local_parameters": self.job.local_parameters,
         }
         if self.job.noise is not None and not work.central:
             fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise, self.job.ranges)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -75,6 +75,7 @@ class Context:
     rounds: int = 0
     state: dict[str, Any] = field(default_factory=dict, repr=False)
     _dp_sgd: DpSgd | None = field(default=None, repr=False)
+    _local_parameters: Sequence[str] = field(default=(), repr=False)  # patterns of the names that stay in the silo
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "config", copied(self.config))

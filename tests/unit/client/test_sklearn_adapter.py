@@ -87,7 +87,7 @@ def test_fit_continues_from_the_received_weights():
     assert steps[1] < steps[0] / 2
 
 
-@pytest.mark.parametrize(("classes", "labels"), [((0, 1, 2), "0, 1"), ((1, 2), "0, 1")])
+@pytest.mark.parametrize(("classes", "labels"), [((0, 2, 3), "0, 1"), ((1, 2), "0, 1")])
 @pytest.mark.parametrize("model", [LogisticRegression(), SGDClassifier(), LinearSVC()])
 def test_fit_with_other_classes_than_the_jobs_is_refused(model, classes, labels):
     app = federate(model, classes=classes)

@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
-import warnings
+import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from sklearn.base import clone
 
 from umbel.sdk.adapters import sklearn_state as state
-from umbel.sdk.adapters.arguments import build
+from umbel.sdk.adapters.arguments import takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.sdk.adapters.examples import ExamplesOf, Loader
 from umbel.sdk.adapters.returned import split
+from umbel.sdk.adapters.scikit import missing_classes, scalers
+from umbel.sdk.adapters.scikit.estimators import Estimators
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
+from umbel.sdk.model_file import ModelFile, ModelFileError
+from umbel.sdk.reported_metrics import Remark
+
+ONE_CLASS = Remark(
+    "one class",
+    "`fit` got labels of a single class, from which it can learn nothing, so it kept the weights; "
+    "SGDClassifier learns from them by `partial_fit` with `classes`",
+)
 
 
 def federate(
@@ -32,7 +41,7 @@ def federate(
 ) -> Client:
     """Makes a client from the functions of a training script.
 
-    ``model`` is an unfitted estimator, a pipeline that ends with one, or a function that makes one of these.
+    ``model`` is an unfitted estimator, its class, a pipeline that ends with one, or a function that makes one.
     ``features``, ``classes`` (None for a regressor) and ``dtype`` describe the inputs, because the model's shape is
     fixed before any data is seen. A silo may lack a class. If a pipeline begins with texts or named columns,
     ``features`` is the number of columns that its first steps make of them. ``outputs`` is the number of columns of a
@@ -46,34 +55,49 @@ def federate(
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
     """
-    return SklearnClient(model, train, evaluate, examples, features, classes, outputs, dtype, steps)
+    return SklearnClient(Estimators(model, features, classes, outputs, dtype), train, evaluate, examples, steps)
+
+
+def load(
+    model: Any,
+    path: str | os.PathLike[str],
+    *,
+    features: int,
+    classes: Sequence[Any] | None,
+    outputs: int | None = None,
+    dtype: Any = np.float64,
+) -> Any:
+    """Returns a fitted estimator or pipeline with the weights of a job's ``model.safetensors``.
+
+    The other arguments are those that the job gave to `federate`. If its function needs the context, call it yourself:
+    ``classifier(umbel.Context(config={...}))``. Raises an UmbelError if the file does not fit the model.
+    """
+    if not hasattr(model, "get_params") and takes_context(model):
+        raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")
+    file, made = ModelFile(path), Estimators(model, features, classes, outputs, dtype).allocated(Context())
+    arrays = state.arrays(made)
+    shapes = {name: array.shape for name, array in (arrays | scalers.initial(made)).items()}
+    file.check(shapes, "give the model, features and classes that the job gave to `federate`")
+    for name in arrays:  # the files of older jobs have only one set of weights
+        if name not in file.arrays and name.rpartition(".")[2] not in (*state.RUNNING, "t_"):
+            raise ModelFileError(f"{path}: has no {name!r}; a private tensor is only in the silo's own file")
+    state.load(made, file.arrays)
+    scalers.load(made, file.arrays)
+    state.release(made)
+    return made
 
 
 class SklearnClient(Adapter):
     def __init__(
-        self,
-        model: Any,
-        train: Train,
-        evaluate: Evaluate,
-        examples: ExamplesOf,
-        features: int,
-        classes: Sequence[Any] | None,
-        outputs: int | None,
-        dtype: Any,
-        steps: Steps = None,
+        self, estimators: Estimators, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None
     ) -> None:
         super().__init__(train, evaluate, examples, steps)
-        self._source = model
-        self._features = features
-        self._dtype = dtype
-        self._classes = None if classes is None else np.asarray(classes)
-        if self._classes is not None and self._classes.ndim != 1:
-            raise TypeError(f"classes={classes!r}: list the labels, as in classes=[0, 1]")
-        self._targets = () if outputs in (None, 1) else (outputs,)
+        self._estimators = estimators
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        model = self._allocated(self._same_context(ctx))
-        return {name: self._initial_value(name, array) for name, array in state.arrays(model).items()}
+        model = self._estimators.allocated(self._same_context(ctx))
+        arrays = {name: self._initial_value(name, array) for name, array in state.arrays(model).items()}
+        return arrays | {name: Buffer(array) for name, array in scalers.initial(model).items()}
 
     def _initial_value(self, name: str, array: Any) -> Any:
         """Returns the initial value of one array. A linear model starts at zero. Layers keep the estimator's random
@@ -89,6 +113,9 @@ class SklearnClient(Adapter):
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         refuse_proximal(ctx)
         model = self._loaded(parameters, ctx)
+        last = state.parts(model)[-1][1]
+        scalers.prepare(model, parameters, ctx._local_parameters)
+        missing_classes.tolerate(last)
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
             returned = None
@@ -101,64 +128,37 @@ class SklearnClient(Adapter):
             trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
+        ctx._progress.remarks += tuple(scalers.remarks(model, ctx._local_parameters))
+        if missing_classes.had_one_class(last):
+            ctx._progress.remarks += (ONE_CLASS,)
         arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
+        arrays |= scalers.contributions(model, parameters)
         return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
         """Raises ReturnError if the model was fitted to other classes than the job's. Its weights would then belong to
         others too. ``error``: what scikit-learn raised."""
-        found = getattr(state.parts(model)[-1][1], "classes_", None)
-        if self._classes is None or not isinstance(found, np.ndarray):
+        last, classes = state.parts(model)[-1][1], self._estimators.classes
+        found = getattr(last, "classes_", None)
+        if classes is None or not isinstance(found, np.ndarray) or np.array_equal(found, np.unique(classes)):
             return
-        if not np.array_equal(found, np.unique(self._classes)):
-            raise ReturnError(
-                f"this silo's labels are {_listed(found)}, and the model's classes {_listed(self._classes)}; if some "
-                "are missing here, call `partial_fit` with `classes` instead of `fit`"
-            ) from error
+        if not set(found.tolist()) <= set(classes.tolist()):
+            remedy = "list the labels of all silos in `classes` of umbel.sklearn.federate"
+        elif hasattr(last, "partial_fit"):
+            remedy = "if some are missing here, call `partial_fit` with `classes` instead of `fit`"
+        else:
+            remedy = "a silo may lack classes if it fits the linear classifier that `train` gets, such as LinearSVC"
+        raise ReturnError(
+            f"this silo's labels are {_listed(found)}, and the model's classes {_listed(classes)}; {remedy}"
+        ) from error
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
-        return self._evaluate(self._loaded(parameters, ctx), batches, ctx)
-
-    def _allocated(self, ctx: Context) -> Any:
-        """Returns a new estimator whose arrays exist. scikit-learn creates them only when the estimator is fitted."""
-        model = clone(self._source) if hasattr(self._source, "get_params") else build(self._source, ctx)
-        *before, (_, last) = state.parts(model)
-        state.check_kind(last)
-        if not before and hasattr(last, "partial_fit") and not getattr(last, "early_stopping", False):
-            self._begin(model)
-        else:
-            self._fit_noise(model)
-        if hasattr(last, "get_params") and "warm_start" in last.get_params():
-            last.set_params(warm_start=True)  # `fit` then continues from the received weights
-        state.forget_training(last)
-        warnings.filterwarnings("ignore", "X has feature names, but")  # the inputs that created the arrays had none
-        return model
-
-    def _begin(self, model: Any) -> None:
-        if self._classes is None:
-            model.partial_fit(np.zeros((1, self._features), self._dtype), np.zeros((1, *self._targets)))
-        else:
-            inputs = np.zeros((len(self._classes), self._features), self._dtype)
-            model.partial_fit(inputs, self._classes, classes=self._classes)
-
-    def _fit_noise(self, model: Any) -> None:
-        """Fits the model to noise, with ten examples of every class. Only the shape of the result matters."""
-        kinds = 1 if self._classes is None else len(self._classes)
-        draw = np.random.default_rng(0)
-        noise = draw.normal(size=(10 * kinds, self._features)).astype(self._dtype)
-        positive = draw.uniform(1, 2, size=(10, *self._targets))  # some regressors take no others
-        targets = positive if self._classes is None else np.tile(self._classes, 10)
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
-            learning = state.unfitted_part(model)
-            try:
-                model.fit(noise, targets)
-            except Exception:  # the pipeline begins with texts or named columns instead of numbers
-                state.check_scalers(learning)
-                learning.fit(noise, targets)
+        model = self._loaded(parameters, ctx)
+        scalers.load(model, parameters)
+        return self._evaluate(model, batches, ctx)
 
     def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
-        model = self._allocated(ctx)
+        model = self._estimators.allocated(ctx)
         state.load(model, parameters)
         return model
 

@@ -23,6 +23,7 @@ SCALERS = {
     "RobustScaler": ("center_", "scale_"),
     "SimpleImputer": ("statistics_",),
 }
+SEEN = ("n_samples_seen_", "var_", "data_min_", "data_max_", "data_range_", "max_abs_")  # not needed to transform
 CODE = "use a linear model or a perceptron of scikit-learn, or write an umbel.Client"
 FITTED = "fit it on data that everybody may see and give it as sklearn.frozen.FrozenEstimator"
 
@@ -53,11 +54,12 @@ def arrays(model: Any) -> dict[str, Any]:
     Raises Unsupported if the estimator has no weights that could be averaged.
     """
     *scalers, (prefix, last) = parts(model)
-    found = {f"{before}{name}": array for before, step in scalers for name, array in _of_scaler(step)}
+    found = {f"{before}{name}": array for before, step in scalers for name, array in of_scaler(step)}
     return found | {f"{prefix}{name}": array for name, array in _of_model(last).items()}
 
 
-def _of_scaler(step: Any) -> Iterator[tuple[str, Any]]:
+def of_scaler(step: Any) -> Iterator[tuple[str, Any]]:
+    """Yields the arrays of a step in front of the last, by attribute. Raises Unsupported if they have no mean."""
     kind = type(step).__name__
     if kind in SCALERS:
         held = ((name, getattr(step, name, None)) for name in SCALERS[kind])
@@ -128,7 +130,7 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
     """Sets the arrays of a model that has them already, in the shapes that it needs."""
     *scalers, (prefix, last) = parts(model)
     for before, step in scalers:
-        _load_scaler(step, {name: parameters[f"{before}{name}"] for name, _ in _of_scaler(step)})
+        _load_scaler(step, {name: parameters[f"{before}{name}"] for name, _ in of_scaler(step)})
     for name, array in _of_model(last).items():
         # a job that an older version has started has only one set of weights
         value = parameters.get(f"{prefix}{name}", parameters.get(f"{prefix}{name.removeprefix('standard_')}"))
@@ -151,6 +153,15 @@ def _load_scaler(step: Any, values: Mapping[str, Any]) -> None:
     if any(np.any(value) for value in values.values()):
         step.fit = step.partial_fit = lambda *_, **__: step
         step.fit_transform = lambda inputs, *_, **__: step.transform(inputs)
+
+
+def release(model: Any) -> None:
+    """Makes a loaded model a plain one of scikit-learn, which can be pickled and fitted again. What its scalers know of
+    the inputs that created their arrays is removed."""
+    for _, step in parts(model)[:-1]:
+        if type(step).__name__ in SCALERS:
+            for name in ("fit", "partial_fit", "fit_transform", *SEEN):
+                vars(step).pop(name, None)
 
 
 def forget_training(estimator: Any) -> None:

@@ -1,0 +1,68 @@
+"""Makes estimators whose arrays exist before any data is seen."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+from sklearn.base import clone
+
+from umbel.sdk.adapters import sklearn_state as state
+from umbel.sdk.adapters.arguments import build
+from umbel.sdk.context import Context
+
+
+class Estimators:
+    """A factory of the job's estimator. The arguments are those of `umbel.sklearn.federate`."""
+
+    def __init__(
+        self, model: Any, features: int, classes: Sequence[Any] | None, outputs: int | None, dtype: Any
+    ) -> None:
+        self._source = model
+        self._features = features
+        self._dtype = dtype
+        self.classes = None if classes is None else np.asarray(classes)
+        if self.classes is not None and self.classes.ndim != 1:
+            raise TypeError(f"classes={classes!r}: list the labels, as in classes=[0, 1]")
+        self._targets = () if outputs in (None, 1) else (outputs,)
+
+    def allocated(self, ctx: Context) -> Any:
+        """Returns a new estimator whose arrays exist. scikit-learn creates them only when the estimator is fitted."""
+        is_estimator = hasattr(self._source, "get_params") and not isinstance(self._source, type)
+        model = clone(self._source) if is_estimator else build(self._source, ctx)
+        *before, (_, last) = state.parts(model)
+        state.check_kind(last)
+        if not before and hasattr(last, "partial_fit") and not getattr(last, "early_stopping", False):
+            self._begin(model)
+        else:
+            self._fit_noise(model)
+        if hasattr(last, "get_params") and "warm_start" in last.get_params():
+            last.set_params(warm_start=True)  # `fit` then continues from the received weights
+        state.forget_training(last)
+        warnings.filterwarnings("ignore", "X has feature names, but")  # the inputs that created the arrays had none
+        return model
+
+    def _begin(self, model: Any) -> None:
+        if self.classes is None:
+            model.partial_fit(np.zeros((1, self._features), self._dtype), np.zeros((1, *self._targets)))
+        else:
+            inputs = np.zeros((len(self.classes), self._features), self._dtype)
+            model.partial_fit(inputs, self.classes, classes=self.classes)
+
+    def _fit_noise(self, model: Any) -> None:
+        """Fits the model to noise, with ten examples of every class. Only the shape of the result matters."""
+        kinds = 1 if self.classes is None else len(self.classes)
+        draw = np.random.default_rng(0)
+        noise = draw.normal(size=(10 * kinds, self._features)).astype(self._dtype)
+        positive = draw.uniform(1, 2, size=(10, *self._targets))  # some regressors take no others
+        targets = positive if self.classes is None else np.tile(self.classes, 10)
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            learning = state.unfitted_part(model)
+            try:
+                model.fit(noise, targets)
+            except Exception:  # the pipeline begins with texts or named columns instead of numbers
+                state.check_scalers(learning)
+                learning.fit(noise, targets)

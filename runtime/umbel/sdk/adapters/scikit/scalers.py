@@ -1,0 +1,112 @@
+"""Gives the scalers of a pipeline the scale of the pooled data.
+
+While a silo trains, a scaler's `fit` only collects `statistics`. In the first round the scaler uses the silo's own.
+From the second on, it uses those that the silos have sent, which are the same everywhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from umbel.sdk.adapters import sklearn_state as state
+from umbel.sdk.adapters.scikit.statistics import Floats, Statistics, statistics_for
+from umbel.sdk.reported_metrics import Remark
+from umbel.tensors.layout import matches
+
+BUFFER = "pooled_statistics_"  # the name in the model, after that of the step
+COLLECTED = "_umbel_statistics"  # the attribute of a scaler that collects them
+
+
+def initial(model: Any) -> dict[str, Floats]:
+    """Returns the empty statistics of each scaler that can be pooled, by their names in the model."""
+    return {
+        prefix + BUFFER: np.zeros((1 + statistics.height, step.n_features_in_))
+        for prefix, step, statistics in _poolable(model)
+    }
+
+
+def load(model: Any, parameters: Mapping[str, Any]) -> None:
+    """Corrects the scalers of a model that was loaded for predictions.
+
+    From the second round on, their arrays are those with which the weights were trained. After the first, they are only
+    the means of the silos' own.
+    """
+    for prefix, step, statistics in _poolable(model):
+        if prefix + BUFFER in parameters and _rounds(parameters[prefix + BUFFER]) == 1:
+            _set_scale(step, statistics, parameters[prefix + BUFFER][1:])
+
+
+def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str]) -> None:
+    """Makes the scalers of a loaded model collect statistics. ``private``: patterns of names that stay in the silo.
+
+    A scale that has no statistics is left alone: it is private, or was given with the initial model.
+    """
+    for prefix, step, statistics in _poolable(model):
+        received, arrays = parameters.get(prefix + BUFFER), dict(state.of_scaler(step))
+        if received is None or any(matches(prefix + name, private) for name in arrays):
+            continue
+        if _rounds(received):
+            _set_scale(step, statistics, received[1:])
+        elif any(np.any(array) for array in arrays.values()):
+            continue
+        setattr(step, COLLECTED, statistics)
+        step.fit = step.partial_fit = partial(_collect, step, bool(_rounds(received)))
+        step.fit_transform = partial(_collect_and_transform, step)
+
+
+def contributions(model: Any, parameters: Mapping[str, Any]) -> dict[str, Floats]:
+    """Returns the statistics that a silo sends after its training, by their names in the model."""
+    found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
+    for position, (prefix, step, _) in enumerate(_poolable(model)):
+        statistics: Statistics | None = getattr(step, COLLECTED, None)
+        if statistics is not None and statistics.examples:
+            received = found[prefix + BUFFER]
+            rounds = _rounds(received)
+            # What a step has seen before the steps in front of it were agreed on is forgotten.
+            rows = statistics.contribution(received[1:], max(0, rounds - position))
+            found[prefix + BUFFER] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
+    return found
+
+
+def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
+    """Yields a notice for each step of a trained model whose arrays are only the mean of the silos' own."""
+    for prefix, step in state.parts(model)[:-1]:
+        shared = [name for name, _ in state.of_scaler(step) if not matches(prefix + name, private)]
+        if not shared or "fit" in vars(step) or getattr(step, "strategy", "") == "constant":
+            continue
+        remedy = "train the pipeline that `train` gets" if statistics_for(step) else state.FITTED
+        text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"
+        yield Remark(f"{prefix} mean", f"{text}; {remedy}")
+
+
+def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
+    """Yields the prefix of the names, the step, and new statistics for it."""
+    for prefix, step in state.parts(model)[:-1]:
+        if (statistics := statistics_for(step)) is not None:
+            yield prefix, step, statistics
+
+
+def _rounds(buffer: Floats) -> int:
+    return round(float(buffer[0, 0]))
+
+
+def _set_scale(step: Any, statistics: Statistics, rows: Floats) -> None:
+    arrays = statistics.arrays(step, rows)
+    for name, array in list(state.of_scaler(step)):
+        setattr(step, name, arrays[name].astype(array.dtype))
+
+
+def _collect(step: Any, agreed: bool, inputs: Any, y: Any = None, **options: Any) -> Any:
+    statistics: Statistics = getattr(step, COLLECTED)
+    statistics.observe(inputs, **options)
+    if not agreed:
+        _set_scale(step, statistics, statistics.contribution(np.zeros((statistics.height, step.n_features_in_)), 0))
+    return step
+
+
+def _collect_and_transform(step: Any, inputs: Any, y: Any = None, **options: Any) -> Any:
+    return step.fit(inputs, **options).transform(inputs)

@@ -1,0 +1,261 @@
+"""scikit-learn over silos that differ: scalers of the pooled data, missing classes, and loading the result."""
+
+from __future__ import annotations
+
+import pickle
+
+import numpy as np
+import pytest
+import yaml
+from safetensors.numpy import load_file, save_file
+from scipy.special import softmax
+from sklearn.base import clone
+from sklearn.impute import SimpleImputer
+from sklearn.linear_model import LogisticRegression, Ridge, RidgeClassifier, SGDClassifier
+from sklearn.neural_network import MLPClassifier
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler
+from sklearn.svm import LinearSVC
+
+import umbel
+import umbel.sklearn
+from umbel import Buffer, Context
+from umbel.errors import UmbelError
+from umbel.sdk.api import ReturnError
+
+pytestmark = pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
+
+DRAW = np.random.default_rng(0)
+
+
+def ward(age, size):
+    """The features: an age, one that is constant in each ward, one that is so everywhere, and one far from 0."""
+    x = np.c_[DRAW.normal(age, 4, size), np.full(size, -age), np.full(size, 0.1), DRAW.normal(1e4, 1, size)]
+    return x, (DRAW.random(size) < 0.2 + age / 150).astype(int)
+
+
+WARDS = [ward(10, 40), ward(45, 150), ward(80, 70)]
+X = np.concatenate([x for x, _ in WARDS])
+
+
+def federate(model, data, train=lambda model, data: model.fit(*data), **shape):
+    shape = {"features": 4, "classes": [0, 1]} | shape
+    return umbel.sklearn.federate(model, train, lambda m, d: {"score": m.score(*d)}, lambda: (data, data), **shape)
+
+
+def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options):
+    """Returns the model after so many rounds of FedAvg, and the notices."""
+    apps, notices = [federate(model, data, **options) for data in silos], set()
+    arrays = {name: it.array if isinstance(it, Buffer) else it for name, it in apps[0].initial(Context()).items()}
+    for number in range(1, rounds + 1):
+        present, updates = [place for place in range(len(apps)) if place not in absent(number)], []
+        for place in present:
+            ctx = Context(round=number, _local_parameters=private)
+            updates.append(apps[place].fit({name: it.copy() for name, it in arrays.items()}, ctx).parameters)
+            notices |= {remark.text for remark in ctx._progress.remarks}
+        sizes = [len(silos[place][1]) for place in present]
+        arrays = {name: np.asarray(np.average([it[name] for it in updates], 0, sizes)) for name in arrays}
+    return arrays, notices
+
+
+def loaded(model, arrays, tmp_path, **shape):
+    save_file({name: np.array(it, order="C") for name, it in arrays.items()}, tmp_path / "model.safetensors")
+    return umbel.sklearn.load(model, tmp_path / "model.safetensors", **{"features": 4, "classes": [0, 1]} | shape)
+
+
+@pytest.mark.parametrize(
+    ("scaler", "rounds"),
+    [
+        (StandardScaler(), 1),
+        (StandardScaler(), 3),
+        (StandardScaler(with_mean=False), 2),
+        (StandardScaler(with_std=False), 2),
+        (MinMaxScaler((-1, 3)), 4),
+        (MaxAbsScaler(), 4),
+    ],
+    ids=str,
+)
+def test_a_scaler_ends_with_the_scale_of_the_pooled_data(scaler, rounds, tmp_path):
+    model = make_pipeline(scaler, SGDClassifier(random_state=0))
+    arrays, notices = fedavg(model, WARDS, rounds)
+    found = loaded(model, arrays, tmp_path)[0].transform(X)
+    np.testing.assert_allclose(found, clone(scaler).fit_transform(X), rtol=1e-6, atol=1e-6)
+    assert not notices
+
+
+def test_a_small_spread_far_from_zero_is_not_lost():
+    silos = [(x + 1e10, y) for x, y in WARDS[1:2] * 2]
+    arrays, _ = fedavg(make_pipeline(StandardScaler(), SGDClassifier()), silos, 2)
+    assert arrays["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(silos[0][0]).scale_, rel=1e-4)
+
+
+@pytest.mark.parametrize(
+    "steps", [(SimpleImputer(), StandardScaler()), (StandardScaler(), SimpleImputer())], ids=["first", "second"]
+)
+def test_missing_values_are_imputed_and_scaled_as_in_the_pooled_data(steps, tmp_path):
+    shares = (0.6, 0.1, 0)
+    silos = [(np.where(DRAW.random(x.shape) < it, np.nan, x), y) for (x, y), it in zip(WARDS, shares, strict=True)]
+    model, inputs = make_pipeline(*steps, SGDClassifier()), np.concatenate([x for x, _ in silos])
+    found = loaded(model, fedavg(model, silos, 3)[0], tmp_path)[:-1].transform(inputs)
+    np.testing.assert_allclose(found, clone(model)[:-1].fit_transform(inputs), atol=1e-6)
+
+
+def test_a_scaler_that_is_fitted_batch_by_batch_sees_all_batches():
+    def by_batches(model, data):
+        for x, y in zip(*(np.array_split(it, 4) for it in data), strict=True):
+            model[-1].partial_fit(model[0].partial_fit(x).transform(x), y, classes=[0, 1])
+
+    arrays, _ = fedavg(make_pipeline(StandardScaler(), SGDClassifier()), WARDS, 2, train=by_batches)
+    assert arrays["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(X).scale_, rel=1e-6)
+
+
+@pytest.mark.parametrize("scaler", [StandardScaler(), MinMaxScaler()], ids=str)
+def test_a_silo_that_misses_the_first_round_still_counts(scaler):
+    model = make_pipeline(scaler, SGDClassifier(max_iter=2))
+    arrays, _ = fedavg(model, WARDS, 20, absent=lambda number: [2] if number == 1 else [])
+    assert arrays[f"{model.steps[0][0]}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=0.02)
+
+
+def test_a_private_scale_sends_no_statistics():
+    model = make_pipeline(StandardScaler(), SGDClassifier())
+    arrays, notices = fedavg(model, WARDS[:1], 2, private=["*.mean_", "*.scale_"])
+    assert not arrays["standardscaler.pooled_statistics_"].any()
+    assert arrays["standardscaler.mean_"] == pytest.approx(WARDS[0][0].mean(axis=0))
+    assert not notices
+
+
+def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
+    model = make_pipeline(StandardScaler(), SGDClassifier())
+    earlier = {name: it for name, it in fedavg(model, WARDS, 1)[0].items() if "pooled" not in name}
+    update = federate(model, WARDS[0]).fit(dict(earlier), Context(round=2)).parameters
+    assert update.keys() == earlier.keys()
+    assert (update["standardscaler.scale_"] == earlier["standardscaler.scale_"]).all()
+    assert (loaded(model, earlier, tmp_path)[0].scale_ == earlier["standardscaler.scale_"]).all()
+
+
+@pytest.mark.parametrize(
+    ("step", "train", "said"),
+    [
+        (RobustScaler(), lambda model, data: model.fit(*data), "FrozenEstimator"),
+        (SimpleImputer(strategy="median"), lambda model, data: model.fit(*data), "FrozenEstimator"),
+        (StandardScaler(), lambda model, data: clone(model).fit(*data), "the pipeline that `train` gets"),
+    ],
+)
+def test_a_scale_that_is_only_averaged_gets_a_notice(step, train, said):
+    (notice,) = fedavg(make_pipeline(step, SGDClassifier()), WARDS, 2, train=train)[1]
+    assert said in notice
+
+
+CLIENT = """
+import numpy as np, pathlib, umbel
+from sklearn.linear_model import LogisticRegression
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import StandardScaler
+
+def examples(ctx):
+    rows = np.load(pathlib.Path(__file__).with_name(f"{ctx.silo}.npy"))
+    return ((rows[:, 1:], rows[:, 0].astype(int)),) * 2
+
+app = umbel.sklearn.federate(
+    make_pipeline(StandardScaler(), LogisticRegression()), lambda model, data: model.fit(*data),
+    lambda model, data: {"loss": 1 - model.score(*data)}, examples, features=4, classes=[0, 1])
+"""
+
+
+@pytest.mark.parametrize("private", [[], ["*.mean_", "*.scale_"]], ids=["shared", "private"])
+def test_a_job_writes_the_pooled_scale_unless_it_is_private(private, tmp_path):
+    (tmp_path / "client.py").write_text(CLIENT)
+    for name, (x, y) in zip("abc", WARDS, strict=True):
+        np.save(tmp_path / name, np.c_[y, x])
+    silos = [{"name": name, "dataset": "d"} for name in "abc"]
+    spec = {"app": {"client": "client:app"}, "rounds": {"total": 2}, "model": {"localParameters": private}}
+    job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}}
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(job | {"spec": spec | {"silos": silos}}))
+    run = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "out", quiet=True, workers=1)
+    arrays = load_file(run.path / "model.safetensors")
+    if private:
+        assert not arrays["standardscaler.pooled_statistics_"].any()
+    else:
+        assert arrays["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(X).scale_, rel=1e-6)
+
+
+def labeled(classes, without=()):
+    x = DRAW.normal(size=(1500, 4))
+    y = (softmax(2 * x[:, :classes], axis=1).cumsum(axis=1) < DRAW.random((1500, 1))).sum(axis=1)
+    kept = ~np.isin(y, without)
+    return x[kept], np.array(list("abcd"))[y[kept]]
+
+
+@pytest.mark.parametrize("count", [3, 4])
+@pytest.mark.parametrize(
+    "model",
+    [LogisticRegression, LinearSVC(fit_intercept=False), RidgeClassifier(), SGDClassifier(alpha=0.01, random_state=0)],
+    ids=str,
+)
+def test_a_silo_may_lack_a_class(model, count, tmp_path):
+    silos, classes = [labeled(count), labeled(count, [0]), labeled(count, [2])], list("abcd")[:count]
+    arrays, notices = fedavg(model, silos, 5, classes=classes)
+    found, test = loaded(model, arrays, tmp_path, classes=classes), labeled(count)
+    pooled = clone(found).fit(*map(np.concatenate, zip(*silos, strict=True)))
+    assert found.score(*test) > pooled.score(*test) - 0.02
+    assert not notices
+
+
+def test_softmax_rows_are_those_of_the_smaller_model_and_the_missing_one_is_kept():
+    data, received = labeled(3, [1]), {"coef_": DRAW.normal(size=(3, 4)), "intercept_": DRAW.normal(size=3)}
+    app = federate(LogisticRegression(tol=1e-9), data, classes=list("abc"))
+    rows = app.fit({name: it.copy() for name, it in received.items()}, Context(round=1)).parameters["coef_"]
+    assert (rows[1] == received["coef_"][1]).all()
+    assert rows[2] - rows[0] == pytest.approx(LogisticRegression(tol=1e-9).fit(*data).coef_[0], abs=1e-4)
+    assert rows.sum(axis=0) == pytest.approx(received["coef_"].sum(axis=0))
+
+
+def test_a_silo_of_one_class_keeps_the_weights_and_says_so():
+    arrays, (notice,) = fedavg(LogisticRegression(), [labeled(2, [0])], 1, classes=list("ab"))
+    assert not arrays["coef_"].any()
+    assert "a single class" in notice
+
+
+def test_partial_fit_is_only_advised_where_it_exists():
+    with pytest.raises(ReturnError, match="call `partial_fit`"):
+        fedavg(SGDClassifier(average=True), [labeled(3, [0])], 1, classes=list("abc"))
+    with pytest.raises(ReturnError, match="list the labels of all silos"):
+        fedavg(LinearSVC(), [labeled(3)], 1, classes=list("ab"))
+
+
+@pytest.mark.parametrize(
+    ("model", "shape"),
+    [
+        (make_pipeline(StandardScaler(), MLPClassifier((5, 3), max_iter=5, random_state=0)), {}),
+        (make_pipeline(MinMaxScaler(), SGDClassifier(average=True, random_state=0)), {}),
+        (lambda: make_pipeline(StandardScaler(), Ridge()), {"classes": None}),
+    ],
+)
+def test_a_loaded_model_predicts_as_the_trained_one(model, shape, tmp_path):
+    predicted = []
+
+    def train(model, data):
+        model.fit(*data)
+        predicted.append(getattr(model, "predict_proba", getattr(model, "decision_function", model.predict))(X))
+
+    arrays, _ = fedavg(model, WARDS[1:2], 2, train=train, **shape)
+    saved = pickle.dumps(loaded(model, arrays, tmp_path, **shape))
+    assert b"umbel" not in saved
+    found = pickle.loads(saved)  # noqa: S301
+    outputs = getattr(found, "predict_proba", getattr(found, "decision_function", found.predict))(X)
+    np.testing.assert_allclose(outputs, predicted[-1], rtol=1e-6)
+
+
+def test_a_file_that_does_not_fit_is_refused(tmp_path):
+    arrays = {"coef_": np.ones((1, 4)), "intercept_": np.ones(1)}
+    for model, given, shape, said in (
+        (SGDClassifier(), arrays, {"features": 5}, r"'coef_' has shape \(1, 4\), but \(1, 5\)"),
+        (make_pipeline(StandardScaler(), SGDClassifier()), arrays, {}, "the model lacks"),
+        (SGDClassifier(), {"coef_": arrays["coef_"]}, {}, "has no 'intercept_'"),
+    ):
+        with pytest.raises(UmbelError, match=said):
+            loaded(model, given, tmp_path, **shape)
+    with pytest.raises(UmbelError, match="cannot be read"):
+        umbel.sklearn.load(SGDClassifier(), tmp_path / "other", features=4, classes=[0, 1])
+    with pytest.raises(TypeError, match="needs the context"):
+        loaded(lambda ctx: SGDClassifier(), arrays, tmp_path)
