@@ -13,6 +13,7 @@ from typing import Any
 from umbel.flower import node, project, support
 from umbel.flower.library import FlowerError, flwr
 from umbel.flower.messages import EVALUATE, GET_PARAMETERS, TRAIN, Arrays, Reply, Style, numbered
+from umbel.flower.own_aggregation import not_averaged
 from umbel.flower.plan import Plan, Schedule, plan_of
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update, buffer
 from umbel.sdk.arrays import as_array
@@ -72,6 +73,7 @@ class _Shared:
     weights: dict[str, int] = field(default_factory=dict)
     order: list[str] = field(default_factory=list)
     dropped_state: bool = False
+    left_out: dict[tuple[str, ...], dict[str, str]] = field(default_factory=dict)  # by phase and the metrics' names
 
     def __deepcopy__(self, memo: object) -> _Shared:
         return self
@@ -103,7 +105,10 @@ class FlowerClient(Client):
         node.keep_state(ctx, context)
         if self._shared.dropped_state:  # only a training can give a notice
             ctx._progress.remarks += (Remark("context.state", STATE_DROPPED),)
-        return Update(reply.arrays, reply.metrics)
+        metrics = self._averaged(TRAIN, reply, ctx)
+        for (kind, *_), notices in self._shared.left_out.items():
+            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", text) for name, text in notices.items())
+        return Update(reply.arrays, metrics)
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:
         context = self._context(ctx)
@@ -111,7 +116,14 @@ class FlowerClient(Client):
         before = node.serialized(context)
         reply = self._send(self._app, EVALUATE, self._in_order(parameters, ctx), ctx, context)
         self._shared.dropped_state |= node.serialized(context) != before
-        return Evaluation(reply.weight, reply.metrics)
+        return Evaluation(reply.weight, self._averaged(EVALUATE, reply, ctx))
+
+    def _averaged(self, kind: str, reply: Reply, ctx: Context) -> dict[str, float]:
+        """Returns the reply's metrics without those of which the app takes something else than a mean."""
+        (plan, _), known, key = self._planned(ctx), self._shared.left_out, (kind, *reply.metrics)
+        if key not in known:
+            known[key] = {} if plan is None else not_averaged(plan, kind, reply.metrics)
+        return {name: value for name, value in reply.metrics.items() if name not in known[key]}
 
     def trial(self, ctx: Context) -> Iterator[Reply]:
         """Yields the reply to a training of the initial model, then to an evaluation. Nothing of them is kept."""

@@ -12,19 +12,15 @@ from umbel.errors import described
 from umbel.flower import project, support
 from umbel.flower.client import federate, is_buffer
 from umbel.flower.library import FlowerError
-from umbel.flower.messages import Reply
+from umbel.flower.messages import EVALUATE, TRAIN, Reply
+from umbel.flower.own_aggregation import FUNCTIONS, not_averaged
 from umbel.flower.plan import Plan, plan_of
 from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
 from umbel.manifest.fields.scalars import METRIC
 from umbel.sdk.context import Context, Dataset
 
 TIMEOUT_SECONDS = 3600  # Flower's default where it has one
-AGGREGATING_METRICS = (
-    "train_metrics_aggr_fn",
-    "evaluate_metrics_aggr_fn",
-    "fit_metrics_aggregation_fn",
-    "evaluate_metrics_aggregation_fn",
-)
+AGGREGATING_METRICS = (*FUNCTIONS[TRAIN], *FUNCTIONS[EVALUATE])
 
 
 class Conversion(NamedTuple):
@@ -103,6 +99,12 @@ def _add_metrics(made: Conversion, folder: Path, plan: Plan) -> None:
         made.differences.append(
             f"spec.metrics leaves out what seem to be counts, which are not summed: {', '.join(counts)}."
         )
+    averaged = set()
+    for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
+        left_out = not_averaged(plan, kind, reply.metrics)
+        made.differences.extend(f"The metric {text}." for name, text in left_out.items() if name in names)
+        averaged |= reply.metrics.keys() - left_out.keys()
+    names = [name for name in names if name in averaged]
     made.spec["metrics"] = kept = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
     if lost := [name for name in names if name not in kept]:
         made.differences.append(f"spec.metrics cannot take these names, or so many: {', '.join(lost)}.")
