@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from umbel.analytics.tables.columns import key
+from umbel.analytics.tables.columns import key, tidy
 from umbel.analytics.tables.errors import TableError, quoted
+from umbel.analytics.tables.notation import readings
 from umbel.analytics.tables.source import Block, names_in
 
 TOTAL = re.compile(r"(grand |sub)?totals?|totale|totaal|sum|summe|gesamt(summe|ergebnis)?|mean|average|mittelwert")
+SURNAMES = ("sum", "summe")  # among these words
 FOOTER_ROWS = 10
-LAST_ROWS = 50  # with which a footer is compared
+LAST_ROWS = 50  # with which a footer is compared; as many first ones for a total at the top
+
+Numbered = tuple[int, Sequence[Any]]  # a row with its number
 
 
 class Body:
@@ -23,30 +27,48 @@ class Body:
         self._header = [key(name) for name in header]
         self._after_gap = False
         self._note: tuple[int, Any] | None = None
-        self._last: list[tuple[int, Sequence[Any]]] = []
+        self._first: list[Numbered] = []
+        self._last: list[Numbered] = []
         self.skipped = 0
+
+    @property
+    def wants_first_rows(self) -> bool:
+        return len(self._first) < LAST_ROWS
+
+    def see_first_rows(self, rows: Iterable[Numbered]) -> None:
+        """Takes the first rows of data. A reader that gives `block` only the last ones has to call this before."""
+        seen = self._first[-1][0] if self._first else 0
+        self._first = [*self._first, *(it for it in rows if it[0] > seen)][:LAST_ROWS]
 
     def block(self, first: int, rows: Sequence[Sequence[Any]]) -> Block:
         """Returns the data among ``rows``, the first of which has the number ``first``."""
         kept = [(number, row) for number, row in enumerate(rows, first) if self._is_data(number, row)]
         self.skipped += len(rows) - len(kept)
+        if self.wants_first_rows:
+            self.see_first_rows(kept[:LAST_ROWS])
         self._last = [*self._last, *kept[-LAST_ROWS:]][-LAST_ROWS:]
         cells = {name: [row[place] for _, row in kept] for name, place in self._places.items()}
         return Block([number for number, _ in kept], cells)
 
     def end(self) -> None:
-        """Refuses a footer with totals, which would count as more records."""
+        """Refuses totals in a footer or in the first row, which would count as more records."""
         for at in range(max(1, len(self._last) - FOOTER_ROWS), len(self._last)):
-            number, row = self._last[at]
-            place, label = next((place, cell) for place, cell in enumerate(row) if _filled(cell))
-            if self._sums_up(at, place):
-                text = f"row {number} starts with {quoted(label)}, and seems to sum up others; remove all such rows"
-                raise TableError("TableAmbiguous", text)
+            row, above = self._last[at][1], [row for _, row in self._last[:at]]
+            if self._sums_up(at, _start_of(row)) and not _is_surname(row, above):
+                raise _totals(*self._last[at])
+        if len(self._first) > 1 and self._begins_with_totals():
+            raise _totals(*self._first[0])
+
+    def _begins_with_totals(self) -> bool:
+        (number, row), place = self._first[0], _start_of(self._first[0][1])
+        others = [other for at, other in (*self._first, *self._last) if at != number]
+        label, *labels = _labels([row, *others], place)
+        is_total = bool(TOTAL.fullmatch(label)) and label not in labels and place not in self._places.values()
+        return is_total and not _is_surname(row, [other for _, other in self._first[1:]])
 
     def _sums_up(self, at: int, place: int) -> bool:
         """A subtotal repeats the label above it, as in `North Total`. A word like `total` that recurs is a category."""
-        cells = [row[place] if place < len(row) else "" for _, row in self._last]
-        labels = [name.strip(" :").casefold() for name in names_in(cells)]
+        labels = _labels([row for _, row in self._last], place)
         label, above = labels[at], labels[at - 1]
         for rest in {label.removeprefix(f"{above} "), label.removesuffix(f" {above}")} - {label}:
             if TOTAL.fullmatch(rest) or rest == "ergebnis":
@@ -80,6 +102,38 @@ class Body:
             return False
         is_prose = " " in row[0].strip() and any(letter.isalpha() for letter in row[0])
         return is_prose and (self._after_gap or len(row) == 1 or ": " in row[0] or len(row[0].split()) > 3)
+
+
+def _totals(number: int, row: Sequence[Any]) -> TableError:
+    text = f"row {number} starts with {quoted(row[_start_of(row)])}, and seems to sum up others; remove all such rows"
+    return TableError("TableAmbiguous", text)
+
+
+def _start_of(row: Sequence[Any]) -> int:
+    return next(place for place, cell in enumerate(row) if _filled(cell))
+
+
+def _labels(rows: Iterable[Sequence[Any]], place: int) -> list[str]:
+    return [name.strip(" :").casefold() for name in names_in([row[place] if place < len(row) else "" for row in rows])]
+
+
+def _is_surname(row: Sequence[Any], others: Sequence[Sequence[Any]]) -> bool:
+    """Whether a row that starts with `Sum` is a record: it is as complete as the others, and each of its numbers is
+    less than the sum of theirs. Columns with negative numbers show nothing."""
+    (label,) = _labels([row], _start_of(row))
+    if label not in SURNAMES or sum(map(_filled, row)) < min(sum(map(_filled, it)) for it in others):
+        return False
+    smaller = []
+    for place, cell in enumerate(row):
+        terms = [min(found) for it in others if place < len(it) and (found := _numbers_in(it[place]))]
+        if (own := _numbers_in(cell)) and terms and min(terms) >= 0 < max(terms):
+            smaller.append(max(own) < 0.9 * sum(terms))  # a spreadsheet exports rounded numbers
+    return bool(smaller) and all(smaller)
+
+
+def _numbers_in(cell: Any) -> list[float]:
+    """Returns what a cell is with either decimal mark."""
+    return [float(cell)] if isinstance(cell, int | float) else [*readings(tidy(str(cell))).values()]
 
 
 def _filled(cell: Any) -> bool:

@@ -20,7 +20,7 @@ def error_cells(path: Path, sheet: str) -> Iterator[tuple[int, int, str]]:
     if not zipfile.is_zipfile(path):
         return
     with zipfile.ZipFile(path) as archive:
-        if (part := _part_of(archive, sheet)) is None:
+        if (part := part_of(archive, sheet)) is None:
             return
         with archive.open(part) as file:
             if _has_signs(file):
@@ -28,7 +28,7 @@ def error_cells(path: Path, sheet: str) -> Iterator[tuple[int, int, str]]:
                 yield from _errors_in(file)
 
 
-def _part_of(archive: zipfile.ZipFile, sheet: str) -> str | None:
+def part_of(archive: zipfile.ZipFile, sheet: str) -> str | None:
     parts = {name.lower(): name for name in archive.namelist()}
     if BOOK not in parts or LINKS not in parts:
         return None
@@ -56,13 +56,13 @@ def _errors_in(file: IO[bytes]) -> Iterator[tuple[int, int, str]]:
             continue
         number, column = int(row.get("r", number + 1)), 0
         for cell in row:
-            column = _column_of(cell.get("r", "")) or column + 1
+            column = column_of(cell.get("r", "")) or column + 1
             kind, value = cell.get("t", "n"), cell.findtext("{*}v")
             if kind == "e" or (kind == "n" and not value and cell.find("{*}f") is not None):
                 yield number - 1, column - 1, value or NO_RESULT
         row.clear()
 
 
-def _column_of(reference: str) -> int:
+def column_of(reference: str) -> int:
     letters = reference.rstrip("0123456789").upper()
     return sum((ord(letter) - ord("A") + 1) * int(26**power) for power, letter in enumerate(reversed(letters)))

@@ -39,15 +39,17 @@ def readings(text: str) -> dict[str, float]:
 @dataclass(frozen=True)
 class Notation:
     """``mark``: None if nothing proves one. ``proof``: how it is known. ``points``: whether a point is a decimal mark
-    even without proof, as it is between commas."""
+    even without proof, as it is between commas. ``doubtful``: without proof, whether a number like `1.500` was seen."""
 
     mark: str | None
     proof: str = ""
     points: bool = False
+    doubtful: bool = False
 
     @classmethod
     def found_in(cls, blocks: Iterable[Block], names: Sequence[str], *, points: bool) -> Notation:
         """Reads up to the first number that only one mark explains."""
+        doubtful = False
         for block in blocks:
             if not any(isinstance(it, list) or is_text(plain(it)) for it in map(block.cells.get, names)):
                 break
@@ -55,7 +57,8 @@ class Notation:
                 for text in _with_marks(block.cells[name]):
                     if len(marks := readings(tidy(text))) == 1:
                         return cls(next(iter(marks)), f"as in {text.strip()!r} in the column {name!r}")
-        return cls(None, points=points)
+                    doubtful |= len({*marks.values()}) == 2
+        return cls(None, points=points, doubtful=doubtful)
 
     @property
     def facts(self) -> dict[str, str]:

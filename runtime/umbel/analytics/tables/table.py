@@ -17,6 +17,7 @@ import pyarrow as pa
 import xxhash
 from python_calamine import CalamineError
 
+from umbel.analytics.tables.archives import is_archive
 from umbel.analytics.tables.columns import Column, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
 from umbel.analytics.tables.notation import Notation
@@ -30,7 +31,7 @@ from umbel.analytics.tables.values import Converter
 from umbel.files import stamp, write_private
 from umbel.sdk.questions import QuestionContext
 
-SUFFIXES = (".csv", ".tsv", ".txt", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
+SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
 STARTS = {b"PAR1": "parquet", b"PK\x03\x04": "xlsx", b"\xd0\xcf\x11\xe0": "xlsx"}
 DAMAGED = (OSError, EOFError, zlib.error, zipfile.BadZipFile, ElementTree.ParseError, pa.ArrowException, CalamineError)
 DIGEST_FILE = "table-digest"
@@ -136,8 +137,10 @@ def file_at(path: Path) -> Path:
     """A data set is often mounted as a folder."""
     if not path.is_dir():
         return path
-    found = sorted(it.name for it in path.iterdir() if it.suffix.lower() in SUFFIXES and it.name[0] not in ".~")
-    found = [name for name in found if not name.lower().endswith(".txt")] or found
+    names = sorted(it.name for it in path.iterdir() if it.name[0] not in ".~")
+    # A .txt beside a table is a description, and a .zip beside it is what it was unpacked from.
+    groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in (SUFFIXES, ".txt", ".zip"))
+    found = next(filter(None, groups), [])
     if len(found) == 1:
         return path / found[0]
     if found:
@@ -150,13 +153,20 @@ def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> Sou
         kind = settings.format or STARTS.get(file.read(4))
     if kind == "parquet":
         return ParquetFile(path, wanted, settings)
-    return Workbook(path, wanted, settings) if kind == "xlsx" else TextFile(path, wanted, settings)
+    is_workbook = kind == "xlsx" and not is_archive(path)
+    return Workbook(path, wanted, settings) if is_workbook else TextFile(path, wanted, settings)
 
 
 def notation_of(source: Source, numeric: Sequence[str], settings: TableSettings) -> Notation:
     if settings.decimal:
         return Notation(settings.decimal, "as `decimal` says")
-    return Notation.found_in(source.blocks() if numeric else (), numeric, points=source.delimiter == ",")
+    found = Notation.found_in(source.blocks() if numeric else (), numeric, points=source.delimiter == ",")
+    if found.points and found.doubtful and isinstance(source, TextFile):
+        # A decimal comma in a column that the job does not use is no proof, but it forbids to assume a point.
+        others = [name for name in dict.fromkeys(source.header) if name]
+        if Notation.found_in(source.with_all_columns().blocks(), others, points=True).mark == ",":
+            return Notation(None)
+    return found
 
 
 @contextlib.contextmanager

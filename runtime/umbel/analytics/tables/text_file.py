@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import codecs
+import copy
 import csv
-import gzip
 import io
 import itertools
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import IO, Any, Self
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
+from umbel.analytics.tables.archives import bytes_of
 from umbel.analytics.tables.body import LAST_ROWS, Body
 from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.settings import TableSettings
@@ -81,6 +82,12 @@ class TextFile:
         self._rows_above = self._lines_above = 0
         self.header = names_in(names)
 
+    def with_all_columns(self) -> Self:
+        """Returns a reader of the same rows that also yields the columns that were not wanted."""
+        other = copy.copy(self)
+        other._places, other.facts = positions(self.header, ()), {}
+        return other
+
     def blocks(self) -> Iterator[Block]:
         body, number = Body(self.header, self._places, self._width), self._rows_above + 1
         with self._open() as file:
@@ -96,7 +103,9 @@ class TextFile:
                     yield Block(block.rows, {name: pa.array(it, pa.string()) for name, it in block.cells.items()})
                     number += len(rows)
                     continue
-                ends = [[*row.values()] for row in table.slice(max(0, len(table) - LAST_ROWS)).to_pylist()]
+                if body.wants_first_rows:
+                    body.see_first_rows(enumerate(_as_rows(table.slice(0, LAST_ROWS)), number))
+                ends = _as_rows(table.slice(max(0, len(table) - LAST_ROWS)))
                 body.block(number + len(table) - len(ends), ends)
                 cells = {name: table.column(place).combine_chunks() for name, place in self._places.items()}
                 yield Block(range(number, number + len(table)), cells)
@@ -148,7 +157,11 @@ class TextFile:
 
     def _open(self) -> IO[str]:
         encoding = "utf-8-sig" if codecs.lookup(self._encoding).name == "utf-8" else self._encoding
-        return io.TextIOWrapper(_bytes_of(self._path), encoding)
+        return io.TextIOWrapper(bytes_of(self._path), encoding)
+
+
+def _as_rows(table: pa.Table) -> list[tuple[str, ...]]:
+    return list(zip(*(column.to_pylist() for column in table.columns), strict=True))
 
 
 def _trimmed(column: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -192,15 +205,9 @@ def _has_row_names(lines: Sequence[str], delimiter: str) -> bool:
     return is_quoted and len(names) == len(rows) and (delimiter != "," or all(map(str.isdigit, names)))
 
 
-def _bytes_of(path: Path) -> IO[bytes]:
-    with path.open("rb") as file:
-        is_gzip = file.read(2) == b"\x1f\x8b"
-    return cast(IO[bytes], gzip.open(path)) if is_gzip else path.open("rb")
-
-
 def _encoding_of(path: Path) -> str:
     """Reads the whole file, since its only letter outside ASCII may be in the last row."""
-    with _bytes_of(path) as file:
+    with bytes_of(path) as file:
         chunk = file.read(1024)
         if marked := next((encoding for mark, encoding in MARKS if chunk.startswith(mark)), None):
             return marked

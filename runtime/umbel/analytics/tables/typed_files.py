@@ -15,6 +15,7 @@ from umbel.analytics.tables.error_cells import error_cells
 from umbel.analytics.tables.errors import TableError, quoted
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
+from umbel.analytics.tables.stray_cells import check_extent
 
 BLOCK_ROWS = 1 << 15
 
@@ -42,7 +43,8 @@ class Workbook:
 
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
         with path.open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
-            name = _sheet_of(book, wanted, settings)
+            name = _sheet_of(book, path, wanted, settings)
+            check_extent(path, name)
             sheet = book.get_sheet_by_name(name)
             self._rows: list[list[Any]] = sheet.to_python(skip_empty_area=False)
         if not self._rows:
@@ -81,11 +83,12 @@ def _given(settings: TableSettings, width: int) -> list[str] | None:
     return names_in(settings.names) if settings.names else None
 
 
-def _rows_of(book: CalamineWorkbook, sheet: str, count: int) -> list[list[Any]]:
+def _rows_of(book: CalamineWorkbook, path: Path, sheet: str, count: int) -> list[list[Any]]:
+    check_extent(path, sheet)
     return book.get_sheet_by_name(sheet).to_python(skip_empty_area=False, nrows=count)
 
 
-def _sheet_of(book: CalamineWorkbook, wanted: Sequence[str], settings: TableSettings) -> str:
+def _sheet_of(book: CalamineWorkbook, path: Path, wanted: Sequence[str], settings: TableSettings) -> str:
     sheets = [it for it in book.sheets_metadata if it.typ == SheetTypeEnum.WorkSheet]
     if settings.sheet is not None:
         if named := [it.name for it in sheets if key(it.name) == key(settings.sheet)]:
@@ -95,7 +98,7 @@ def _sheet_of(book: CalamineWorkbook, wanted: Sequence[str], settings: TableSett
     visible = [it.name for it in sheets if it.visible == SheetVisibleEnum.Visible]
     if len(visible) == 1:
         return visible[0]
-    heads = {name: rows for name in visible if (rows := _rows_of(book, name, HEADER_ROWS))}
+    heads = {name: rows for name in visible if (rows := _rows_of(book, path, name, HEADER_ROWS))}
     if not heads:
         raise TableError("TableUnreadable", "the workbook is empty")
     found = {name: find_header(rows, wanted)[0][0] for name, rows in heads.items()}

@@ -1,0 +1,129 @@
+"""Files as people send them: zipped, with a stray cell, with totals at the top, or with a comma in an unused column."""
+
+from __future__ import annotations
+
+import re
+import zipfile
+
+import numpy as np
+import openpyxl
+import pytest
+from openpyxl.styles import Font
+
+from umbel.analytics.tables import text_file
+from umbel.analytics.tables.errors import TableError
+from umbel.analytics.tables.table import Table
+
+
+def costs(path, **settings):
+    with Table.open(path, {"cost": {}}, settings) as table:
+        return np.concatenate([batch["cost"] for batch in table.batches()]).tolist()
+
+
+def refusal(path):
+    with pytest.raises(TableError) as caught:
+        costs(path)
+    return f"{caught.value.reason}: {caught.value.text}"
+
+
+def written(folder, text):
+    (folder / "table.csv").write_text(text)
+    return folder / "table.csv"
+
+
+@pytest.fixture(params=[1, text_file.CHUNK], ids=["row by row", "at once"])
+def _chunks(request, monkeypatch):
+    monkeypatch.setattr(text_file, "CHUNK", request.param)
+
+
+@pytest.mark.usefixtures("_chunks")
+def test_a_decimal_comma_in_an_unused_column_forbids_to_assume_a_point(tmp_path):
+    path = written(tmp_path, 'cost,weight\n900,60\n2.150,61\n3.200,"62,5"\n')
+    assert re.match(r"TableAmbiguous: .*'2.150' is 2.15 or 2150; set `decimal`", refusal(path))
+    assert costs(path, decimal=",") == [900, 2150, 3200]
+
+
+@pytest.mark.parametrize(
+    ("text", "wanted"),
+    [
+        ('cost,weight\n900,"60,5"\n2150,"61,5"\n', [900, 2150]),
+        ('cost,wards\n2.150,"1,2"\n0.5,"3,4"\n', [2.15, 0.5]),
+        ("cost,weight\n2.150,60.5\n", [2.15]),
+        ('cost,name\n2.150,"Lee, A."\n', [2.15]),
+    ],
+)
+def test_unused_columns_change_no_number(tmp_path, text, wanted):
+    assert costs(written(tmp_path, text)) == wanted
+
+
+RECORDS = "".join(f"name{number},{number % 7 + 1},{number}\n" for number in range(70))
+TOTAL = sum(number % 7 + 1 for number in range(70))
+
+
+@pytest.mark.usefixtures("_chunks")
+@pytest.mark.parametrize(
+    ("rows", "said"),
+    [
+        (f"Total,{TOTAL},1\n{RECORDS}", "row 2 starts with 'Total'"),
+        (f"\nSum,{TOTAL},1\n{RECORDS}", "row 3 starts with 'Sum'"),
+        (f"{RECORDS}Sum,{TOTAL},1\nlate,1,1\n", "row 72 starts with 'Sum'"),
+        (f"{RECORDS}Sum,4,\n", "row 72 starts with 'Sum'"),
+        ("a,-5,-1\nb,9,-1\nSum,4,-2\n", "row 4 starts with 'Sum'"),
+    ],
+)
+def test_totals_are_refused_at_either_end(tmp_path, rows, said):
+    assert said in refusal(written(tmp_path, f"name,cost,id\n{rows}"))
+
+
+@pytest.mark.usefixtures("_chunks")
+@pytest.mark.parametrize(
+    "rows",
+    [
+        f"{RECORDS}Sum,7,70\nTan,1,71\n",
+        f"{RECORDS}Sum,7,70\n",
+        f"Sum,7,70\n{RECORDS}",
+        f"average,4,1\npoor,1,1\naverage,2,1\n{RECORDS}",
+    ],
+)
+def test_a_surname_or_a_category_is_a_record(tmp_path, rows):
+    wanted = [float(row.split(",")[1]) for row in rows.splitlines()]
+    assert costs(written(tmp_path, f"name,cost,id\n{rows}")) == wanted
+
+
+def zipped(folder, members):
+    with zipfile.ZipFile(folder / "export.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, text in members.items():
+            archive.writestr(name, text.encode("cp1252"))
+    return folder / "export.zip"
+
+
+def test_a_zipped_table_is_read(tmp_path):
+    members = {"a/table.CSV": "cost;ort\n1,5;Köln\n", "__MACOSX/a/._table.CSV": "\0", "README.txt": "Costs"}
+    assert costs(zipped(tmp_path, members)) == costs(tmp_path) == [1.5]
+    written(tmp_path, "cost\n2\n")
+    assert costs(tmp_path) == [2]
+
+
+def test_an_archive_without_exactly_one_table_is_refused(tmp_path):
+    assert "several tables ('a.csv', 'b.csv')" in refusal(zipped(tmp_path, {"a.csv": "cost\n1", "b.csv": "cost\n2"}))
+    assert "has no CSV or TSV file" in refusal(zipped(tmp_path, {"a.xlsx": ""}))
+
+
+def test_an_archive_with_a_password_is_refused(tmp_path):
+    path = zipped(tmp_path, {"a.csv": "cost\n1\n"})
+    data = bytearray(path.read_bytes())
+    data[data.index(b"PK\x01\x02") + 8] |= 1  # the flag for encryption, which zipfile cannot write
+    path.write_bytes(data)
+    assert "has a password" in refusal(path)
+
+
+def test_a_stray_cell_is_named_and_one_that_is_only_formatted_does_no_harm(tmp_path):
+    book = openpyxl.Workbook()
+    book.active.append(["cost", *(f"other{number}" for number in range(39))])
+    book.active.append([3] * 40)
+    book.active["A1048576"].font = Font(bold=True)
+    book.save(tmp_path / "table.xlsx")
+    assert costs(tmp_path) == [3]
+    book.active["A1048576"] = " "
+    book.save(tmp_path / "table.xlsx")
+    assert "only 81 filled cells, but reaches row 1048576, column 40" in refusal(tmp_path)
