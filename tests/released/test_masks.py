@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
 import yaml
+from analyses import penguins
 from process import harness
 
-from .mixed import JOB, NAMESPACE, Federation
+from .mixed import JOB, NAMESPACE, Federation, read_status
 from .releases import taken_from
 
 pytestmark = pytest.mark.process
@@ -45,7 +47,12 @@ class Masked(Federation):
 
     def _start(self, name: str, *options: str | Path) -> None:
         terms = () if name == "server" else ("--privacy", self._clients / "job.yaml")
+        if (table := self._folder / f"{name}.csv").exists():
+            terms = (*terms, "--data", table)
         super()._start(name, *options, *terms, *["--allow-old-encoding"] * (name in self.allowing))
+
+    def status(self) -> dict:
+        return read_status(self._endpoints()["admin"], self._observer)
 
     def wait_for(self, silo: str, text: str) -> None:
         harness.wait_for(lambda: text in (self._folder / f"{silo}.log").read_text(), f"{silo} to say: {text}")
@@ -63,15 +70,20 @@ def processes() -> Iterator[harness.Processes]:
 
 
 def start(
-    processes: harness.Processes, folder: Path, runtimes: Mapping[str, Path | None], allowing: str, buffer: bool = False
+    processes: harness.Processes,
+    folder: Path,
+    runtimes: Mapping[str, Path | None],
+    allowing: str,
+    buffer: bool = False,
+    **program,
 ) -> Masked:
-    spec = {
+    training = {
         "app": {"client": "client:app", "config": {"buffer": buffer}},
-        "privacy": {"secureAggregation": "Everyone"},
         "rounds": {"total": 1},
         "evaluation": {"everyRounds": 0},
-        "silos": [{"name": it, "dataset": it} for it in SILOS],
     }
+    spec = {"privacy": {"secureAggregation": "Everyone"}, "silos": [{"name": it, "dataset": it} for it in SILOS]}
+    spec |= program or training
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "spec": spec}
     (folder / "job.yaml").write_text(yaml.safe_dump(job | {"metadata": {"name": JOB, "namespace": NAMESPACE}}))
     (folder / "client.py").write_text(CLIENT)
@@ -96,3 +108,18 @@ def test_an_old_client_is_refused_for_a_model_with_buffers(processes, old: Path,
 
 def test_a_new_client_refuses_an_old_server(processes, old: Path, tmp_path: Path) -> None:
     start(processes, tmp_path, {"server": old, "a": None}, "").wait_for("a", "--allow-old-encoding")
+
+
+def test_an_analysis_with_an_old_silo_and_a_step_that_fails(processes, old: Path, tmp_path: Path) -> None:
+    for name, (_, rows) in zip(SILOS, penguins().groupby("year"), strict=True):
+        rows.to_csv(tmp_path / f"{name}.csv", index=False)
+    steps = [{"glm": {"formula": "mass ~ 1", "family": family}} for family in ("Binomial", "Gaussian")]
+    program = {"app": {"client": "umbel.analytics:app", "program": "umbel.analytics:program"}}
+    program["analysis"] = {"columns": {"mass": {"from": "body_mass_g"}}, "steps": steps}
+    federation = start(processes, tmp_path, dict.fromkeys(("server", *SILOS)) | {"a": old}, "bc", **program)
+    federation.wait_for("a", "the job has ended: Complete")
+    assert federation.status()["message"].startswith("1 of 2 steps failed (step 1)")
+    failed, model = json.loads(next((tmp_path / "server").rglob("result.json")).read_text())["steps"]
+    assert "InvalidResponse" in failed["failed"]
+    assert model["unchecked"]
+    assert model["coefficients"][0]["estimate"] == pytest.approx(penguins().body_mass_g.mean())

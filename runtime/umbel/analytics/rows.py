@@ -16,21 +16,23 @@ from umbel.sdk.questions import QuestionContext, Refusal
 
 Floats = NDArray[np.float64]
 Batch = dict[str, Floats]
-Kind = TypeVar("Kind", Describe, Glm, Survival, Trees)
+Step = Describe | Glm | Survival | Trees
+Kind = TypeVar("Kind", bound=Step)
 
 ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 
-def step_of(ctx: QuestionContext, index: int, kind: type[Kind]) -> tuple[Analysis, Kind]:
-    """Raises Refusal unless the approved analysis has a step of this kind at this index."""
+def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
+    """Raises Refusal unless the approved analysis has a step of one of these kinds at this index."""
     if ctx.analysis is None:
         raise Refusal("NotApproved", "the job has no spec.analysis")
     if Analysis not in ctx.cache:
         ctx.cache[Analysis] = Analysis.model_validate(ctx.analysis)
     analysis: Analysis = ctx.cache[Analysis]
     step = analysis.steps[index].settings if type(index) is int and 0 <= index < len(analysis.steps) else None
-    if not isinstance(step, kind):
-        raise Refusal("NotApproved", f"the analysis has no step {kind.__name__.lower()} at this index")
+    if not isinstance(step, kinds):
+        names = " or ".join(kind.__name__.lower() for kind in kinds)
+        raise Refusal("NotApproved", f"the analysis has no step {names} at this index")
     return analysis, step
 
 
@@ -41,17 +43,29 @@ def checked(values: object, shape: tuple[int, ...]) -> Floats:
     return values.astype(np.float64)
 
 
-def selected(
-    ctx: QuestionContext, analysis: Analysis, step: Describe | Glm | Survival | Trees, names: Iterable[str]
-) -> Iterator[Batch]:
+def selected(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterable[str]) -> Iterator[Batch]:
     """Yields the columns ``names`` of the rows that pass the step's filter. A missing value passes no condition."""
-    names, conditions = list(names), parse_filter(step.where) if step.where else ()
-    for batch in table_of(ctx).batches(dict.fromkeys([*names, *(it.column for it in conditions)])):
-        if conditions:
-            kept = np.logical_and.reduce([_passes(analysis, it, batch[it.column]) for it in conditions])
+    names = list(names)
+    for batch in table_of(ctx).batches(dict.fromkeys([*names, *filtered_by(step)])):
+        if step.where:
+            kept = passing(analysis, step, batch)
             yield {name: batch[name][kept] for name in names}
         else:
             yield batch
+
+
+def _conditions(step: Step) -> Iterable[Condition]:
+    return parse_filter(step.where) if step.where else ()
+
+
+def filtered_by(step: Step) -> list[str]:
+    """Returns the columns of the step's filter."""
+    return [it.column for it in _conditions(step)]
+
+
+def passing(analysis: Analysis, step: Step, batch: Batch) -> NDArray[np.bool_]:
+    """Returns which rows pass the step's filter; one True for all if it has none."""
+    return np.asarray(np.logical_and.reduce([_passes(analysis, it, batch[it.column]) for it in _conditions(step)]))
 
 
 def _passes(analysis: Analysis, condition: Condition, values: Floats) -> NDArray[np.bool_]:

@@ -6,7 +6,10 @@ from typing import Any
 
 from umbel.analytics.basis import blur_rows
 from umbel.analytics.describe.questions import DescribeQuestions
-from umbel.analytics.describe.step import describe
+from umbel.analytics.describe.step import TABLES, describe
+from umbel.analytics.disclosure.checking import checking
+from umbel.analytics.disclosure.questions import DisclosureQuestions
+from umbel.analytics.disclosure.steps import check_together
 from umbel.analytics.models.glm import glm
 from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.models.survival import survival
@@ -17,7 +20,7 @@ from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Tr
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefused
 
 
-class Questions(DescribeQuestions, GlmQuestions, SurvivalQuestions, TreeQuestions):
+class Questions(DescribeQuestions, DisclosureQuestions, GlmQuestions, SurvivalQuestions, TreeQuestions):
     """All that a silo can be asked in an analysis."""
 
 
@@ -25,22 +28,35 @@ app = Questions()
 
 
 def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
-    """Runs the steps in order, and saves after each. A step may save further keys, which last until it ends."""
+    """Runs the steps in order, and saves after each. A step may save further keys, which last until it ends.
+
+    A step that fails has its message in ``failed``, and no numbers. The job fails only if all steps do.
+    """
     if ctx.analysis is None:
         raise ProgramError("spec.analysis is missing; umbel.analytics:program runs its steps")
     analysis = Analysis.model_validate(ctx.analysis)
     done: list[dict[str, Any]] = list(ctx.state.get("steps", ()))
+    errors: list[ProgramError] = []
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
+        tables = ctx.state.get(TABLES, {})
         try:
             result = _run(silos, ctx, analysis, index)
-        except SilosRefused:
-            raise
+            with checking(result):
+                check_together(silos, analysis, [*done, result], ctx.min_examples)
+            tables = ctx.state.get(TABLES, {})
         except ProgramError as error:
-            raise ProgramError(f"spec.analysis.steps[{index}].{step.kind}: {error}") from None
+            result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}
+            errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
         done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
-        ctx.save({"steps": done})
-    blur_rows(done, ctx.min_examples)
+        ctx.save({"steps": done, TABLES: tables})
+    failures = [it["failed"] for it in done if "failed" in it]
+    if len(failures) == len(done):
+        raise errors[0] if len(errors) == len(done) else ProgramError(failures[0])
+    if failures:
+        numbers = ", ".join(str(number) for number, it in enumerate(done, 1) if "failed" in it)
+        ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
+    blur_rows([it for it in done if "failed" not in it], ctx.min_examples)
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
     return {"silos": len(silos), "minExamples": ctx.min_examples, "labels": labels, "steps": done}
 

@@ -22,7 +22,7 @@ class OnDisk:
     """Asks through the server, and keeps the program's work in the server's folder."""
 
     def __init__(self, server: Parent, work: Path, results: Path) -> None:
-        self.journaling = True
+        self.journaling, self.warning = True, ""
         self._server, self._results = server, results
         with self._writing():
             results.mkdir(exist_ok=True)
@@ -83,7 +83,7 @@ def main() -> None:
         context = ProgramContext(keeper, state=keeper.state, **setup["context"])
         try:
             keeper.write(RESULT_FILE, result_of(program, AskedSilos(setup["silos"], keeper.ask), context).encode())
-            server.send({"is": "complete"})
+            server.send({"is": "complete", "text": keeper.warning})
         except ProgramError as error:
             if error.__cause__ is not None:
                 traceback.print_exception(error.__cause__)

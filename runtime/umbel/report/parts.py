@@ -7,8 +7,10 @@ from collections.abc import Iterable, Sequence
 
 from umbel.report.style import STYLE
 
+AGGREGATES_ONLY = "Released aggregates only: no number in this report belongs to a single silo."
 
-def page(title: str, header: str, sections: Iterable[str]) -> str:
+
+def page(title: str, header: str, sections: Iterable[str], footer: str = AGGREGATES_ONLY) -> str:
     """``header`` and ``sections`` are HTML."""
     return (
         f'<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
@@ -16,7 +18,7 @@ def page(title: str, header: str, sections: Iterable[str]) -> str:
         f'<meta name="color-scheme" content="light dark">\n<title>{html.escape(title)} · Umbel</title>\n'
         f"<style>\n{STYLE}</style>\n</head>\n<body>\n<main>\n{header}\n"
         + "\n".join(sections)
-        + "\n<footer>Released aggregates only: no number in this report belongs to a single silo.</footer>\n"
+        + f"\n<footer>{html.escape(footer)}</footer>\n"
         "</main>\n</body>\n</html>\n"
     )
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from umbel import exit_codes, files
-from umbel.rounds.reasons import DEADLINE_EXCEEDED, TOO_FEW_EXAMPLES
+from umbel.rounds.reasons import DEADLINE_EXCEEDED, PROGRAM_COMPLETE, TOO_FEW_EXAMPLES
 from umbel.runner import port as ports
 from umbel.runner import processes
 from umbel.runner.forking.servers import ForkServers
@@ -153,10 +153,11 @@ class Supervisor:
         self._server_finished = isinstance(ended, Done)
         status = self._status
         last = processes.last_line(self._run.server_log).removeprefix("umbel: ")
+        told = f"{status.reason}: {status.message}".strip(": ") if status else ""
         if isinstance(ended, Done) and code == 0:
-            self._settle("Complete", status.reason if status else "")
+            warned = status is not None and status.reason == PROGRAM_COMPLETE
+            self._settle("Complete", told if warned else status.reason if status else "")
         elif isinstance(ended, Done):
-            told = f"{status.reason}: {status.message}".strip(": ") if status else ""
             self._settle("Failed", told or last)
         elif isinstance(ended, GaveUp) and ended.misconfigured:
             self._settle("Misconfigured", last or ended.reason)

@@ -135,6 +135,7 @@ class Keeper(Protocol):
     """What keeps a program's work."""
 
     journaling: bool
+    warning: str
 
     def save(self, state: Mapping[str, Any]) -> None: ...
 
@@ -175,6 +176,10 @@ class ProgramContext:
     def progress(self, text: str) -> None:
         """Tells in a few words what the program is doing, for the job's status."""
         self._keeper.progress(text)
+
+    def warn(self, text: str) -> None:
+        """Tells what the result lacks. Once the job is complete, its status has the last such text as its message."""
+        self._keeper.warning = str(text)
 
     @contextlib.contextmanager
     def without_journal(self) -> Iterator[None]:

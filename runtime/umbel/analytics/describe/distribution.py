@@ -75,6 +75,19 @@ class Distribution:
         value = _rounded(low + share * (high - low), low, high) if math.isfinite(high - low) else None
         return {"percent": percent, "value": value, "low": low, "high": high}
 
+    def mode(self) -> tuple[float, float] | None:
+        """Returns the bin of one step of the grid that has the most rows, if it has at least ``least``."""
+        counts = np.diff(self._below)
+        steps = [int(it) for it in np.flatnonzero(counts >= self._least) if self._is_step(int(it), int(it) + 1)]
+        if not steps:
+            return None
+        fullest = max(steps, key=lambda it: counts[it])
+        return float(self._edges[fullest]), float(self._edges[fullest + 1])
+
+    def between(self, low: float, high: float) -> int:
+        """Returns the number of rows between two edges that it has learnt."""
+        return int(np.diff(self._below[np.searchsorted(self._edges, [low, high])])[0])
+
     def _is_step(self, start: int, stop: int) -> bool:
         return math.isfinite(self._edges[start]) and self._edges[stop] == following(self._edges[start], self._digits)
 

@@ -1,4 +1,4 @@
-"""Suppresses the cross tables of one step together.
+"""Suppresses the cross tables of the same rows together.
 
 Tables that share only margins are safe if each is. Where they form a cycle, like a by b, a by c and b by c, two of
 them bound the cells of the third, so an integer program checks that each small count could still be another.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import numpy as np
 from scipy import sparse
@@ -23,9 +24,17 @@ MOST_NODES = 200  # of one search by branch and bound; not a time limit, which w
 
 
 class LinkedTables:
-    def __init__(self, least: int) -> None:
+    """The tables of one set of rows. ``earlier``: `saved` of the steps before, if they had the same rows."""
+
+    def __init__(self, least: int, earlier: Sequence[Any] = ()) -> None:
         self._least = least
-        self._tables: dict[Pair, tuple[Counts, Table]] = {}
+        self._tables: dict[Pair, tuple[Counts, Table]] = {
+            (rows, columns): (counts, cross_table(counts, least)) for rows, columns, counts in earlier
+        }
+
+    @property
+    def saved(self) -> list[Any]:
+        return [[*pair, counts] for pair, (counts, _) in self._tables.items()]
 
     def publish(self, pair: Pair, counts: Counts) -> Table:
         """A table that would give a small count away, together with the earlier ones, keeps only its totals."""

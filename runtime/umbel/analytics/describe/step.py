@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -11,6 +12,7 @@ import numpy as np
 
 from umbel.analytics.basis import basis
 from umbel.analytics.describe.distribution import Distribution
+from umbel.analytics.describe.few_values import telling_means
 from umbel.analytics.describe.linked_tables import LinkedTables
 from umbel.analytics.describe.questions import MAX_EDGES, Layout
 from umbel.analytics.rows import Floats
@@ -18,6 +20,7 @@ from umbel.analytics.suppression import Counts, hidden_in_line, masked, small
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import ProgramContext, Silos
 
+TABLES = "tables"  # in the program's state: the cross tables so far, by the rows that they count
 PERCENTS = (5, 25, 50, 75, 95)
 REFINEMENTS = 8  # at most; most tables need two or three
 ROUNDING = 4 * float(np.finfo(np.float64).eps)  # a deviation below this share of the mean is that of a constant
@@ -37,7 +40,7 @@ class _Numbers:
 def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Describe) -> dict[str, Any]:
     layout, least = Layout(analysis, step), ctx.min_examples
     found = silos.sum("describe_counts", step=index)
-    result = basis(found, ctx)
+    result = basis(silos, ctx, index, found)
     if step.by:
         sizes = masked(found["sizes"], hidden_in_line(found["sizes"], least))
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
@@ -45,16 +48,34 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     percents = sorted({*PERCENTS, *step.percentiles})
     numbers = _moments(silos, ctx, layout, index, found) if layout.numbers else {}
     _distributions(silos, layout, index, list(numbers.values()), percents)
-    tables = LinkedTables(least)
+    telling = [_hide_telling_means(it, least) for it in numbers.values()]
+    is_whole = not found["dropped"] and found["silos"] == len(silos)  # `by` has cost no row
+    population = json.dumps([step.where, None if is_whole else step.by])
+    earlier = ctx.state.get(TABLES, {})
+    tables = LinkedTables(least, earlier.get(population, ()))
     result["columns"] = [
         _column(ctx, layout, tables, name, found, numbers.get(name), percents) for name in analysis.described(step)
     ]
     result["crosstabs"] = [_crosstab(ctx, layout, tables, number, found) for number in range(len(step.crosstabs))]
+    ctx.state[TABLES] = earlier | {population: tables.saved}
     if step.correlations:
         centres = np.array([it.means[0] for it in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centres)
-        result["correlations"] = {"columns": layout.numbers, "values": _correlations(products, ctx.min_cohort)}
+        values = _correlations(products, ctx.min_cohort)
+        values[telling] = values[:, telling] = np.nan  # they would give the other columns of the few rows
+        result["correlations"] = {"columns": layout.numbers, "values": values}
     return result
+
+
+def _hide_telling_means(numbers: _Numbers, least: int) -> bool:
+    """Returns whether the mean of all rows is one of them."""
+    hidden = telling_means(numbers.distributions, numbers.means[0], numbers.deviations[0], least)
+    if hidden[numbers.shown].any():  # the other groups and all rows must not add up to the hidden ones
+        rows = np.array([it.rows for it in numbers.distributions[1:]])
+        unpublished = ~np.isin(np.arange(1, len(hidden)), numbers.shown)
+        hidden[1:] = hidden_in_line(rows, least, hidden[1:] | unpublished)
+        numbers.shown = [at for at in numbers.shown if not hidden[at]]
+    return bool(hidden[0])
 
 
 def _moments(

@@ -8,10 +8,12 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import basis
+from umbel.analytics.disclosure.checking import checking
+from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.glm_questions import Model
 from umbel.analytics.models.newton import INTERCEPT, Point, check_rank, coefficient_table, inverse, maximum
-from umbel.analytics.models.survey import parameters_of
+from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
 from umbel.manifest.fields.analysis import Analysis, Glm
@@ -21,7 +23,7 @@ from umbel.sdk.questions import ProgramContext, ProgramError, Silos
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model = Model(analysis, step)
     found = silos.sum("glm_survey", step=index)
-    result = basis(found, ctx)
+    result = basis(silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept))
     _check_response(model, found, ctx.min_examples)
     parameters = parameters_of(model.design, found, ctx.min_examples)
     shared = model.intercept and not step.adjust_for_silo  # the model has one intercept for all silos
@@ -45,6 +47,11 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     best = maximum(ask, first, names, quadratic=model.family == "Gaussian")
     freedom = result["rows"] - len(names) - result["silos"] * step.adjust_for_silo
     dispersion = best.deviance / freedom if model.family == "Gaussian" else 1.0
+    mean = float(found["response"] / found["weight"])
+    check = ModelCheck(silos, index, parameters, ctx.min_examples, (mean, max(abs(mean), dispersion**0.5) or 1))
+    with checking(result):
+        check.terms(weighted=bool(step.weights))
+        check.outcome(str(model.response))
     bread = uncentre @ inverse(best.information)
     covariance = dispersion * bread @ uncentre.T if best.scores is None else bread @ best.scores @ bread.T
     return result | {

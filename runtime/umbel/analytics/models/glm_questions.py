@@ -27,11 +27,11 @@ class Model:
         self.family = step.family or ("Binomial" if self.levels else "Gaussian")
         self.design = Design(analysis, formula, intercept=formula.intercept)
         self.offset = parse_factor(step.offset) if step.offset else None
+        further = [self.response.column, step.weights, self.offset.column if self.offset else None]
+        self.columns = [*self.design.columns, *filter(None, further)]
 
     def batches(self, ctx: QuestionContext) -> Iterator[tuple[Batch, int, int]]:
-        further = [self.response.column, self.step.weights, self.offset.column if self.offset else None]
-        names = [*self.design.columns, *filter(None, further)]
-        return complete(selected(ctx, self.analysis, self.step, names), self.step.weights)
+        return complete(selected(ctx, self.analysis, self.step, self.columns), self.step.weights)
 
     def outcomes(self, batch: Batch) -> tuple[Floats, Floats, Floats]:
         """Returns responses, weights and offsets."""
@@ -51,7 +51,7 @@ class Model:
                 raise Refusal("InvalidResponse", f"{self.response} must be 0 or 1 for the family Binomial; {remedy}")
 
 
-def _surveyed(ctx: QuestionContext, index: int, model: Model) -> dict[str, Any]:
+def surveyed(ctx: QuestionContext, index: int, model: Model) -> dict[str, Any]:
     if ("glm", index) not in ctx.cache:
         survey = Survey(model.design, ("weight", "response", "offset", "nonzero", "notOne"))
         for batch, rows, dropped in model.batches(ctx):
@@ -69,7 +69,7 @@ def _surveyed(ctx: QuestionContext, index: int, model: Model) -> dict[str, Any]:
 class GlmQuestions:
     @question
     def glm_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        return _surveyed(ctx, step, Model(*step_of(ctx, step, Glm)))
+        return surveyed(ctx, step, Model(*step_of(ctx, step, Glm)))
 
     @question
     def glm_derivatives(
@@ -77,7 +77,7 @@ class GlmQuestions:
     ) -> dict[str, Any]:
         """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others."""
         model = Model(*step_of(ctx, step, Glm))
-        own, width = _surveyed(ctx, step, model), len(model.design.parameters) + 1
+        own, width = surveyed(ctx, step, model), len(model.design.parameters) + 1
         coefficients, centres = checked(coefficients, (width,)), checked(centres, (width - 1,))
         adjusted = model.step.adjust_for_silo and own["silos"]
         if adjusted:

@@ -13,9 +13,14 @@ from numpy.typing import NDArray
 from umbel.analytics.models.design import Design
 from umbel.analytics.rows import Batch, Floats
 from umbel.analytics.suppression import small
-from umbel.sdk.questions import ProgramError, Refusal
+from umbel.sdk.questions import ProgramError
 
 ROWS_PER_PARAMETER = 3
+
+
+def rows_needed(design: Design, least: int, *, intercept: bool) -> int:
+    """Returns the fewest complete rows with which a silo takes part in a model."""
+    return max(least, ROWS_PER_PARAMETER * (len(design.parameters) + intercept))
 
 
 def complete(batches: Iterator[Batch], positive: str | None = None) -> Iterator[tuple[Batch, int, int]]:
@@ -58,13 +63,9 @@ class Survey:
             self.sums[name] = self.sums[name] + term
 
     def answer(self, least: int, *, intercept: bool, informative: bool = True) -> dict[str, Any]:
-        """Returns the sums, or zeros if the silo contributes no rows. Raises Refusal."""
-        if self.sums["rows"] < least or not informative:
+        """Returns the sums, or zeros if the silo sits the model out."""
+        if self.sums["rows"] < rows_needed(self._design, least, intercept=intercept) or not informative:
             return {"silos": 0} | {name: value * 0 for name, value in self.sums.items()}
-        parameters = len(self._design.parameters) + intercept
-        if self.sums["rows"] < ROWS_PER_PARAMETER * parameters:
-            need = f"{parameters} parameters need {ROWS_PER_PARAMETER * parameters} complete rows in a silo"
-            raise Refusal("TooManyParameters", f"{need}; use fewer terms, or leave this silo out")
         return {"silos": 1} | self.sums
 
 

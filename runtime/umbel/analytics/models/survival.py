@@ -10,9 +10,11 @@ import numpy as np
 from scipy.special import chdtrc
 
 from umbel.analytics.basis import basis
+from umbel.analytics.disclosure.checking import checking
+from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.newton import NORMAL_95, Point, check_rank, coefficient_table, inverse, maximum
-from umbel.analytics.models.survey import parameters_of
+from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, design_of
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, hidden_in_line, published, small
@@ -25,7 +27,7 @@ CROWDED = 0.1  # a share of the events in one interval
 
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     found = silos.sum("survival_rows", step=index)
-    result = basis(found, ctx)
+    result = basis(silos, ctx, index, found)
     interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
     levels = analysis.columns[step.by].categories if step.by else (None,)
     curves = [{"level": at} | it for at, it in zip(levels, _curves(counts, interval, ctx.min_examples), strict=True)]
@@ -133,11 +135,12 @@ def _cox(
 ) -> dict[str, Any]:
     """``totals``: the censored rows and the events of the curves, from which those of the model may differ by a few."""
     found = silos.sum("cox_survey", step=index)
-    result, events = basis(found, ctx), int(found["events"])
+    design, events = design_of(analysis, step), int(found["events"])
+    result = basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
     if events < ctx.min_examples:
         fault = f"the Cox model has fewer than {ctx.min_examples} events, which it would reveal"
         raise ProgramError(f"{fault}; use more rows, or leave out `formula`")
-    parameters = parameters_of(design_of(analysis, step), found, ctx.min_examples)
+    parameters = parameters_of(design, found, ctx.min_examples)
 
     def ask(coefficients: Floats) -> Point:
         full = np.zeros(len(parameters.active))
@@ -147,6 +150,8 @@ def _cox(
     first = ask(np.zeros(len(parameters.names)))
     check_rank(first, parameters.names, parameters.magnitudes, within_silos=True)
     best = maximum(ask, first, parameters.names)
+    with checking(result):
+        ModelCheck(silos, index, parameters, ctx.min_examples).terms()
     own = np.array([result["rows"] - events, events])
     telling = small(own, ctx.min_examples) | small(abs(totals - own), ctx.min_examples)
     return result | {

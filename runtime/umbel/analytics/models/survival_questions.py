@@ -26,7 +26,7 @@ def design_of(analysis: Analysis, step: Survival) -> Design:
     return Design(analysis, parse_formula(step.formula), intercept=True)
 
 
-def _batches(
+def batches_of(
     ctx: QuestionContext, analysis: Analysis, step: Survival, further: Sequence[str]
 ) -> Iterator[tuple[Batch, int, int]]:
     for batch, rows, dropped in complete(selected(ctx, analysis, step, [step.time, step.event, *further])):
@@ -38,12 +38,12 @@ def _batches(
         yield batch, rows, dropped
 
 
-def _cox_survey(ctx: QuestionContext, index: int) -> dict[str, Any]:
+def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
     analysis, step = step_of(ctx, index, Survival)
     if ("cox", index) not in ctx.cache:
         design = design_of(analysis, step)
         survey = Survey(design, ("events",))
-        for batch, rows, dropped in _batches(ctx, analysis, step, design.columns):
+        for batch, rows, dropped in batches_of(ctx, analysis, step, design.columns):
             survey.add(batch, rows, dropped, events=batch[step.event].sum())
         ctx.cache["cox", index] = survey.answer(ctx.min_examples, intercept=False)
     return dict(ctx.cache["cox", index])
@@ -54,7 +54,7 @@ class SurvivalQuestions:
     def survival_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         analysis, own = step_of(ctx, step, Survival)
         total, left_out, time = 0, 0, 0.0
-        for batch, rows, dropped in _batches(ctx, analysis, own, [own.by] if own.by else []):
+        for batch, rows, dropped in batches_of(ctx, analysis, own, [own.by] if own.by else []):
             total, left_out, time = total + rows, left_out + dropped, time + batch[own.time].sum()
         enough = total >= ctx.min_examples
         return {"silos": enough, "rows": total * enough, "dropped": left_out * enough, "time": time * enough}
@@ -67,7 +67,7 @@ class SurvivalQuestions:
             raise Refusal("OffGrid", "the interval is neither the step's nor a round number")
         groups = len(analysis.columns[own.by].categories) if own.by else 1
         counts = np.zeros((groups, 2, MAX_INTERVALS + 2), np.int64)
-        for batch, rows, _ in _batches(ctx, analysis, own, [own.by] if own.by else []):
+        for batch, rows, _ in batches_of(ctx, analysis, own, [own.by] if own.by else []):
             times = np.ceil(batch[own.time] / interval * (1 - 1e-12)).clip(0, MAX_INTERVALS + 1)  # 0.3 / 0.1 is 3
             cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times
             np.add.at(counts, tuple(it.astype(np.int64) for it in cells), 1)
@@ -75,18 +75,18 @@ class SurvivalQuestions:
 
     @question
     def cox_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        return _cox_survey(ctx, step)
+        return cox_surveyed(ctx, step)
 
     @question
     def cox_derivatives(self, ctx: QuestionContext, *, step: int, coefficients: Floats) -> dict[str, Any]:
         """The silo is one stratum, so its risk sets stay in it."""
         analysis, own = step_of(ctx, step, Survival)
-        design, survey = design_of(analysis, own), _cox_survey(ctx, step)
+        design, survey = design_of(analysis, own), cox_surveyed(ctx, step)
         width = len(design.parameters)
         coefficients = checked(coefficients, (width,))
         if not survey["events"]:
             return _constant(width, 0.0)
-        batches = _batches(ctx, analysis, own, design.columns)
+        batches = batches_of(ctx, analysis, own, design.columns)
         table = np.hstack(
             [np.vstack([it[own.time], it[own.event], design.matrix(it, rows)]) for it, rows, _ in batches]
         )

@@ -20,6 +20,7 @@ class Outcome:
     """What a program has left. ``text``: result.json. ``saved``: each state that it saved, if they were asked for."""
 
     text: str = ""
+    warning: str = ""
     files: dict[str, bytes] = field(default_factory=dict)
     questions: list[str] = field(default_factory=list)
     saved: list[dict[str, Any]] = field(default_factory=list)
@@ -35,6 +36,7 @@ class _InMemory:
     keep_saved: bool
     tell: Callable[[str], None]
     journaling: bool = True
+    warning: str = ""
 
     def save(self, state: Mapping[str, Any]) -> None:
         packed = packed_for("ctx.save", state)
@@ -82,8 +84,9 @@ def run_in_process(
         except SilosRefused as error:
             raise error from refusals[0]
 
+    keeper = _InMemory(outcome, keep_saved, progress)
     context = ProgramContext(
-        _InMemory(outcome, keep_saved, progress),
+        keeper,
         copy.deepcopy(first.config if config is None else config),
         first.seed,
         copy.deepcopy(first.analysis),
@@ -92,4 +95,5 @@ def run_in_process(
         dict(state or {}),
     )
     outcome.text = result_of(program, AskedSilos(len(silos), ask), context)
+    outcome.warning = keeper.warning
     return outcome

@@ -16,7 +16,7 @@ def text(result: Json) -> str:
     words, lines = Wording(result), []
     for number, step in enumerate(result["steps"], 1):
         lines += ["", words.heading(number, step), *textwrap.wrap(words.basis(step), WIDTH)]
-        for table in TABLES[step["step"]](words, step):
+        for table in () if "failed" in step else TABLES[step["step"]](words, step):
             lines += ["", table.title, *_aligned(table)]
             lines += [line for note in table.notes for line in textwrap.wrap(note, WIDTH)]
     return "\n".join("".join(it if it.isprintable() else " " for it in line) for line in lines[1:])

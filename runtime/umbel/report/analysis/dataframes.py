@@ -11,7 +11,7 @@ Records = list[dict[str, Any]]
 Part = tuple[str, list[str], Records]  # the end of a frame's name, its index, its rows
 
 COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "splits")
-BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast")
+BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast", "leftOut", "leftOutAtLeast")
 ALL, MISSING = "(all)", "(missing)"
 
 
@@ -24,7 +24,7 @@ def frames(result: Json) -> dict[str, Any]:
     for step in result["steps"]:
         kinds.append(kind := step["step"])
         name = kind + str(kinds.count(kind)) * (kinds.count(kind) > 1)
-        for suffix, index, records in PARTS[kind](step):
+        for suffix, index, records in () if "failed" in step else PARTS[kind](step):
             if records:
                 frame = pd.DataFrame(records)
                 counts = [it for it in frame if it in COUNTS and it not in index and suffix != ".correlations"]

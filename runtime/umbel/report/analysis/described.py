@@ -49,8 +49,8 @@ def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
     for at, level in enumerate(column.get("levels", ())):
         yield [f" {level}", *(count(it["counts"][at], size) for it, size in zip(summaries, sizes, strict=True))]
     if "levels" not in column:
-        found = [_statistics(it, column["all"]["std"]) for it in summaries]
-        for name in found[0]:
+        found = [_statistics(it, column["all"].get("std")) for it in summaries]
+        for name in found[0] or ["mean (SD)"]:
             absent = [ABSENT if it["count"] == 0 else HIDDEN for it in summaries]
             yield [f" {name}", *(it.get(name, instead) for it, instead in zip(found, absent, strict=True))]
     if column["all"]["missing"] != 0:

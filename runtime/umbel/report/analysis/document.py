@@ -31,12 +31,19 @@ svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: curr
 def page(name: str, result: Json) -> str:
     """``name``: of the job."""
     words = Wording(result)
-    lead = f"Computed from the sums of {result['silos']} silos. result.json has every number at full precision."
+    lead = f"{words.extent()} result.json has every number at full precision."
+    state = ("Incomplete", "open") if any("failed" in it for it in result["steps"]) else ("Complete", "good")
+    footer = (
+        f"Counts below {words.least} are suppressed. A group, a level or a filter can still cover the rows of a single "
+        "silo, so check that before you share this report."
+    )
     sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
-    return parts.page(name, STYLE + parts.header(name, "Complete", "good", lead), sections)
+    return parts.page(name, STYLE + parts.header(name, *state, lead), sections, footer)
 
 
 def _section(words: Wording, number: int, step: Json) -> str:
+    if "failed" in step:
+        return parts.section(words.heading(number, step), words.basis(step), [])
     tables, note = [_table(it) for it in TABLES[step["step"]](words, step)], ""
     if step["step"] == "describe":
         drawn = list(figures.histograms(words, step))

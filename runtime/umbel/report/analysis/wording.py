@@ -44,25 +44,46 @@ class Wording:
     def heading(self, number: int, step: Json) -> str:
         return f"{number}. {step['title'] or HEADINGS[step['step']]}"
 
+    def extent(self) -> str:
+        """Says how many silos and rows are behind the job's results."""
+        results = [it for step in self.result["steps"] for it in (step, step.get("cox")) if it and "failed" not in it]
+        silos = _range([it["silos"] for it in results])
+        rows = _range([it["rows"] for it in results if it["rows"] is not None])
+        failed = sum("failed" in it for it in self.result["steps"])
+        said = f"Computed from the sums of {silos} of the job's {self.result['silos']} silos, with {rows} rows."
+        return said + f" {failed} of {len(self.result['steps'])} steps failed." * bool(failed)
+
     def basis(self, step: Json) -> str:
-        """Says how many silos and rows are behind a result, and which rows are not."""
+        """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
+        if "failed" in step:
+            return f"This step failed. {step['failed']}"
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
         absent = self.result["silos"] - step["silos"]
         said = [f"{rows} rows{where}, from {step['silos']} of {self.result['silos']} silos."]
         if absent:
             adjusted = ", or the same outcome in all" if step.get("adjustForSilo") else ""
-            said.append(f"The other{'s' * (absent > 1)} had fewer than {self.least} usable rows{adjusted}.")
+            needed = step.get("rowsNeeded", self.least)
+            said.append(f"The other{'s' * (absent > 1)} had fewer than {needed} usable rows{adjusted}.")
+        if (left_out := step.get("leftOut", 0)) != 0:
+            bound = "at least" if "leftOutAtLeast" in step else "fewer than"
+            said.append(f"That leaves out {f'{bound} {self.least}' if left_out is None else f'{left_out:,}'} rows.")
         if (dropped := step.get("dropped", 0)) != 0:
             bound = "At least" if "droppedAtLeast" in step else "Fewer than"
             many = f"{bound} {self.least}" if dropped is None else f"{dropped:,}"
             cause = "missing values" + " or a weight of 0" * bool(step.get("weights"))
             said.append(f"{many} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}.")
+        if step.get("unchecked"):
+            said.append("Not checked for rows that it sets apart, because a silo runs Umbel 0.2.")
         return " ".join(said)
 
     def hidden(self, rows: Sequence[Sequence[str]]) -> Iterator[str]:
         if any(HIDDEN in row[1:] for row in rows):
             yield f"{HIDDEN} Suppressed: fewer than {self.least} rows, or a value that would give such a cell away."
+
+
+def _range(counts: Sequence[int]) -> str:
+    return " to ".join(f"{it:,}" for it in sorted({min(counts), max(counts)}))
 
 
 def count(value: int | None, total: int | None = None) -> str:

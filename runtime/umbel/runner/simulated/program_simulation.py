@@ -57,7 +57,7 @@ def simulate_program(run: RunDirectory, job: FederatedJob, *, quiet: bool) -> No
         for name, content in outcome.files.items():
             files.replace(run.path / name, content)
         files.replace(run.result, outcome.text.encode())
-        facts.outcome, facts.reason = "Complete", PROGRAM_COMPLETE
+        facts.outcome, facts.reason = "Complete", ": ".join(filter(None, (PROGRAM_COMPLETE, outcome.warning)))
     run.save()
     write_report(run)
 

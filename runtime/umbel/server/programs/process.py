@@ -83,7 +83,7 @@ class ProgramProcess:
             case "progress":
                 driver.engine.progress = said["text"]
             case "complete":
-                driver.end("Complete", reasons.PROGRAM_COMPLETE)
+                driver.end("Complete", reasons.PROGRAM_COMPLETE, said["text"])
             case "failed":
                 driver.end("Failed", said["reason"], said["text"])
             case "disk":

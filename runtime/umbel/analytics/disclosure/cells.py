@@ -1,0 +1,57 @@
+"""The sets of rows for which a step publishes a column's mean or counts. Both halves of the check of a job use this."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+import numpy as np
+
+from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.rows import Batch, Floats, Step
+from umbel.analytics.suppression import Mask
+from umbel.manifest.fields.analysis import Analysis, Glm, Survival, Trees
+
+
+@dataclass(frozen=True, slots=True)
+class Cells:
+    """How a step divides its rows: by the levels of the columns ``by``, of which there are ``shape``. A row is in no
+    cell if it lacks one of the columns ``needed``, or has 0 as its ``weight``."""
+
+    by: tuple[str, ...]
+    shape: tuple[int, ...]
+    needed: tuple[str, ...]
+    weight: str | None = None
+
+    @classmethod
+    def of(cls, analysis: Analysis, step: Step, column: str) -> Cells:
+        assert not isinstance(step, Trees), "trees publish no means"
+        if isinstance(step, Glm):
+            model = Model(analysis, step)
+            by = tuple(dict.fromkeys(model.design.columns)) if fits_cell_means(model) else ()
+            return cls(by, model.design.shape(by), tuple(model.columns), step.weights)
+        by = (step.by,) if step.by else ()
+        needed = (step.time, step.event) if isinstance(step, Survival) else (column,)
+        return cls(by, tuple(len(analysis.columns[it].categories) for it in by), (*needed, *by))
+
+    @property
+    def count(self) -> int:
+        return math.prod(self.shape)
+
+    def indicators(self, batch: Batch, selected: Mask) -> Floats:
+        """Returns a line of 0 and 1 for each cell. ``selected``: the rows that pass the step's filter."""
+        present = np.logical_and.reduce([~np.isnan(batch[name]) for name in self.needed])
+        if self.weight:
+            present &= batch[self.weight] != 0
+        cell = np.zeros(len(present))
+        for name, size in zip(self.by, self.shape, strict=True):
+            cell = cell * size + batch[name]
+        return np.asarray((cell == np.arange(self.count)[:, None]) & present & selected, np.float64)
+
+
+def fits_cell_means(model: Model) -> bool:
+    """Whether the model has a parameter for each combination of levels, so that it gives each one's mean."""
+    design, step = model.design, model.step
+    cells = math.prod(design.shape(list(dict.fromkeys(design.columns))))
+    plain = not (step.weights or step.offset or step.adjust_for_silo)
+    return plain and len(design.parameters) + model.intercept == cells

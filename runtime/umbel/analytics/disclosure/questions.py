@@ -1,0 +1,146 @@
+"""The silo's half of the checks for disclosure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.disclosure import span
+from umbel.analytics.disclosure.cells import Cells
+from umbel.analytics.disclosure.models import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
+from umbel.analytics.models import glm_questions, survival_questions
+from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.rows import Floats, checked, filtered_by, passing, selected, step_of
+from umbel.analytics.tables.table import table_of
+from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
+from umbel.sdk.questions import QuestionContext, Refusal, question
+
+
+class _ModelMatrix:
+    """A silo's rows in a model, with the columns 1, those of the design, and the response (0 in a Cox model).
+
+    ``stratum``: their number, if the model compares them only with each other.
+    """
+
+    def __init__(self, ctx: QuestionContext, index: int, view: str, centres: Floats) -> None:
+        if view not in VIEWS:
+            raise Refusal("InvalidPayload", f"the view is one of {', '.join(VIEWS)}")
+        self._ctx, self._view = ctx, view
+        self._analysis, step = step_of(ctx, index, Glm, Survival)
+        assert isinstance(step, Glm | Survival)
+        self._step = step
+        if isinstance(self._step, Glm):
+            model = Model(self._analysis, self._step)
+            self._design, self._survey = model.design, glm_questions.surveyed(ctx, index, model)
+            within = self._step.adjust_for_silo
+        else:
+            self._design = survival_questions.design_of(self._analysis, self._step)
+            self._survey, within = survival_questions.cox_surveyed(ctx, index), True
+        self.width = len(self._design.parameters) + 2
+        self.stratum = int(self._survey["rows"]) if within and view == FITTED else 0
+        self._centres = checked(centres, (self.width,))
+        if self.stratum:
+            self._centres[:-1] = 1, *(self._survey["total"] / self.stratum)
+
+    def __iter__(self) -> Iterator[Floats]:
+        for design, response, weights in self._batches() if self._survey["silos"] else ():
+            block = np.vstack([np.ones(len(response)), design, response]) - self._centres[:, None]
+            if self._view in (ABOVE, BELOW):
+                block = block[:, (block[-1] > 0) == (self._view == ABOVE)]
+            yield block * np.sqrt(weights) if self._view == WEIGHTED else block
+
+    def _batches(self) -> Iterator[tuple[Floats, Floats, Floats]]:
+        ctx, analysis, step, design = self._ctx, self._analysis, self._step, self._design
+        if isinstance(step, Glm):
+            model = Model(analysis, step)
+            for batch, rows, _ in model.batches(ctx):
+                yield design.matrix(batch, rows), *model.outcomes(batch)[:2]
+        else:
+            for batch, rows, _ in survival_questions.batches_of(ctx, analysis, step, design.columns):
+                yield design.matrix(batch, rows), np.zeros(rows), np.ones(rows)
+
+
+class _CellMatrix:
+    """All rows of a silo, with a column for each cell of some steps: 1 if the row counts for ``column`` there."""
+
+    stratum = 0
+
+    def __init__(self, ctx: QuestionContext, indices: Sequence[int], column: str) -> None:
+        steps = [step_of(ctx, it, Describe, Glm, Survival) for it in indices]
+        if not steps or column not in steps[0][0].columns:
+            raise Refusal("InvalidPayload", "expected steps and a column of the analysis")
+        self._ctx, self._analysis = ctx, steps[0][0]
+        self._steps = [(step, Cells.of(analysis, step, column)) for analysis, step in steps]
+        self.width = sum(cells.count for _, cells in self._steps)
+        rows = np.zeros(len(steps))
+        for parts in self._indicators():
+            rows += [it.sum() for it in parts]
+        self._takes_part = [
+            glm_questions.surveyed(ctx, index, Model(analysis, step))["silos"]
+            if isinstance(step, Glm)
+            else own >= ctx.min_examples
+            for index, (analysis, step), own in zip(indices, steps, rows, strict=True)
+        ]
+
+    def _indicators(self) -> Iterator[list[Floats]]:
+        names = (name for step, cells in self._steps for name in (*cells.needed, *filtered_by(step)))
+        for batch in table_of(self._ctx).batches(dict.fromkeys(names)):
+            yield [cells.indicators(batch, passing(self._analysis, step, batch)) for step, cells in self._steps]
+
+    def __iter__(self) -> Iterator[Floats]:
+        for parts in self._indicators():
+            yield np.vstack([it * takes_part for it, takes_part in zip(parts, self._takes_part, strict=True)])
+
+
+def _basis(values: object, width: int) -> Floats:
+    """Raises Refusal."""
+    lines = len(values) if isinstance(values, np.ndarray) and values.ndim else 0
+    return checked(values, (lines, width))
+
+
+def _leverages(
+    ctx: QuestionContext, matrix: _ModelMatrix | _CellMatrix, basis: Floats, measures: Sequence[Floats]
+) -> dict[str, Any]:
+    bases = [_basis(it, matrix.width) for it in (basis, *measures)]
+    # The hub lacks the file, so it cannot know the weights. They differ for each question, and not between runs.
+    seed = hashlib.sha256(b"".join([str(table_of(ctx).digest).encode(), *(it.tobytes() for it in bases)])).digest()
+    secret = np.random.default_rng(int.from_bytes(seed, "big"))
+    return span.leverages(matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum)
+
+
+class DisclosureQuestions:
+    """The questions that `span` needs, about a model or about the cells of several steps."""
+
+    @question
+    def model_products(
+        self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats
+    ) -> dict[str, Any]:
+        matrix = _ModelMatrix(ctx, step, view, centres)
+        return span.products(matrix, _basis(basis, matrix.width))
+
+    @question
+    def model_leverages(
+        self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats, measures: list[Floats]
+    ) -> dict[str, Any]:
+        return _leverages(ctx, _ModelMatrix(ctx, step, view, centres), basis, measures)
+
+    @question
+    def cell_products(self, ctx: QuestionContext, *, steps: list[int], column: str, basis: Floats) -> dict[str, Any]:
+        matrix = _CellMatrix(ctx, steps, column)
+        return span.products(matrix, _basis(basis, matrix.width))
+
+    @question
+    def cell_leverages(
+        self, ctx: QuestionContext, *, steps: list[int], column: str, basis: Floats, measures: list[Floats]
+    ) -> dict[str, Any]:
+        return _leverages(ctx, _CellMatrix(ctx, steps, column), basis, measures)
+
+    @question
+    def selected_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
+        """Counts the rows that pass a step's filter, also in a silo that sits the step out."""
+        analysis, own = step_of(ctx, step, Describe, Glm, Survival, Trees)
+        first = next(iter(analysis.columns))
+        return {"rows": sum(len(batch[first]) for batch in selected(ctx, analysis, own, [first]))}

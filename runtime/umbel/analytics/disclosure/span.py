@@ -1,0 +1,126 @@
+"""Finds small sets of rows that a result sets apart.
+
+A mean or a regression publishes sums of an outcome, each weighted by one column of a matrix: the indicator of a group,
+or a term of a model. A reader can combine these sums freely. So the result reveals a set of rows if the columns span
+a vector that is 0 in all other rows. That depends on the span alone, and not on how the columns are coded.
+
+The search uses leverages. If the span holds the indicator of k rows, each of them has a leverage of 1/k or more. So the
+silos set the rows with a high leverage aside, and sum the products of the others. A direction in which those products
+vanish describes only rows that were set aside.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.rows import Floats
+
+NEAR_ONE = 0.95  # a row with this leverage all but decides its own fitted value
+DEPENDENT = 1e-12  # an eigenvalue of a correlation matrix that is only rounding
+VANISHED = 1e-9  # likewise, of the products in an orthonormal basis
+HEAVIEST = 2.0  # of the secret weights
+
+# A basis has one combination of the matrix's columns in each line. Returns the sum of the silos' `leverages`.
+Ask = Callable[[Floats, Sequence[Floats]], Mapping[str, Any]]
+
+
+# ---- in a silo. A block is the transposed matrix of some rows.
+
+
+def products(blocks: Iterable[Floats], basis: Floats) -> dict[str, Any]:
+    """Sums the products of each pair of the basis's combinations, and the third and fourth powers of each."""
+    pairs, powers = np.zeros((len(basis), len(basis))), np.zeros((2, len(basis)))
+    for block in blocks:
+        values = basis @ block
+        squares = values * values
+        pairs += values @ values.T
+        powers += (squares * values).sum(axis=1), (squares * squares).sum(axis=1)
+    return {"products": pairs, "powers": powers}
+
+
+def leverages(
+    blocks: Iterable[Floats],
+    basis: Floats,
+    measures: Sequence[Floats],
+    least: int,
+    secret: np.random.Generator,
+    stratum: int = 0,
+) -> dict[str, Any]:
+    """Counts the rows whose leverage is high by any of the orthonormal bases ``measures``, and sums the products of the
+    others. ``stratum``: the number of the silo's rows, if it has an intercept of its own.
+
+    The products get secret weights, which keep the directions in which they vanish. Without those, the difference to
+    the products of all rows would show the server the rows that were set aside.
+    """
+    kept, sums, total, aside, lone = np.zeros((len(basis), len(basis))), np.zeros(len(basis)), 0.0, 0, 0
+    for block in blocks:
+        leverage = np.max([np.square(it @ block).sum(axis=0) for it in measures], axis=0) + (stratum and 1 / stratum)
+        high = leverage >= 1 / (least - 0.5)
+        aside, lone = aside + int(high.sum()), lone + int((leverage >= NEAR_ONE).sum())
+        values, weights = basis @ block, secret.uniform(1, HEAVIEST, len(high)) * ~high
+        kept += (values * weights) @ values.T
+        sums, total = sums + values @ weights, total + weights.sum()
+    if stratum and total:
+        kept -= np.outer(sums, sums) / total
+    return {"kept": kept, "aside": aside, "lone": lone}
+
+
+# ---- at the server
+
+
+@dataclass(frozen=True, slots=True)
+class Exposure:
+    """What a span sets apart. ``few``: a basis of directions that describe too few rows, or None. ``lone``: whether a
+    row has a leverage near 1."""
+
+    few: Floats | None
+    lone: bool
+
+
+def orthonormal(pairs: Floats) -> Floats:
+    """Returns an orthonormal basis of the span of columns with these sums of products."""
+    lengths = np.sqrt(np.diag(pairs))
+    scale = np.divide(1, lengths, out=np.zeros_like(lengths), where=lengths > 0)
+    values, vectors = np.linalg.eigh(pairs * np.outer(scale, scale))
+    real = values > DEPENDENT
+    return np.asarray((vectors[:, real] / np.sqrt(values[real])).T * scale)
+
+
+def exposure(ask: Ask, basis: Floats, least: int) -> Exposure:
+    """``basis``: orthonormal. Takes one question, unless some rows have a high leverage."""
+    if not len(basis):
+        return Exposure(None, False)
+    first = ask(basis, [basis])
+    few = _small_cell(ask, basis, first)
+    return Exposure(_few_unlike_the_rest(ask, basis, first, least) if few is None else few, bool(first["lone"]))
+
+
+def _vanishing(found: Mapping[str, Any], basis: Floats) -> Floats:
+    values, vectors = np.linalg.eigh(found["kept"])
+    return np.asarray(vectors[:, values < VANISHED].T @ basis)
+
+
+def _small_cell(ask: Ask, basis: Floats, found: Mapping[str, Any]) -> Floats | None:
+    """Narrows the span to the vanishing directions, until none is left or they stay the same. The indicator of a small
+    set survives each narrowing. What survives describes fewer than `least` rows for each of its directions."""
+    while found["aside"] and len(narrower := _vanishing(found, basis)):
+        if len(narrower) == len(basis):
+            return basis
+        basis, found = narrower, ask(narrower, [narrower])
+    return None
+
+
+def _few_unlike_the_rest(ask: Ask, basis: Floats, found: Mapping[str, Any], least: int) -> Floats | None:
+    """If a few rows differ from the rest by unequal amounts, the largest can hide the others. So this sets rows aside
+    again by their leverage among the rest, as long as they are few."""
+    measures, before = [basis], 0
+    while before < found["aside"] < least:
+        if len(vanishing := _vanishing(found, basis)):
+            return vanishing
+        measures.append(np.sqrt(HEAVIEST) * orthonormal(found["kept"]) @ basis)
+        before, found = found["aside"], ask(basis, measures)
+    return None

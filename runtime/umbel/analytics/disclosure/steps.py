@@ -1,0 +1,75 @@
+"""The server's check that a step reveals no small set of rows together with the earlier steps of its job.
+
+Two results that are safe by themselves can differ by a few rows, through their filters or through missing values. If
+both give a column's mean or counts, the difference gives those of the few rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+from scipy.linalg import block_diag
+
+from umbel.analytics.disclosure import span
+from umbel.analytics.disclosure.cells import Cells, fits_cell_means
+from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.rows import Floats
+from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
+from umbel.manifest.formula import parse_formula
+from umbel.sdk.questions import ProgramError, Silos
+
+Result = Mapping[str, Any]
+# A column whose means or counts are published, and None. Other models can be compared only with their like, so they
+# have their response and their terms.
+Subject = tuple[str, frozenset[Any] | None]
+
+
+def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], least: int) -> None:
+    """``results``: those of the steps so far, of which the last is checked. Raises ProgramError."""
+    published = [dict(_published(analysis, index, result)) for index, result in enumerate(results)]
+    for subject in published[-1] if least > 1 else ():
+        sets = {index: it[subject] for index, it in enumerate(published) if subject in it}
+        if len(sets) > 1 and _set_few_apart(silos, subject[0], sets, least):
+            named = " and ".join(f"steps[{index}]" for index in list(sets)[:-1])
+            fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
+            remedy = "give these steps the same rows by `where`, which also drops missing values, or leave one out"
+            raise ProgramError(f"{fault}; {remedy}")
+
+
+def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least: int) -> bool:
+    """``sets``: by the index of a step, what `_published` yields."""
+    place: dict[str, Any] = {"steps": list(sets), "column": column}
+
+    def ask(basis: Floats, measures: Sequence[Floats]) -> Mapping[str, Any]:
+        return silos.sum("cell_leverages", **place, basis=basis @ shown, measures=[it @ shown for it in measures])
+
+    shown = block_diag(*sets.values())
+    few = span.exposure(ask, span.orthonormal(silos.sum("cell_products", **place, basis=shown)["products"]), least).few
+    return few is not None
+
+
+def _published(analysis: Analysis, index: int, result: Result) -> Iterator[tuple[Subject, Floats]]:
+    """Yields what a result is about, with a line for each published set of rows that says which cells it has."""
+    step = analysis.steps[index].settings
+    if "failed" in result:
+        return
+    if isinstance(step, Glm):
+        model = Model(analysis, step)
+        terms = None if fits_cell_means(model) else frozenset(map(frozenset, parse_formula(step.formula).terms))
+        yield (model.response.column, terms), np.eye(Cells.of(analysis, step, "").count)
+    elif isinstance(step, Survival):
+        shown = [bool(it["points"] or it["events"]) for it in result["curves"]]
+        if any(shown):
+            yield (step.event, None), np.eye(len(shown))[shown]
+    elif isinstance(step, Describe):
+        for column in result["columns"]:
+            cells = Cells.of(analysis, step, column["name"]).count
+            summaries = [column["all"], *column.get("groups", ())]
+            if chosen := [at for at, it in enumerate(summaries) if it and _is_shown(it)]:
+                yield (column["name"], None), np.vstack([np.ones(cells), np.eye(cells)])[chosen]
+
+
+def _is_shown(summary: Result) -> bool:
+    return "mean" in summary or None not in summary.get("counts", [None])

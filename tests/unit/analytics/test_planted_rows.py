@@ -1,0 +1,179 @@
+"""A few rows are planted in a table, and a reader tries to get their outcome back from everything that a job publishes.
+
+The reader knows all columns but the outcome. Each published mean or linear model gives sums of the outcome with known
+weights, and the reader looks for a combination of them that has only the planted rows. With `minExamples` 1 it finds
+one.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+import pandas as pd
+import patsy
+import pytest
+from analyses import analyse
+
+from umbel.report.analysis import page, text
+from umbel.sdk.questions import ProgramError
+
+LEVELS = {"levels": ["p", "q"]}
+COLUMNS = {"y": {}, "x": {}, "u": {}, "v": {}, "a": LEVELS, "b": LEVELS}
+HARMLESS = {"describe": {"columns": ["y"]}}
+
+# How the rows where `few` is true differ from the others, and the steps that would reveal them.
+PLANTS = {
+    "two factors that nearly agree": ({"b": "where(few, 'q', a)"}, [{"glm": {"formula": "y ~ a + b + x"}}]),
+    "any code for a rare value": ({"u": "where(few, 1, 2) * scale"}, [{"glm": {"formula": "y ~ x + u"}}]),
+    "a sum of two columns": ({"u": "3 * x - v + few"}, [{"glm": {"formula": "y ~ x + u + v + a"}}]),
+    "a square": ({"u": "where(few, 0, where(x > 0, 1, -1))"}, [{"glm": {"formula": "y ~ u + I(u^2)"}}]),
+    "no intercept": ({"u": "1 - few"}, [{"glm": {"formula": "y ~ u - 1"}}]),
+    "a filter": ({"u": "x + 100 * few"}, [{"describe": {"columns": ["y"], "where": "u < 50"}}]),
+    "a missing group": ({"b": "where(few, None, b)"}, [{"describe": {"columns": ["y"], "by": "b"}}]),
+    "a model's missing level": ({"b": "where(few, None, b)"}, [{"glm": {"formula": "y ~ b"}}]),
+    "three steps": (
+        {"u": "where(few, 0, where(x > 0, 1, -1))"},
+        [{"describe": {"columns": ["y"], "where": "u > 0"}}, {"glm": {"formula": "y ~ 1", "where": "u < 0"}}],
+    ),
+    "one model twice": (
+        {"u": "100 * few"},
+        [{"glm": {"formula": "y ~ x"}}, {"glm": {"formula": "y ~ x", "where": "u < 50"}}],
+    ),
+}
+
+
+def table_of(seed: int, size: int = 0) -> tuple[pd.DataFrame, np.ndarray]:
+    """Returns ordinary rows, and which of them to change. Those all have the level p."""
+    random = np.random.default_rng(seed)
+    count = int(random.integers(150, 400))
+    rows = pd.DataFrame({name: random.normal(size=count).round(3) for name in "xuv"})
+    rows = rows.assign(
+        a=random.choice(["p", "q"], count), b=random.choice(["p", "q"], count), silo=np.arange(count) % 3
+    )
+    chosen = random.choice(np.flatnonzero(rows.a == "p"), size or (1, 10, random.integers(2, 10))[seed % 3], False)
+    return rows.assign(y=random.normal(5000, 900, count).round(2)), np.isin(np.arange(count), chosen)
+
+
+def planted(plant: str, seed: int, size: int = 0) -> tuple[pd.DataFrame, np.ndarray, list[dict]]:
+    (rows, few), (changes, steps) = table_of(seed, size), PLANTS[plant]
+    names = {name: rows[name].to_numpy() for name in rows} | {
+        "few": few,
+        "where": np.where,
+        "scale": 10.0 ** (seed - 1),
+    }
+    steps = [HARMLESS, *steps]
+    return rows.assign(**{name: eval(it, names) for name, it in changes.items()}), few, steps  # noqa: S307
+
+
+def published_sums(rows: pd.DataFrame, result: dict):
+    """Yields weights for the rows, and the sum of the outcome with these weights."""
+    for step in (it for it in result["steps"] if "failed" not in it):
+        own = rows.query(step["where"]) if step["where"] else rows
+        if step["step"] == "glm":
+            design = patsy.dmatrix(step["formula"].partition("~")[2].replace("^", "**"), own, return_type="dataframe")
+            fitted = design @ pd.Series(
+                {it["term"].replace("^", " ** "): it["estimate"] for it in step["coefficients"]}
+            )
+            yield from ((it.reindex(rows.index, fill_value=0), it @ fitted) for _, it in design.items())
+            continue
+        groups = [own[own[step["by"]] == it["level"]] for it in step.get("groups", ())]
+        (column,) = step["columns"]
+        for group, it in zip(
+            [pd.concat(groups or [own]), *groups], [column["all"], *column.get("groups", ())], strict=True
+        ):
+            if "mean" in it:
+                yield 1.0 * rows.index.isin(group.index), it["mean"] * len(group)
+
+
+def recovers(rows: pd.DataFrame, few: np.ndarray, result: dict) -> bool:
+    weights, sums = map(np.array, zip(*published_sums(rows, result), strict=True))
+    combination = np.linalg.lstsq(weights.T, 1.0 * few, rcond=None)[0]
+    return bool(combination @ sums == pytest.approx(rows.y[few].sum(), abs=1e-3))
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("plant", PLANTS)
+def test_planted_rows_do_not_come_back(plant: str, seed: int, tmp_path) -> None:
+    rows, few, steps = planted(plant, seed)
+    result = analyse(tmp_path, rows, COLUMNS, *steps)
+    assert not recovers(rows, few, result)
+    assert ["failed" in it for it in result["steps"]] == [*[False] * (len(steps) - 1), True]
+    assert "than 11" in result["steps"][-1]["failed"]
+    assert recovers(rows, few, analyse(tmp_path, rows, COLUMNS, *steps, min_examples=1))
+
+
+@pytest.mark.parametrize("plant", PLANTS)
+def test_enough_rows_are_published(plant: str, tmp_path) -> None:
+    rows, few, steps = planted(plant, 0, size=11)
+    assert recovers(rows, few, analyse(tmp_path, rows, COLUMNS, *steps))
+
+
+@pytest.mark.parametrize(
+    ("size", "change", "step", "message"),
+    [
+        (1, "u = u + 1000 * few", {"formula": "y ~ u"}, "a row has a leverage of 0.95"),
+        (1, "u = 1 + 1e5 * few", {"formula": "y ~ a", "weights": "u"}, "a row has a leverage of 0.95"),
+        (6, "u = 5 + few * 2 ** few.cumsum()", {"formula": "y ~ x + u"}, "set apart by u,"),
+        (2, "u = silo + few", {"formula": "y ~ x + u", "adjustForSilo": True}, "set apart by u,"),
+        (10, "y = 3 + few", {"formula": "y ~ x"}, "y is the same in all but fewer than 11"),
+        (3, "y = 70 + few * x", {"formula": "y ~ a"}, "y is the same in all but fewer than 11"),
+        (4, "y = 1 * (few | (a == 'q') & (x > 0))", {"formula": "y ~ a + v", "family": "Binomial"}, r"level of a\[T.q"),
+        (4, "y = 7 - (few | (a == 'q') & (x > 0))\nu = 2 + (a == 'q')", {"formula": "y ~ u"}, "at a level of u,"),
+    ],
+)
+def test_a_model_that_would_reveal_rows_is_refused(size: int, change: str, step: dict, message: str, tmp_path) -> None:
+    rows, few = table_of(0, size)
+    with pytest.raises(ProgramError, match=message):
+        analyse(tmp_path, rows.assign(few=few).eval(change, engine="python"), COLUMNS, {"glm": step})
+
+
+def test_a_cox_model_is_checked_too(tmp_path) -> None:
+    rows, few = table_of(1, 5)
+    rows = rows.assign(u=2 + few, v=1)
+    with pytest.raises(ProgramError, match="set apart by u,"):
+        analyse(tmp_path, rows, COLUMNS, {"survival": {"time": "y", "event": "v", "formula": "x + u"}})
+
+
+def test_curves_that_differ_by_a_few_rows(tmp_path) -> None:
+    rows, few = table_of(1, 2)
+    curve = {"time": "y", "event": "v"}
+    steps = {"survival": curve}, {"survival": curve | {"where": "u < 1"}}
+    _, second = analyse(tmp_path, rows.assign(u=1 * few, v=1 * (rows.v > 0)), COLUMNS, *steps)["steps"]
+    assert "differ from those of steps[0] by fewer than 11" in second["failed"]
+
+
+@pytest.mark.parametrize(
+    ("change", "shown"),
+    [
+        ("u = 2 - few", [False] * 3),
+        ("u = 40 + few * x", [False] * 3),
+        ("u = 0.25 + (few | (a == 'q') & (x > 0))", [True, False, False]),
+        ("u = 0.25 + (~few & (a == 'p') | (a == 'q') & (x > 0))", [True, False, False]),
+        ("u = 1 * (x > 0)", [True] * 3),
+    ],
+)
+def test_a_mean_that_is_a_small_count_is_suppressed(change: str, shown: list[bool], tmp_path) -> None:
+    rows, few = table_of(2, 3)
+    step = {"describe": {"columns": ["u", "y"], "by": "a", "correlations": True}}
+    result = analyse(tmp_path, rows.assign(few=few).eval(change, engine="python"), COLUMNS, step)
+    (described,) = result["steps"]
+    column = described["columns"][0]
+    assert ["mean" in it for it in (column["all"], *column["groups"])] == shown
+    assert (described["correlations"]["values"][0][1] is not None) == shown[0]
+    assert ("* Suppressed" in text(result)) == ("* Suppressed" in page("job", result)) == (not all(shown))
+
+
+def test_cross_tables_of_several_steps_are_suppressed_as_those_of_one(tmp_path) -> None:
+    """Each of the three tables is safe by itself, but two of them bound the cells of the third."""
+    kinds = {"ppq": 3, "pqq": 40, "qpp": 30, "qqr": 20, "rpp": 30, "rpq": 20, "rqr": 40}
+    rows = pd.DataFrame([[*it] for it, count in kinds.items() for _ in range(count)], columns=[*"abc"])
+    rows["silo"] = rows.index % 3
+    pairs = [{"rows": first, "columns": second} for first, second in ("ab", "ac", "bc")]
+
+    def tables(*steps: list[dict]) -> list[dict]:
+        described = [{"describe": {"columns": ["a"], "crosstabs": it}} for it in steps]
+        result = analyse(tmp_path, rows, {it: {"levels": [*"pqr"]} for it in "abc"}, *described)
+        return [table for step in result["steps"] for table in step["crosstabs"]]
+
+    together = tables(pairs)
+    assert tables(*([it] for it in pairs)) == together
+    assert [tables([it])[0] for it in pairs] != together
