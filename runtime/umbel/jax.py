@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from umbel.sdk.adapters.jax import federate
+from umbel.sdk.adapters.jax import federate, load
 
-__all__ = ["federate"]
+__all__ = ["federate", "load"]

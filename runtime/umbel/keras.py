@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from umbel.sdk.adapters.keras import federate
+from umbel.sdk.adapters.keras import federate, load
 
-__all__ = ["federate"]
+__all__ = ["federate", "load"]

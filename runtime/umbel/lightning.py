@@ -3,5 +3,6 @@
 from __future__ import annotations
 
 from umbel.sdk.adapters.lightning import federate
+from umbel.sdk.adapters.torch_loading import load
 
-__all__ = ["federate"]
+__all__ = ["federate", "load"]

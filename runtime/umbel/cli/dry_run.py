@@ -11,6 +11,7 @@ from umbel.manifest.notation import scalar
 from umbel.manifest.read import document
 from umbel.manifest.risks import risks
 from umbel.runner.planning.estimate import estimate, model_size
+from umbel.runner.planning.inferences import inferences
 from umbel.runner.planning.noise_plan import noise_plan
 
 DEFAULT = "default"
@@ -26,6 +27,8 @@ def render_plan(
     lines = [*annotate(resolved, given)]
     if not job.spec.app.program:  # only a program itself knows what it will ask
         lines += ["", *comment(estimate(job, model_size(job, path.resolve().parent), link))]
+    if not job.spec.app.program and (inferred := inferences(job, path.resolve().parent, data or {})):
+        lines += ["", *comment(inferred)]
     if noise := list(noise_plan(job, path.resolve().parent, data or {})):
         lines += ["", *comment(noise)]
     found = risks(job)

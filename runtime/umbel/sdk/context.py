@@ -17,6 +17,7 @@ from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.loaders import passes_of
 from umbel.sdk.seeding import sequence
 from umbel.sdk.steps import Progress
+from umbel.sdk.transforms import seed_transforms
 
 Batch = TypeVar("Batch")
 
@@ -113,13 +114,18 @@ class Context:
         Ends early if the round is about to close. The planned number of steps is ``steps`` or epochs × len(loader), and
         unknown for a loader without a length.
         """
-        return self._progress.steps(passes_of(unwrapped(loader), epochs, steps, self.round))
+        return self._progress.steps(passes_of(self._seeded(loader), epochs, steps, self.round))
 
     def epochs(
         self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None
     ) -> Iterator[Batches[Batch]]:
         """Like `steps`, but yields one loader for each epoch, for a function that trains over a loader once."""
-        return epochs_of(passes_of(unwrapped(loader), epochs, steps, self.round), self._progress)
+        return epochs_of(passes_of(self._seeded(loader), epochs, steps, self.round), self._progress)
+
+    def _seeded(self, loader: Any) -> Any:
+        """Returns the user's own loader, whose random transforms now follow the seed, the round and the silo."""
+        seed_transforms(own := unwrapped(loader), self.seed, self.round, self.silo, self._progress.seeded)
+        return own
 
     def progress(self, done: int, planned: int | None = None) -> None:
         """Reports the numbers of finished and planned steps. Batches that Umbel hands out later add to ``done``."""

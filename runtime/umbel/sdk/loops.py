@@ -12,7 +12,6 @@ import linecache
 import os
 import sys
 import threading
-from collections.abc import Iterator
 from enum import IntEnum
 from functools import lru_cache
 from types import CodeType, FrameType
@@ -22,6 +21,13 @@ PACKAGE = os.path.dirname(SDK) + os.sep
 COUNTING = {os.path.join(SDK, name) for name in ("steps.py", "batches.py", "context.py")}
 LIMITING = {"islice", "takewhile", "zip", "next", "cycle"}
 COUNTED, TRANSPARENT = {"steps", "epochs", "range", "trange"}, {"enumerate", "iter", "tqdm", "track"}
+# Context managers that let every exception through. The last two are how torch applies them as decorators.
+PASSING = {
+    *("no_grad", "enable_grad", "set_grad_enabled", "inference_mode", "autocast", "sdpa_kernel", "fork_rng", "device"),
+    *("detect_anomaly", "no_sync", "join", "profile", "record_function", "GradientTape", "default_device", "Mesh"),
+    *("tqdm", "trange", "Progress", "open", "catch_warnings", "errstate", "nullcontext", "start_run", "SummaryWriter"),
+    *("ctx_factory", "autocast_instance"),
+}
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 PARSING = threading.Lock()  # `ast.parse` of Python 3.11 is not thread-safe
 
@@ -71,9 +77,9 @@ def _loop(file: str, code: CodeType, line: int, read: frozenset[str]) -> Loop:
     if any(isinstance(loop, ast.While) for loop in loops):
         return Loop.OPEN
     leaves = any(_may_end_early(loop, function, line, read) for loop in loops if isinstance(loop, ast.For))
-    caught = any(_is_caught(node) for node in ast.walk(function) if isinstance(node, ast.Try) and _spans(node, line))
-    header_end = max([line, *(loop.body[0].lineno - 1 for loop in loops)])
-    return Loop.LIMITED if leaves or caught or LIMITING & set(_called(function, header_end)) else Loop.PLAIN
+    around = [node for node in ast.walk(function) if isinstance(node, ast.Try | ast.With) and _spans(node, line)]
+    caught = any(map(_is_caught, around))
+    return Loop.LIMITED if leaves or caught or _is_limited(function, line) else Loop.PLAIN
 
 
 def _spans(node: ast.stmt | ast.expr, line: int) -> bool:
@@ -96,7 +102,7 @@ def _maker(node: ast.expr, function: ast.AST) -> str:
         return _maker(values[-1], function) if values else ""
     if not isinstance(node, ast.Call) or not node.args:
         return ""
-    name = ast.unparse(node.func).rpartition(".")[2]
+    name = _last_name(node.func)
     return _maker(node.args[0], function) if name in TRANSPARENT else name
 
 
@@ -117,13 +123,67 @@ def _leaves(node: ast.AST, planned: bool, nested: bool = False) -> bool:
     return any(_leaves(child, planned, nested) for child in ast.iter_child_nodes(node))
 
 
-def _is_caught(node: ast.Try) -> bool:
-    """Whether the function goes on after an exception has ended the loop."""
-    return any(not isinstance(handler.body[-1], ast.Raise) for handler in node.handlers)
+def _is_caught(node: ast.Try | ast.With) -> bool:
+    """Whether the function may go on after an exception has ended the loop. Any context manager may suppress one."""
+    if isinstance(node, ast.With):
+        managers = [item.context_expr for item in node.items]
+        return any(_last_name(it.func if isinstance(it, ast.Call) else it) not in PASSING for it in managers)
+    leaves = any(_leaves(part, planned=False) for part in (*node.handlers, *node.finalbody))
+    return leaves or any(not isinstance(handler.body[-1], ast.Raise) for handler in node.handlers)
 
 
-def _called(function: ast.AST, last_line: int) -> Iterator[str]:
-    """Yields the names of the functions that may have wrapped the loader by this line."""
-    for node in ast.walk(function):
-        if isinstance(node, ast.Call) and node.lineno <= last_line and not ast.unparse(node).endswith(".parameters())"):
-            yield ast.unparse(node.func).rpartition(".")[2]
+def _is_limited(function: ast.AST, line: int) -> bool:
+    """Whether a function such as `islice` or `zip` may have been applied to what the code in this line reads.
+
+    That is what the line and the headers of its loops name, and whatever was assigned or added to such a name before.
+    A statement that has none of these names cannot shorten the loop.
+    """
+    parts = [part for part in _parts(function) if part.lineno <= line]
+    reading = [part for part in parts if _spans(part, line)]
+    if not reading:
+        return True
+    names = {name for part in reading for name in _names(_read_by(part))}
+    known = -1
+    while known < len(names):
+        known = len(names)
+        names.update(name for part in parts if not names.isdisjoint(_changed(part)) for name in _names(_head(part)))
+    related = [node for part in parts if not names.isdisjoint(_names(_head(part))) for node in _head(part)]
+    calls = [node for node in related if isinstance(node, ast.Call)]
+    return any(_last_name(it.func) in LIMITING and not ast.unparse(it).endswith(".parameters())") for it in calls)
+
+
+def _parts(function: ast.AST) -> list[ast.stmt | ast.expr]:
+    """Returns the statements of a function, or the expression of a lambda."""
+    if isinstance(function, ast.Lambda):
+        return [function.body]
+    return [node for node in ast.walk(function) if isinstance(node, ast.stmt) and node is not function]
+
+
+def _head(part: ast.AST) -> list[ast.AST]:
+    """Returns the nodes of a statement without the blocks in it. A definition counts as a whole."""
+    if isinstance(part, (*FUNCTIONS, ast.ClassDef, ast.expr)):
+        return list(ast.walk(part))
+    children = [child for child in ast.iter_child_nodes(part) if not isinstance(child, ast.stmt | ast.ExceptHandler)]
+    return [node for child in children for node in ast.walk(child)]
+
+
+def _read_by(part: ast.AST) -> list[ast.AST]:
+    """Returns the nodes that make the items of a loop, or all those of another statement."""
+    return list(ast.walk(part.iter)) if isinstance(part, ast.For) else _head(part)
+
+
+def _names(nodes: list[ast.AST]) -> set[str]:
+    defined = {node.name for node in nodes if isinstance(node, ast.FunctionDef | ast.ClassDef)}
+    return defined | {node.id for node in nodes if isinstance(node, ast.Name)}
+
+
+def _changed(part: ast.AST) -> set[str]:
+    """Returns the names that a statement assigns or defines, or whose objects it may change."""
+    if isinstance(part, ast.Expr | ast.FunctionDef | ast.ClassDef):
+        return _names(_head(part))
+    stored = [node for node in _head(part) if isinstance(getattr(node, "ctx", None), ast.Store)]
+    return _names([inner for node in stored for inner in ast.walk(node)])
+
+
+def _last_name(node: ast.expr) -> str:
+    return ast.unparse(node).rpartition(".")[2]

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+MONAI = "monai.transforms.transform"
 WORD = 2**32
 FEW = 16  # for fewer silos, the vector operations of `seeds_of` would take longer than one sequence after the other
 
@@ -86,6 +87,8 @@ def seed_each(first: int, second: int, third: int) -> None:
     """Seeds the same generators, each with its own number."""
     random.seed(first)
     np.random.seed(second)
+    if (monai := sys.modules.get(MONAI)) is not None:
+        monai.Randomizable.R.seed([second, 1])  # shared by all transforms that have no generator of their own
     if (torch := sys.modules.get("torch")) is not None:
         if _has_accelerator(torch):
             torch.manual_seed(third)
@@ -142,6 +145,8 @@ def generator_states() -> object | None:
     if torch is not None and _has_accelerator(torch):
         return None
     numpy = pickle.dumps(np.random.get_state(legacy=False))  # as bytes, because it holds an array
+    if (monai := sys.modules.get(MONAI)) is not None:
+        numpy += pickle.dumps(monai.Randomizable.R.get_state(legacy=False))
     return random.getstate(), numpy, torch and torch.get_rng_state().numpy().tobytes()
 
 

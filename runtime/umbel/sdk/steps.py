@@ -2,7 +2,7 @@
 
 The server scales partial work by (planned steps) / (finished steps), so both must be right. Work is partial only if the
 deadline cut it. Its plan is sent only if it is certain: the user's code or its trainer has stated it, or the loop has
-no other way out than the end of its batches. All other work counts as it is.
+no other way out than the end of its batches, as declared or as its source shows. All other work counts as it is.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FEW_EMPTY_PASSES, MANY_EMPTY_PASSES = 3, 100_000
 NO_PLAN = Remark(
     "no plan",
     "the deadline cut a training whose number of steps is not certain, so its work counts as it is; to have it scaled, "
-    "call `ctx.progress(0, planned)` before the loop",
+    "write `federate(…, stops_early=False)`, or call `ctx.progress(0, planned)` before the loop",
 )
 SAME_ROWS = Remark(
     "same rows",
@@ -54,6 +54,7 @@ class Progress:
     reported: bool = False  # the user's code or its trainer has stated the plan
     stop: threading.Event = field(default_factory=threading.Event)
     ask: Callable[[], bool] | None = None
+    stops_early: bool | None = None  # as the user has declared it: the training may end before its plan
     cut: bool = False  # steps were left out because of the deadline
     doubtful: bool = False  # the loop was seen to depart from the plan
     delegated: bool = False  # a framework's trainer counts and stops, so loaders do neither
@@ -64,6 +65,7 @@ class Progress:
     before_epoch: int = 0  # the steps that were done when the current epoch began
     epochs_left: int = 1  # with the current one
     after_step: Callable[[], object] | None = None  # an algorithm looks at the weights
+    seeded: dict[int, Any] = field(default_factory=dict)  # the random transforms of this call's loaders, by id
     _reports: int = 0
     _reports_by_epoch: bool = False
     _empty_passes: int = 0
@@ -191,7 +193,7 @@ class Progress:
             self.planned = self.planned and self.done
         elif self.done and not self._is_certain():
             self.planned = 0
-            self.remarks += () if self.delegated else (NO_PLAN,)
+            self.remarks += () if self.delegated or self.stops_early else (NO_PLAN,)
 
     def recount(self, steps: int) -> None:
         """Settles the counts in an optimiser's ``steps``, of which a batch may give several or a part of one."""
@@ -205,4 +207,11 @@ class Progress:
             return False
         if self.reported:
             return not (self.delegated and self.doubtful)
+        return self.reads_all
+
+    @property
+    def reads_all(self) -> bool:
+        """Whether each pass over the batches would go on to their end, were there no deadline."""
+        if self.stops_early is not None:
+            return not (self.stops_early or self.doubtful)
         return not self.doubtful and all(loop_at(site) is Loop.PLAIN for site in self.sites or [self._asked_at])

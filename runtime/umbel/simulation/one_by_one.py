@@ -183,4 +183,12 @@ def _limited(share: float) -> Progress:
 
 
 def _asks(progress: Progress, share: float) -> Callable[[], bool]:
-    return lambda: progress.planned > 0 and progress.done >= allowed_steps(progress.planned, share)
+    """A script's own epochs are planned as they begin, and each gets its share. Any other loop that begins again, as
+    some do when their batches end early, has no time left."""
+
+    def is_time_up() -> bool:
+        if progress.cut and not progress.reads_all:
+            return True
+        return progress.planned > 0 and progress.done >= allowed_steps(progress.planned, share)
+
+    return is_time_up

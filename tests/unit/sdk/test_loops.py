@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 
 import numpy as np
@@ -9,6 +10,7 @@ import pytest
 
 import umbel
 from umbel.sdk.steps import Progress, TimeUp
+from umbel.simulation.one_by_one import _limited
 
 from .silo import Silo
 
@@ -84,6 +86,29 @@ def by_next(batches, step):
         step(next(iterator))
 
 
+def beside_a_zip(batches, step):
+    rates = dict(zip("ab", (1, 2), strict=True))
+    with np.errstate(all="raise"):
+        for batch in batches:
+            step(batch)
+    assert rates
+
+
+def zipped_earlier(batches, step):
+    held = []
+    held.append(zip(range(6), batches, strict=False))
+    pairs = held[0]
+    for _, batch in pairs:
+        step(batch)
+
+
+def suppressed(batches, step):
+    with contextlib.suppress(IndexError):
+        for number, batch in enumerate(batches):
+            step(batch)
+            assert "abcde"[number]
+
+
 SHAPES = {  # its steps in one call, and whether that can be known when it is cut
     plain: (10, True),
     own_epochs: (30, True),
@@ -95,6 +120,9 @@ SHAPES = {  # its steps in one call, and whether that can be known when it is cu
     limit_over_epochs: (15, False),
     until_enough: (20, False),
     by_next: (6, False),
+    beside_a_zip: (10, True),
+    zipped_earlier: (6, False),
+    suppressed: (6, False),
 }
 
 
@@ -162,6 +190,13 @@ def test_a_cut_sends_what_the_plain_script_had(app, shape, epochs, finished):
     assert silo.notices == ([] if certain else ["no plan"])
 
 
+@pytest.mark.frameworks
+@pytest.mark.parametrize(("shape", "stops_early", "planned"), [(sliced_by_a_helper, False, 10), (plain, True, 0)])
+def test_a_declaration_takes_the_place_of_the_source(shape, stops_early, planned):
+    silo = Silo(with_torch(shape, stops_early=stops_early))
+    assert (silo.train(5), silo.notices) == ((5, planned, True), [])
+
+
 @frameworks
 def test_steps_replace_epochs_and_go_on_through_the_loader(app):
     silo = Silo(app(plain, steps=lambda ctx: ctx.config["steps"]), config={"steps": 7, "epochs": 5})
@@ -227,6 +262,22 @@ def test_a_look_at_the_first_batch_is_no_step():
         plain(batches, step)
 
     assert Silo(with_torch(looks)).train() == (10, 10, False)
+
+
+def begins_again(batches, step):
+    """The loop of Ignite, which takes the end of the batches for the end of a pass."""
+    rows = iter(batches)
+    for _ in range(10):
+        if (batch := next(rows, None)) is None and (batch := next(rows := iter(batches), None)) is None:
+            break
+        step(batch)
+
+
+@pytest.mark.parametrize(("shape", "steps"), [(begins_again, 5), (plain, 5), (own_epochs, 15)])
+def test_a_simulated_straggler_gets_its_share_of_the_steps_once(shape, steps):
+    silo = Silo(with_sklearn(shape))
+    silo.app.fit(silo.model, silo.context(_progress=(progress := _limited(0.5))))
+    assert progress.done == steps
 
 
 def own_break(ctx):

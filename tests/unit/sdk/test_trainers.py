@@ -185,6 +185,12 @@ def test_early_stopping_is_never_scaled(stack, cut, counts):
     assert Silo(stack.adapter(stack.module, callbacks=[stack.stopping()])).train(cut) == counts
 
 
+@pytest.mark.parametrize(("stops_early", "planned"), [(False, 4), (True, 0)])
+def test_a_declaration_takes_the_place_of_the_callbacks_code(stack, stops_early, planned):
+    app = stack.adapter(stack.module, callbacks=[] if stops_early else [stack.stopping()]).declare(None, stops_early)
+    assert Silo(app).train(2) == (2, planned, True)
+
+
 def test_the_terms_of_the_strategy_reach_the_gradients(stack):
     terms = GradientTerms(correction={"w": np.full(1, 0.5, np.float32)})
     silo = Silo(stack.adapter(stack.module), strategy_parameters={"mu": 2.0}, _terms=terms)
@@ -269,6 +275,21 @@ def test_several_held_out_loaders_train_and_are_named_in_the_evaluation():
     assert silo.train() == (4, 4, False)
     with pytest.raises(Unsupported, match="several held-out loaders"):
         silo.evaluate()
+
+
+@pytest.mark.parametrize("held", [list, lambda loaders: dict(zip("ab", loaders, strict=True))], ids=["list", "dict"])
+def test_several_held_out_loaders_are_pooled_by_their_examples(held):
+    stack = Lightning()
+
+    class Two(type(stack.module())):
+        def validation_step(self, batch, index, dataloader_idx=0):
+            self.log("val_loss", batch["row"].float().mean())
+
+    loaders = held([DataLoader(ROWS[:3], 2), DataLoader(ROWS[3:], 2)])
+    silo = Silo(stack.adapter(Two, (stack.loaders[0], loaders)))
+    assert silo.train() == (4, 4, False)
+    assert silo.evaluate() == {"loss": pytest.approx(np.mean(range(16)))}
+    assert silo.app.evaluate(silo.model, silo.context()).num_examples == 16
 
 
 def test_a_trainer_with_another_model_is_refused():

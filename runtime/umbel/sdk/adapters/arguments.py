@@ -50,6 +50,16 @@ def with_context(function: Function, name: str) -> Function:
     return lambda first, second, ctx: function(first, second, **{wanted[0].name: ctx})
 
 
+def gets_context(function: Function) -> bool:
+    """Whether `with_context` passes the context to a function."""
+    try:
+        parameters = list(inspect.signature(function).parameters.values())
+    except (TypeError, ValueError):
+        return False
+    others = [p for p in parameters[2:] if p.kind not in COLLECTING and p.name != DEVICE]
+    return any(p.name == NAME or p.default is p.empty for p in others)
+
+
 def _is_postponed(function: Function) -> bool:
     """Whether a call only returns an object that would do the work later."""
     kinds = (inspect.isgeneratorfunction, inspect.iscoroutinefunction, inspect.isasyncgenfunction)

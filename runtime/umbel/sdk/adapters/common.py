@@ -10,12 +10,13 @@ from typing import Any, Self
 
 from umbel.sdk.adapters import remedies
 from umbel.sdk.adapters.arguments import with_context
-from umbel.sdk.adapters.examples import Examples, ExamplesOf, Loader
+from umbel.sdk.adapters.examples import Count, Examples, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting.state import adapter_state
 from umbel.sdk.adapters.returned import by_name
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of, passes_of
 from umbel.sdk.reported_metrics import Remark, with_declared_names
 from umbel.sdk.steps import TimeUp
 
@@ -71,10 +72,17 @@ class Adapter(Client):
     """A client made of a script's functions. Each framework has a subclass.
 
     ``_train`` and ``_evaluate`` are the user's functions. They are always called with the context as third argument.
+    ``how_frozen``, ``how_buffers`` and ``how_stops`` tell the user of ``--dry-run`` how the framework marks such
+    tensors, and from what it is inferred whether a training can stop early.
     """
+
+    how_frozen = ""
+    how_buffers = "declared by the framework"
+    how_stops = "the source of the loops in `train`"
 
     def __init__(self, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None) -> None:
         self._steps = steps
+        self._stops_early: bool | None = None
         self._train = with_context(train, "train")
         self._evaluate: Evaluate = with_context(evaluate, "evaluate")
         self._examples = Examples(examples)
@@ -85,6 +93,43 @@ class Adapter(Client):
         """A copy of the client is for another silo, and gets a context of its own."""
         return {**vars(self), "_shown": None}
 
+    def declare(self, num_examples: Count, stops_early: bool | None) -> Self:
+        """Takes the arguments of `federate` that replace an inference. Raises TypeError."""
+        if num_examples is not None and not callable(num_examples):
+            raise TypeError(
+                f"num_examples is {num_examples!r}; it must be a function that counts the examples of a silo's "
+                "loader, such as `lambda batches: len(batches.dataset)`"
+            )
+        if not isinstance(stops_early, bool | None):
+            raise TypeError(f"stops_early is {stops_early!r}; it must be True or False")
+        self._examples.declared_count, self._stops_early = num_examples, stops_early
+        return self
+
+    def declarations(self) -> Iterator[str]:
+        """Yields a line for each argument of `declare`: what it says, or what is inferred in its place."""
+        if self._examples.declared_count is None:
+            yield "the examples, a silo's weight, are inferred from its data; declare federate(…, num_examples=…)"
+        else:
+            yield "the examples, a silo's weight, are declared by num_examples"
+        if self._stops_early is None:
+            yield (
+                f"whether all planned steps would be made is inferred from {self.how_stops} when a deadline cuts "
+                "them; declare federate(…, stops_early=False), or True"
+            )
+        else:
+            effect = "counts as it is" if self._stops_early else "can be scaled to the planned steps"
+            yield f"work that a deadline cuts {effect}, as declared by stops_early={self._stops_early}"
+
+    def planned(self, ctx: Context) -> str:
+        """Describes the length of this silo's training in a round."""
+        ctx = self._same_context(ctx)
+        count, steps = self._length(ctx)
+        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), count, steps, 1)]
+        if None in lengths:
+            return "no planned steps, since the loader has no length; declare federate(…, steps=…)"
+        source = "config.epochs × the loader's length" if steps is None else "declared by steps"
+        return f"{sum(filter(None, lengths))} planned steps a round ({source})"
+
     def share_with(self, another: Self) -> None:
         """Give a copy for another virtual client what is costly to make and the same for all of them."""
 
@@ -93,6 +138,7 @@ class Adapter(Client):
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)
+        ctx._progress.stops_early = self._stops_early
         with remedies.added(), adapter_state(ctx) as self._state:
             update = self._fit(parameters, ctx)
         self._state = {}
@@ -104,15 +150,18 @@ class Adapter(Client):
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         ctx = self._same_context(ctx)
-        test = self._examples.test(ctx)
-        if not (count := self._examples.count(test)):
+        test = ctx._seeded(self._examples.test(ctx))
+        if not (count := self._held_out_count(test)):
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
         with remedies.added():
             return Evaluation(count, by_name(self._measure(parameters, test, ctx)))
 
+    def _held_out_count(self, batches: Loader) -> int:
+        return self._examples.count(batches)
+
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
         ctx = self._same_context(ctx)
-        measured = by_name(self._measure(parameters, self._examples.train(ctx), ctx))
+        measured = by_name(self._measure(parameters, ctx._seeded(self._examples.train(ctx)), ctx))
         measured = with_declared_names(measured, ["loss"], "evaluate")
         if "loss" not in measured:
             raise Unsupported("the strategy asks for the training loss: let `evaluate` return a metric named loss")

@@ -17,9 +17,11 @@ from umbel.sdk.loaders import Whole, is_whole, length_of
 
 Loader = Iterable[Any]
 ExamplesOf = Callable[..., Any]  # (ctx) or (); returns two loaders, a LightningDataModule or a DatasetDict
+Count = Callable[[Any], int] | None  # returns the number of examples in a loader
 
 log = logging.getLogger("umbel.client")
 
+NO_BATCHES: list[Any] = []  # the held-out data of a silo that has none
 STREAM_SECONDS = 300.0  # for counting the examples of a data set without a length
 
 
@@ -28,6 +30,7 @@ class Examples:
 
     def __init__(self, examples: ExamplesOf, applies_hooks: bool = False) -> None:
         self._applies_hooks = applies_hooks  # of a LightningDataModule
+        self.declared_count: Count = None
         self._returned: Any = None
         self._examples, self._takes_context = examples, takes_positional(examples)
         self._loaded: tuple[Loader, Loader] | None = None
@@ -45,6 +48,11 @@ class Examples:
 
     def count(self, batches: Loader) -> int:
         """Returns the number of examples in one of the two loaders."""
+        if self.declared_count is None or batches is NO_BATCHES:
+            return self._inferred_count(batches)
+        return self.declared_count(batches)
+
+    def _inferred_count(self, batches: Loader) -> int:
         if isinstance(batches, tuple | Mapping) and is_whole(batches):
             parts = list(batches.values() if isinstance(batches, Mapping) else batches)
             return self.count(parts[0]) if _is_loader(parts[0]) else size_of(batches)
@@ -77,7 +85,7 @@ def _pair(returned: Any) -> tuple[Loader, Loader]:
     if len(parts) != 2 or parts[0] is None or _are_columns(parts):
         kinds = ", ".join(type(part).__name__ for part in parts)
         raise TypeError(f"`examples` returned ({kinds}); return two: (training batches, held-out batches or None)")
-    return parts[0], [] if parts[1] is None else parts[1]
+    return parts[0], NO_BATCHES if parts[1] is None else parts[1]
 
 
 def _is_iterator(loader: Loader) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from typing import Any
 
@@ -10,10 +11,11 @@ import numpy as np
 
 from umbel.sdk.adapters.arguments import takes_positional
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal
-from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
+from umbel.sdk.model_file import ModelFile
 from umbel.sdk.seeding import seed_globals, sequence
 
 COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
@@ -27,6 +29,8 @@ def federate(
     examples: ExamplesOf,
     *,
     steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
 ) -> Client:
     """Makes a client from the functions of a training script.
 
@@ -38,11 +42,32 @@ def federate(
     are named by their path in the tree: ``dense.0.w``.
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
-    return JaxClient(initial, train, evaluate, examples, steps)
+    client = JaxClient(initial, train, evaluate, examples, steps)
+    return client.declare(num_examples, stops_early)
+
+
+def load(initial: Any, path: str | os.PathLike[str]) -> Any:
+    """Returns the parameters of a job's ``model.safetensors`` as a pytree. ``initial``: as for `federate`.
+
+    Raises an UmbelError if a tensor of the file does not fit. It warns if the file lacks parameters, such as private
+    ones, which keep their initial values.
+    """
+    file, tree = ModelFile(path), _unmarked(_made(initial, 0))
+    own = _parameters(tree)
+    file.check({name: array.shape for name, array in own.items()}, "pass the job's own `initial`")
+    file.warn_of((name, array, True) for name, array in own.items() if name not in file.arrays)
+    leaves = [jax.numpy.array(file.arrays[n]) if n in file.arrays else leaf for n, leaf in _by_name(tree).items()]
+    return jax.tree_util.tree_unflatten(jax.tree_util.tree_structure(tree), leaves)
 
 
 class JaxClient(Adapter):
+    how_buffers = "inferred from the names batch_stats, opt_state and BatchStat; declare others by umbel.buffer(array)"
+
     def __init__(
         self,
         initial: Any,
@@ -56,11 +81,8 @@ class JaxClient(Adapter):
         self._made: tuple[dict[str, Any], Any] | None = None
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        first = self._first(ctx)
-        leaves = jax.tree_util.tree_leaves_with_path(_unmarked(first))
-        module = not all(_is_number(leaf) for _, leaf in leaves)
-        found = {_name(path): np.asarray(leaf) for path, leaf in leaves if _is_parameter(path, leaf, module)}
-        buffers = _buffers(first)
+        first = _made(self._initial, ctx.seed)
+        found, buffers = _parameters(_unmarked(first)), _buffers(first)
         return {name: Buffer(array) if name in buffers else array for name, array in found.items()}
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
@@ -95,21 +117,28 @@ class JaxClient(Adapter):
         ]
         return jax.tree_util.tree_unflatten(structure, leaves), structure
 
-    def _first(self, ctx: Context) -> Any:
-        """Returns the first parameters. The user gives them, or a function that makes them and may need no key."""
-        made = self._initial
-        if not callable(made) or not jax.tree_util.all_leaves([made]):
-            return made
-        return made(jax.random.key(ctx.seed)) if takes_positional(made) else made()
-
     def _structure(self, ctx: Context) -> tuple[dict[str, Any], Any]:
         """Returns (first leaves by name, the tree's structure). ``initial`` is called, not only traced, because it may
         use NumPy."""
         if self._made is None:
-            tree = _unmarked(self._first(ctx))
+            tree = _unmarked(_made(self._initial, ctx.seed))
             seed_globals(ctx.seed, ctx.round, ctx.silo)  # `initial` may have used numpy's generator
             self._made = _by_name(tree), jax.tree_util.tree_structure(tree)
         return self._made
+
+
+def _made(initial: Any, seed: int) -> Any:
+    """Returns the first parameters. The user gives them, or a function that makes them and may need no key."""
+    if not callable(initial) or not jax.tree_util.all_leaves([initial]):
+        return initial
+    return initial(jax.random.key(seed)) if takes_positional(initial) else initial()
+
+
+def _parameters(tree: Any) -> dict[str, Any]:
+    """Returns the leaves that are sent, by name."""
+    leaves = jax.tree_util.tree_leaves_with_path(tree)
+    module = not all(_is_number(leaf) for _, leaf in leaves)
+    return {_name(path): np.asarray(leaf) for path, leaf in leaves if _is_parameter(path, leaf, module)}
 
 
 def _unmarked(tree: Any) -> Any:

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from copy import deepcopy
-from typing import Any
+from typing import Any, TypeVar
 
 import keras
 import numpy as np
 
-from umbel.sdk.adapters.arguments import build, takes_context
+from umbel.sdk.adapters.arguments import build, gets_context, takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
-from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
+from umbel.sdk.adapters.lasting import keras_schedules
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.api import Buffer, Client, Frozen, Update
 from umbel.sdk.context import Context
+from umbel.sdk.model_file import ModelFile
 from umbel.sdk.seeding import seed_globals
+
+Loaded = TypeVar("Loaded", bound=keras.Model)
+
+REMEDY = (
+    "make the model with the job's own factory; if its layers have no names of their own, call "
+    "keras.utils.clear_session() first, so that Keras numbers them as in the job"
+)
 
 
 def federate(
@@ -25,6 +35,8 @@ def federate(
     examples: ExamplesOf,
     *,
     steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
 ) -> Client:
     """Makes a client from the functions of a training script.
 
@@ -34,12 +46,31 @@ def federate(
     ``train(model, batches)`` trains for one epoch, for example by `train_on_batch`, and may return its loss or metrics,
     or what `fit` returned. It is called ``config.epochs`` times a round (default 1); its batches end early when the
     round is about to close. ``evaluate(model, batches)`` returns metrics. ``examples(ctx)`` returns (train_batches,
-    test_batches). Each round starts with the optimiser as it was compiled. Weights are named by layer:
-    ``dense.kernel``.
+    test_batches). Each round starts with the optimizer as it was compiled, unless it follows a learning-rate schedule,
+    which goes on over the rounds. Weights are named by layer: ``dense.kernel``.
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
-    return KerasClient(model, train, evaluate, examples, steps)
+    client = KerasClient(model, train, evaluate, examples, steps)
+    return client.declare(num_examples, stops_early)
+
+
+def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
+    """Loads a job's ``model.safetensors`` into a built model, and returns the model.
+
+    If a tensor of the file does not fit, this raises an UmbelError and changes nothing. It warns if the file lacks
+    trained weights, such as private ones, or if the frozen weights are not those of the training.
+    """
+    file, weights, frozen = ModelFile(path), _weights(model), _frozen(model)
+    file.check({name: tuple(variable.shape) for name, variable in weights.items()}, REMEDY)
+    _assign(model, file.arrays)
+    left = {name: variable for name, variable in weights.items() if name not in file.arrays}
+    file.warn_of((name, _value(v), id(v) not in frozen) for name, v in left.items())
+    return model
 
 
 class Made:
@@ -77,6 +108,9 @@ class Made:
 
 
 class KerasClient(Adapter):
+    how_frozen = "declared by layer.trainable = False in the factory"
+    how_buffers = "declared by add_weight(trainable=False)"
+
     def __init__(
         self,
         model: keras.Model | Callable[..., Any],
@@ -87,6 +121,7 @@ class KerasClient(Adapter):
     ) -> None:
         super().__init__(train, evaluate, examples, steps)
         self._source = model
+        self._knows_round = gets_context(train)
         self._made = Made(shared=isinstance(model, keras.Model) or not takes_context(model))
 
     def initial(self, ctx: Context) -> dict[str, Any]:
@@ -102,6 +137,11 @@ class KerasClient(Adapter):
         refuse_proximal(ctx)
         model = self._loaded(parameters, ctx)
         self._reset(ctx)
+        with keras_schedules.carried(model, self._made.optimizer, self._state, ctx, self._knows_round):
+            metrics = self._train_epochs(model, ctx)
+        return Update({name: _value(v) for name, v in _weights(model).items() if name in parameters}, metrics)
+
+    def _train_epochs(self, model: Any, ctx: Context) -> dict[str, float]:
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
             epoch.at_stop = lambda: setattr(model, "stop_training", True)  # `fit` checks this after each step
@@ -114,7 +154,7 @@ class KerasClient(Adapter):
                 model.set_weights(trained)
             elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
                 model.set_weights(trained.get_weights())
-        return Update({name: _value(v) for name, v in _weights(model).items() if name in parameters}, metrics)
+        return metrics
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         model = self._loaded(parameters, ctx)
@@ -143,14 +183,31 @@ class KerasClient(Adapter):
     def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
         model = self._model(ctx)
         for name, variable in _weights(model).items():
-            if name in parameters:
-                variable.assign(parameters[name])
-            elif id(variable) not in _frozen(model):
+            if name not in parameters and id(variable) not in _frozen(model):
                 raise ValueError(
                     f"{name!r} was frozen when the model was made, or is not in the job's; let the factory leave it "
                     "trainable, and freeze it in `train`"
                 )
+        _assign(model, parameters)
         return model
+
+
+def _assign(model: Any, arrays: Mapping[str, Any]) -> None:
+    """Sets weights by their names.
+
+    A Normalization layer computes with constants that it has derived from its weights, and compiled functions hold
+    these constants too. So both are made again if its weights change.
+    """
+    layers = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+    before = [_value(variable) for layer in layers for variable in layer.weights]
+    for name, variable in _weights(model).items():
+        if name in arrays:
+            variable.assign(arrays[name])
+    after = [_value(variable) for layer in layers for variable in layer.weights]
+    if not all(map(np.array_equal, before, after)):
+        for layer in layers:
+            layer.finalize_state()
+        model.train_function = model.test_function = model.predict_function = None
 
 
 def _value(variable: Any) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from typing import Any
@@ -10,7 +11,7 @@ from typing import Any
 import torch
 
 from umbel.sdk.adapters.arguments import build
-from umbel.sdk.adapters.examples import Examples, Loader
+from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.lightning_hooks import package_of
 from umbel.sdk.adapters.splits import is_data_module
 from umbel.sdk.adapters.torch import Source, TrainerClient
@@ -20,8 +21,17 @@ from umbel.sdk.loaders import Whole
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.seeding import seed_globals
 
+OF_LOADER = "/dataloader_idx_"
 
-def federate(module: Source, trainer: Any, examples: Callable[..., Any]) -> Client:
+
+def federate(
+    module: Source,
+    trainer: Any,
+    examples: Callable[..., Any],
+    *,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+) -> Client:
     """Makes a client from a LightningModule.
 
     ``module`` makes the LightningModule, as for `umbel.torch.federate`. ``trainer`` is a function that returns the
@@ -30,10 +40,15 @@ def federate(module: Source, trainer: Any, examples: Callable[..., Any]) -> Clie
 
     The trainer's ``max_epochs`` or ``max_steps`` are those of one round. ``current_epoch``, ``global_step`` and the
     learning-rate schedules go on over the rounds. The metrics are those that the module logs.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
     if not callable(trainer):
         raise TypeError("`trainer` must make a Trainer for each round; write `lambda: Trainer(…)`")
-    return LightningClient(module, trainer, examples)
+    client = LightningClient(module, trainer, examples)
+    return client.declare(num_examples, stops_early)
 
 
 class LightningClient(TrainerClient):
@@ -51,8 +66,9 @@ class LightningClient(TrainerClient):
             trainer.fit(module, datamodule=data)
         else:
             held = self._examples.test(ctx)
-            validates = _has(module, "validation_step") and not _are_several(held) and self._examples.count(held)
-            trainer.fit(module, self._examples.train(ctx), held if validates else None)
+            validates = _has(module, "validation_step") and _takes(module.validation_step, held)
+            validates = validates and self._held_out_count(held)
+            trainer.fit(module, self._examples.train(ctx), (_several(held) or held) if validates else None)
         held_out = {it.meta.name for it in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
         logged = _logged(trainer).items()
         return {name: value for name, value in logged if name not in held_out and not name.startswith(("val_", "val/"))}
@@ -61,15 +77,22 @@ class LightningClient(TrainerClient):
         trainer, data = self._train(module, None, ctx), self._examples.as_returned(ctx)
         if not (_has(module, "validation_step") or _has(module, "test_step")):
             raise Unsupported("the module has no `validation_step`; write one, or set spec.evaluation.everyRounds to 0")
-        if _are_several(batches):
-            raise Unsupported("there are several held-out loaders; make one of them, with a ConcatDataset")
+        step = module.validation_step if _has(module, "validation_step") else module.test_step
+        if not _takes(step, batches):
+            raise Unsupported(f"there are several held-out loaders; give `{step.__name__}` the argument dataloader_idx")
+        if several := _several(batches):
+            batches = several
         if trainer.barebones:
             raise Unsupported("a Trainer with barebones=True logs no metrics; use logger=False instead")
         trainer.limit_val_batches = trainer.limit_test_batches = 1.0  # the metrics count for all held-out examples
         measure = trainer.validate if _has(module, "validation_step") else trainer.test
         with _pooled_metrics(module) as pooled:
             measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
-        return _logged(trainer) | {name: values[0] for name, values in pooled.items() if len(values) == 1}
+        logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
+        return logged | {name: values[0] for name, values in pooled.items() if len(values) == 1}
+
+    def _held_out_count(self, batches: Loader) -> int:
+        return sum(map(self._examples.count, _several(batches) or [batches]))
 
 
 def _checked(trainer: Any, module: Any) -> Any:
@@ -87,8 +110,29 @@ def _checked(trainer: Any, module: Any) -> Any:
     return trainer
 
 
-def _are_several(loaders: Loader) -> bool:
-    return isinstance(loaders, Whole) and hasattr(loaders[0], "dataset")
+def _several(loaders: Loader) -> list[Loader]:
+    """Returns the loaders of a list or a dict of them; none if this is a single loader."""
+    parts = list(loaders.values() if isinstance(loaders, Mapping) else loaders if isinstance(loaders, Whole) else ())
+    return parts if parts and hasattr(parts[0], "dataset") else []
+
+
+def _takes(step: Callable[..., Any], loaders: Loader) -> bool:
+    """Whether Lightning can call a step of the module with these loaders."""
+    arguments = inspect.getfullargspec(inspect.unwrap(step))
+    return len(_several(loaders)) < 2 or "dataloader_idx" in arguments.args or arguments.varargs is not None
+
+
+def _over_all_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str, Any]:
+    """Lightning logs ``name/dataloader_idx_0`` and so on. A name that each loader has gets its mean over the examples
+    of all of them. ``counts``: those of each loader."""
+    first = f"{OF_LOADER}0"
+    pooled = dict(logged)
+    for name in [name.removesuffix(first) for name in logged if name.endswith(first)]:
+        weights = {f"{name}{OF_LOADER}{number}": count for number, count in enumerate(counts) if count}
+        if weights and weights.keys() <= logged.keys():
+            mean = sum(float(pooled.pop(each)) * count for each, count in weights.items()) / sum(counts)
+            pooled.setdefault(name, mean)
+    return pooled
 
 
 @contextlib.contextmanager

@@ -13,9 +13,10 @@ from functools import cache
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
-from torch.optim.lr_scheduler import LRScheduler
+import numpy as np
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.adapters.lasting.lightning_epochs import Epochs, Position, is_replayed
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
@@ -27,6 +28,13 @@ OWN_SCHEDULE = Remark(
     "a scheduler that the module steps itself begins again in each round; compute the learning rate from "
     "self.current_epoch, which goes on",
 )
+OWN_GROUP = Remark(
+    "own group",
+    "a hook has added parameters to the optimizer, which is new in the next round and then lacks them; give it all "
+    "parameters in `configure_optimizers`, or unfreeze with a BaseFinetuning callback",
+)
+WITHIN_A_ROUND = ("EarlyStopping", "StochasticWeightAveraging", "WeightAveraging")  # callbacks that Lightning ships
+TRAINABLE = "trainable"  # in the silo's state: whether each parameter requires a gradient
 
 
 class Limits(NamedTuple):
@@ -47,10 +55,11 @@ def package_of(module: Any) -> Any:
 
 
 @contextlib.contextmanager
-def attached(module: Any, ctx: Context, continued: bool) -> Iterator[None]:
+def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) -> Iterator[None]:
     """Applies to each `Trainer` that fits the module within this block. ``continued``: its epochs, steps and schedules
-    count over all rounds."""
-    callback, configure = _callback_class(package_of(module).Callback)(ctx, continued), module.configure_callbacks
+    count over all rounds. ``state``: the adapter's part of the silo's state."""
+    callback = _callback_class(package_of(module).Callback)(ctx, continued, state)
+    configure = module.configure_callbacks
 
     def with_callback() -> list[Any]:
         own = configure() or []
@@ -72,7 +81,9 @@ def _callback_class(base: type) -> type:
 class Round:
     """The hooks of the callback. ``undo`` gives a trainer that the script keeps its settings back."""
 
-    def __init__(self, ctx: Context, continued: bool) -> None:
+    def __init__(self, ctx: Context, continued: bool, state: dict[str, Any]) -> None:
+        self._state = state
+        self._at_start: tuple[list[bool], int] | None = None  # what is trainable, and the optimizers' groups
         self._ctx, self._progress, self._continued = ctx, ctx._progress, continued
         self._limits = Limits(UNLIMITED, UNLIMITED)
         self._left = math.inf  # steps
@@ -94,43 +105,49 @@ class Round:
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         epochs, steps = (math.inf if limit == UNLIMITED else limit for limit in self._limits)
-        batches, accumulated = trainer.num_training_batches, trainer.accumulate_grad_batches
-        an_epoch = math.ceil(batches / accumulated) if math.isfinite(batches) else math.inf
-        self._left = min((epochs - trainer.current_epoch) * an_epoch, steps - trainer.global_step)
+        course = Epochs(trainer, package_of(module))
+        past = course.after(trainers.rounds_before(self._ctx), epochs, steps) if self._continued else Position()
+        first = past.epochs + trainer.current_epoch
+        self._left = course.planned(first, epochs - trainer.current_epoch, steps - trainer.global_step)
         planned = int(self._left) if math.isfinite(self._left) else 0
         countable = module.automatic_optimization or math.isinf(steps)  # else a batch makes any number of steps
-        self._progress.delegate(planned, countable and not trainers.stops_early([*trainer.callbacks, module]))
+        stops_early = trainers.stops_early([*trainer.callbacks, module], self._progress)
+        self._progress.delegate(planned, countable and not stops_early)
         loader = trainer.train_dataloader
         in_order = hasattr(loader, "sampler") and may_be_ordered(loader)
-        if in_order and min(batches, self._left * accumulated) < (length_of(loader) or math.inf):
+        limited = trainer.num_training_batches < (length_of(loader) or math.inf)
+        if in_order and (limited or self._left < course.steps_of(first)):
             self._progress.remarks += (SAME_ROWS,)
         if self._continued:
-            before = trainers.rounds_before(self._ctx)
-            past_epochs = before * planned // an_epoch if planned else before * max(0, self._limits.epochs)
-            self._go_on(trainer, module, Limits(int(past_epochs), before * planned), an_epoch)
+            self._go_on(trainer, module, course, past)
         self._global_step = trainer.global_step
 
-    def _go_on(self, trainer: Any, module: Any, past: Limits, an_epoch: float) -> None:
-        """Puts the counters and the schedulers where the plans of the earlier rounds end."""
-        epoch, loop = trainer.fit_loop.epoch_progress.current, trainer.fit_loop.epoch_loop
-        epoch.ready = epoch.started = epoch.processed = epoch.completed = past.epochs
+    def _go_on(self, trainer: Any, module: Any, course: Epochs, past: Position) -> None:
+        """Puts the counters, the schedules and the frozen layers where the earlier rounds have left them."""
+        if TRAINABLE in self._state:
+            for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
+                parameter.requires_grad_(bool(trainable))
+        course.replay(past, module)
+        self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))
+        loop = trainer.fit_loop.epoch_loop
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = past.steps
         loop.manual_optimization.optim_step_progress.total.completed = past.steps
-        ends = (limit if limit == UNLIMITED else limit + start for limit, start in zip(self._limits, past, strict=True))
-        Limits(*ends).apply(trainer)
+        starts = zip(self._limits, (past.epochs, past.steps), strict=True)
+        Limits(*(limit if limit == UNLIMITED else limit + start for limit, start in starts)).apply(trainer)
         for owner, name, start in ((trainer.fit_loop, "min_epochs", past.epochs), (loop, "min_steps", past.steps)):
             if least := getattr(owner, name):
                 self.undo.callback(setattr, owner, name, least)
                 setattr(owner, name, least + start)
-        for config in trainer.lr_scheduler_configs:
-            position = (past.steps if config.interval == "step" else past.epochs) // config.frequency
-            if config.interval == "step" and math.isfinite(an_epoch):  # the frequency counts within each epoch
-                epochs, rest = divmod(past.steps, int(an_epoch))
-                position = epochs * (int(an_epoch) // config.frequency) + rest // config.frequency
-            if module.automatic_optimization and isinstance(config.scheduler, LRScheduler):
-                trainers.advance(config.scheduler, position)
-            else:
-                self._progress.remarks += (OWN_SCHEDULE,)
+        self._progress.remarks += tuple(_not_continued(trainer, module))
+
+    def on_train_end(self, trainer: Any, module: Any) -> None:
+        """A hook of the script's own is not replayed, so the layers that it has frozen or unfrozen are stored."""
+        if self._at_start is not None:
+            trainable, groups = self._at_start
+            if trainable != _trainable(module):
+                self._state[TRAINABLE] = np.array(_trainable(module), np.uint8)
+            if groups != _groups(trainer):
+                self._progress.remarks += (OWN_GROUP,)
 
     def on_train_batch_end(self, trainer: Any, module: Any, *_: Any) -> None:
         if module.automatic_optimization and trainer.global_step == self._global_step:
@@ -142,6 +159,24 @@ class Round:
                 self.undo.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, 0)
             trainer.should_stop = True
+
+
+def _trainable(module: Any) -> list[bool]:
+    return [parameter.requires_grad for parameter in module.parameters()]
+
+
+def _groups(trainer: Any) -> int:
+    return sum(len(optimizer.param_groups) for optimizer in trainer.optimizers)
+
+
+def _not_continued(trainer: Any, module: Any) -> Iterator[Remark]:
+    """Yields a notice for each scheduler and callback that begins again in each round."""
+    for config in trainer.lr_scheduler_configs:
+        if not is_replayed(config, module):
+            yield trainers.begins_again(config.scheduler) if config.reduce_on_plateau else OWN_SCHEDULE
+    shipped = package_of(module).callbacks
+    kinds = tuple(getattr(shipped, name) for name in WITHIN_A_ROUND if hasattr(shipped, name))
+    yield from (trainers.begins_again(callback) for callback in trainer.callbacks if isinstance(callback, kinds))
 
 
 def _rewind(trainer: Any) -> None:

@@ -19,7 +19,7 @@ from umbel.manifest.traits import Trait
 from umbel.sdk.adapters import lightning_hooks
 from umbel.sdk.adapters.arguments import build, takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
-from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import evaluation, refusals
@@ -46,7 +46,16 @@ SAME_SEED = Remark(
 )
 
 
-def federate(module: Source, train: Train, evaluate: Evaluate, examples: ExamplesOf, *, steps: Steps = None) -> Client:
+def federate(
+    module: Source,
+    train: Train,
+    evaluate: Evaluate,
+    examples: ExamplesOf,
+    *,
+    steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+) -> Client:
     """Makes a client from the functions of a training script.
 
     ``module`` is a function that makes the module, with random numbers seeded by the job. It is called with the context
@@ -63,11 +72,18 @@ def federate(module: Source, train: Train, evaluate: Evaluate, examples: Example
 
     Under ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD. For that, `federate_loss` takes
     more models and gives a stronger guarantee.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
-    return TorchClient(module, train, evaluate, examples, steps)
+    client = TorchClient(module, train, evaluate, examples, steps)
+    return client.declare(num_examples, stops_early)
 
 
 class TorchClient(Adapter):
+    how_frozen = "declared by requires_grad=False in the factory, and inferred for a buffer with infinities"
+    how_buffers = "declared by register_buffer"
     _continues = False  # whether a trainer's schedule goes on over the rounds
     _persons: Callable[[Any], Any] | None = None  # see `federate_loss`
 
@@ -229,7 +245,7 @@ class TorchClient(Adapter):
         """Connects the trainers of the frameworks that the script uses to this round."""
         with contextlib.ExitStack() as stack:
             if lightning_hooks.package_of(module) is not None:
-                stack.enter_context(lightning_hooks.attached(module, ctx, self._continues))
+                stack.enter_context(lightning_hooks.attached(module, ctx, self._continues, self._state))
             elif TRAINER in sys.modules:
                 stack.enter_context(_hugging_face(ctx))
             else:  # `train` itself may import it
@@ -292,7 +308,11 @@ class TorchClient(Adapter):
 class TrainerClient(TorchClient):
     """A client whose trainer knows the length of a round, so that it is called once, whatever ``config`` says."""
 
+    how_stops = "the code of the trainer's callbacks"
     _continues = True
+
+    def planned(self, ctx: Context) -> str:
+        return "planned steps as the trainer states them"
 
     def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
         return ctx.epochs(self._examples.train(ctx))

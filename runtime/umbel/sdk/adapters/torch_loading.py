@@ -2,26 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import os
-import warnings
-from collections.abc import Mapping
 from typing import TypeVar
 
 import torch
-from safetensors import SafetensorError, safe_open
 
-from umbel.errors import UmbelError
-from umbel.sdk.adapters.torch_module import as_sent, by_plain_name, names_by_tensor
-from umbel.tensors.frozen import digest
+from umbel.sdk.adapters.torch_module import as_sent, as_tensor, by_plain_name, names_by_tensor
+from umbel.sdk.model_file import ModelFile
+from umbel.sdk.model_file import ModelFileError as ModelFileError
 
 Loaded = TypeVar("Loaded", bound=torch.nn.Module)
-
-REMEDY = "make the module with the job's own factory"
-
-
-class ModelFileError(UmbelError, ValueError):
-    """A model's file cannot be read, or does not fit the module."""
 
 
 def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
@@ -31,46 +21,14 @@ def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
     raises an UmbelError and changes nothing. It warns if the file lacks trained tensors, such as private ones, or if
     the frozen weights are not those of the training.
     """
-    values, frozen = _read(path)
-    plain = by_plain_name(module)
-    tensors = {**module.state_dict(keep_vars=True), **plain}
-    if unknown := [name for name in values if name not in tensors]:
-        count, own = f"{len(unknown)} of its {len(values)}", next(iter(plain), "")
-        raise ModelFileError(
-            f"{path}: the module lacks {count} tensors, such as {unknown[0]!r} (it has {own!r}); {REMEDY}"
-        )
-    targets = {n: torch.view_as_real(t) if (t := tensors[n].detach()).is_complex() else t for n in values}
-    for name, target in targets.items():
-        if target.shape != values[name].shape:
-            here, there = tuple(target.shape), tuple(values[name].shape)
-            raise ModelFileError(f"{path}: {name!r} has shape {there}, but {here} in the module; {REMEDY}")
-    for name, target in targets.items():
-        target.copy_(values[name])
-    loaded = {id(tensors[name]) for name in values}
-    if doubt := _doubt({name: tensor for name, tensor in plain.items() if id(tensor) not in loaded}, frozen):
-        warnings.warn(f"{path}: {doubt}", stacklevel=2)
+    file, plain = ModelFile(path), by_plain_name(module)
+    stored = {name: it for name, it in module.state_dict(keep_vars=True).items() if isinstance(it, torch.Tensor)}
+    tensors = plain | stored
+    targets = {n: torch.view_as_real(t.detach()) if t.is_complex() else t.detach() for n, t in tensors.items()}
+    file.check({name: tuple(t.shape) for name, t in targets.items()}, "make the module with the job's own factory")
+    for name, array in file.arrays.items():
+        targets[name].copy_(as_tensor(array))
+    loaded = {id(tensors[name]) for name in file.arrays}
+    left = [name for name, *_ in names_by_tensor(plain) if id(plain[name]) not in loaded]
+    file.warn_of((n, as_sent(plain[n]) if n in file.frozen else None, plain[n].requires_grad) for n in left)
     return module
-
-
-def _read(path: str | os.PathLike[str]) -> tuple[dict[str, torch.Tensor], dict[str, str]]:
-    """Returns the tensors, and the digests of the frozen weights."""
-    try:
-        with safe_open(os.fspath(path), framework="pt") as file:
-            names, metadata = file.keys(), file.metadata() or {}
-            values = {name: file.get_tensor(name) for name in names}
-    except (OSError, SafetensorError) as error:
-        raise ModelFileError(f"{path}: cannot be read ({error}); name the model.safetensors of a job") from error
-    if not values:
-        raise ModelFileError(f"{path}: has no tensors; name the model.safetensors of a job")
-    return values, json.loads(metadata.get("frozen", "{}"))
-
-
-def _doubt(left: Mapping[str, torch.Tensor], frozen: Mapping[str, str]) -> str:
-    """Describes the first of the tensors that were not loaded which may not have its values of the training."""
-    for name, *_ in names_by_tensor(left):
-        if name in frozen and digest(as_sent(left[name])) != frozen[name]:
-            remedy = "load the same base model, and seed the factory if that lacks this tensor"
-            return f"the frozen {name!r} has other values or another type than in the training; {remedy}"
-        if name not in frozen and left[name].requires_grad:
-            return f"has no {name!r}, which keeps its value; a private tensor is only in the silo's own file"
-    return ""

@@ -7,6 +7,7 @@ import warnings
 from typing import Any
 
 from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress, TimeUp
 
 
@@ -26,8 +27,11 @@ def total_rounds(ctx: Context) -> int:
     return max(ctx.rounds, ctx.round, 1)
 
 
-def stops_early(callbacks: list[Any]) -> bool:
-    """Whether a callback may end the training before its plan: it sets the flag for that of either framework."""
+def stops_early(callbacks: list[Any], progress: Progress) -> bool:
+    """Whether the training may end before its plan: the user has declared it, or else a callback sets the flag for that
+    of either framework."""
+    if progress.stops_early is not None:
+        return progress.stops_early
     kinds = {kind for callback in callbacks for kind in type(callback).__mro__}
     others = [
         kind for kind in kinds if kind.__name__ != "DefaultFlowCallback" and not kind.__module__.startswith("umbel.")
@@ -37,9 +41,20 @@ def stops_early(callbacks: list[Any]) -> bool:
     return bool(names & {"should_stop", "should_training_stop", "should_epoch_stop"})
 
 
-def advance(scheduler: Any, position: int) -> None:
+def begins_again(follower: object) -> Remark:
+    """Returns the notice for a callback or scheduler that follows a metric or averages weights."""
+    name = type(follower).__name__
+    return Remark(
+        f"{name} begins again",
+        f"{name} acts within a round, and begins again in the next; over all rounds, use a schedule by steps or "
+        "epochs, spec.rounds.stopWhen and spec.model.keep",
+    )
+
+
+def advance(scheduler: Any, position: int, progress: Progress) -> None:
     """Steps a learning-rate scheduler to where the earlier rounds have left it. One that follows a metric stays."""
     if "metrics" in inspect.signature(scheduler.step).parameters:
+        progress.remarks += (begins_again(scheduler),)
         return
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", UserWarning)  # that the optimiser has not made a step yet

@@ -7,10 +7,10 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 import torch
-from transformers import Trainer
+from transformers import EarlyStoppingCallback, Trainer
 
 from umbel.sdk.adapters import trainers
-from umbel.sdk.adapters.examples import Examples, Loader
+from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.adapters.torch_module import Module
 from umbel.sdk.adapters.transformers_reference import Reference
@@ -23,7 +23,14 @@ NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_inpu
 _references: WeakKeyDictionary[Module, Reference] = WeakKeyDictionary()  # virtual clients may share a module
 
 
-def federate(model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> Client:
+def federate(
+    model: Source,
+    trainer: Callable[..., Any],
+    examples: Callable[..., Any],
+    *,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+) -> Client:
     """Makes a client from a script that trains with a `Trainer`.
 
     ``model`` makes the model, with its peft adapters if it has any, as for `umbel.torch.federate`. ``examples(ctx)``
@@ -32,16 +39,21 @@ def federate(model: Source, trainer: Callable[..., Any], examples: Callable[...,
 
     The trainer's ``num_train_epochs`` or ``max_steps`` are those of one round. Its learning-rate schedule spans all
     rounds.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
-    return TransformersClient(model, trainer, examples)
+    client = TransformersClient(model, trainer, examples)
+    return client.declare(num_examples, stops_early)
 
 
 class Rows(Examples):
     """A `Trainer` makes the batches, so each item of a data set is one example."""
 
-    def count(self, batches: Loader) -> int:
+    def _inferred_count(self, batches: Loader) -> int:
         length = length_of(batches)
-        return super().count(batches) if length is None else length
+        return super()._inferred_count(batches) if length is None else length
 
 
 class TransformersClient(TrainerClient):
@@ -72,10 +84,12 @@ class TransformersClient(TrainerClient):
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
         trainer = self._trainer(module, ctx)
         create = trainer.create_scheduler
+        stopping = [it for it in trainer.callback_handler.callbacks if isinstance(it, EarlyStoppingCallback)]
+        ctx._progress.remarks += tuple(map(trainers.begins_again, stopping))
 
         def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:
             create(num_training_steps * trainers.total_rounds(ctx), optimizer)
-            trainers.advance(trainer.lr_scheduler, num_training_steps * trainers.rounds_before(ctx))
+            trainers.advance(trainer.lr_scheduler, num_training_steps * trainers.rounds_before(ctx), ctx._progress)
             return trainer.lr_scheduler
 
         trainer.create_scheduler = over_all_rounds

@@ -45,7 +45,8 @@ def attached(ctx: Context) -> Iterator[None]:
         trainer.train_dataset = unwrapped(trainer.train_dataset)
         if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
             ctx._progress.remarks += (SAME_ROWS,)
-        deadline = Deadline(ctx._progress, certain=not trainers.stops_early(trainer.callback_handler.callbacks))
+        stops_early = trainers.stops_early(trainer.callback_handler.callbacks, ctx._progress)
+        deadline = Deadline(ctx._progress, certain=not stops_early)
         trainer.add_callback(deadline)
         try:
             with _reseeded(trainer, ctx):

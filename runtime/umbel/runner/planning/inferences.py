@@ -1,0 +1,102 @@
+"""Says for ``--dry-run`` what Umbel has inferred of a script, each with the argument that declares it.
+
+The script is imported in a child process, ``python -m umbel.runner.planning.inferences REQUEST OUT``, which loads
+the data of the first silos and makes the model. Nothing is trained.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from umbel import lifeline
+from umbel.client.initial import make
+from umbel.client.loader import load
+from umbel.errors import described
+from umbel.job import FederatedJob
+from umbel.sdk.adapters.common import Adapter
+from umbel.sdk.context import Context, Dataset
+from umbel.sdk.seeding import seed_globals
+from umbel.simulation.client_copies import copier
+
+SHOWN = 3  # silos, and names of tensors
+
+
+def inferences(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> list[str]:
+    """Returns the lines; none if the client is not made by `federate`, since it then declares all this itself.
+
+    ``folder``: that of the manifest. ``data``: the path of each data set.
+    """
+    with tempfile.TemporaryDirectory() as scratch:
+        request, out = Path(scratch) / "request.json", Path(scratch) / "lines.txt"
+        paths = {name: str(path) for name, path in data.items()}
+        manifest = job.model_dump(mode="json", by_alias=True, exclude_unset=True)
+        request.write_text(json.dumps({"job": manifest, "folder": str(folder), "data": paths}), "utf-8")
+        child = subprocess.run(
+            [sys.executable, "-m", __name__, request, out],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            env={**os.environ, "OMP_NUM_THREADS": "1"},
+            check=False,
+        )
+        if not out.exists():
+            return [f"What Umbel infers of the client is not known: its code ended with exit code {child.returncode}"]
+        return out.read_text("utf-8").splitlines()
+
+
+def describe(app: Adapter, job: FederatedJob, data: Mapping[str, Path], scratch: Path) -> Iterator[str]:
+    """``scratch``: a folder for the silos' state."""
+    yield f"What Umbel takes from {job.spec.app.client}, and how to declare it:"
+    for silo in job.spec.silos[:SHOWN]:
+        (state := scratch / silo.name).mkdir()
+        dataset = Dataset(silo.dataset, data.get(silo.dataset))
+        context = Context(silo.name, dataset, job.spec.settings().of(silo.name), job.spec.seed, state_dir=state)
+        yield f"  {silo.name}: {_of_silo(copier(app)(), context)}"
+    if len(job.spec.silos) > SHOWN:
+        yield f"  ({len(job.spec.silos) - SHOWN} more silos are not loaded)"
+    yield from (f"  {line}" for line in app.declarations())
+    try:
+        made = make(app, job.spec.seed, job.spec.app.config, job.spec.model.local_parameters)
+    except Exception as error:  # a job that starts from a file may do without `initial`
+        yield f"  the tensors are not known: `initial` raised {described(error)}"
+        return
+    yield f"  private, so they stay in the silo: {_listed(made.private)}; declared by spec.model.localParameters"
+    if app.how_frozen:
+        yield f"  frozen, so they stay in the silo: {_listed(made.frozen)}; {app.how_frozen}"
+    yield f"  buffers, which are only averaged: {_listed(made.buffers)}; {app.how_buffers}"
+
+
+def _of_silo(app: Adapter, context: Context) -> str:
+    seed_globals(context.seed, 0, context.silo)
+    try:
+        return f"{app.num_examples(context)} examples, {app.planned(context)}"
+    except Exception as error:
+        return f"not known, since the client's code raised {described(error)}; is --data missing?"
+
+
+def _listed(names: Iterable[str]) -> str:
+    every = sorted(names)
+    more = f" and {len(every) - SHOWN} more" if len(every) > SHOWN else ""
+    return ", ".join(every[:SHOWN]) + more or "none"
+
+
+def _main(request: Path, out: Path) -> None:
+    given = json.loads(request.read_text("utf-8"))
+    job, data = FederatedJob.model_validate(given["job"]), {name: Path(it) for name, it in given["data"].items()}
+    app = load(job.spec.app.client, [given["folder"]])
+    lines = describe(app, job, data, out.parent) if isinstance(app, Adapter) else ()
+    out.write_text("\n".join(lines), "utf-8")
+
+
+if __name__ == "__main__":
+    lifeline.hold()
+    try:
+        _main(*map(Path, sys.argv[1:]))
+    finally:
+        os._exit(int(sys.exc_info()[0] is not None))  # the user's code may have left a thread that would keep it alive

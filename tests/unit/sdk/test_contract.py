@@ -1,0 +1,326 @@
+"""The contract of every adapter: R rounds give what the plain script gives in R epochs.
+
+Each row is a script. `plain` trains it without Umbel. The silo trains it once with one client object, and once with a
+new one in each round, as after a restart: then only the model and the committed state are passed on, as bytes.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+
+import numpy as np
+import pytest
+import torch
+from torch.optim import lr_scheduler
+from torch.utils.data import DataLoader
+
+import umbel
+from umbel.core import silo_state
+from umbel.core.working_copy import kept_arrays
+
+from .silo import Silo
+
+os.environ.setdefault("KERAS_BACKEND", "jax")
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
+
+ROUNDS = 4
+X = np.linspace(-1, 1, 12, dtype=np.float32).reshape(6, 2)
+Y = X.sum(axis=1, keepdims=True) + 1
+ROWS = [{"x": torch.tensor(x), "labels": torch.tensor(y)} for x, y in zip(X, Y, strict=True)]
+LOADER = DataLoader(ROWS)
+
+
+class Net(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.backbone, self.head = torch.nn.Linear(2, 2), torch.nn.Linear(2, 1)
+        for number, parameter in enumerate(self.parameters(), 1):
+            parameter.data = torch.linspace(-0.3, 0.1 * number, parameter.numel()).reshape(parameter.shape)
+
+    def forward(self, x, labels):
+        return {"loss": (self.head(self.backbone(x)) - labels).square().mean()}
+
+
+def weights(module):
+    return {name: tensor.numpy() for name, tensor in module.state_dict().items()}
+
+
+class Torch:
+    """The optimizer and the scheduler are made once, beside the module."""
+
+    def __init__(self, kind=torch.optim.SGD, schedule=None, add_group_in=None):
+        self.model, self.add_group_in = Net(), add_group_in
+        self.optimizer = kind((self.model.head if add_group_in else self.model).parameters(), lr=0.05)
+        self.scheduler = schedule and schedule(self.optimizer)
+
+    def epoch(self, model, batches, number):
+        if number == self.add_group_in:
+            self.optimizer.add_param_group({"params": model.backbone.parameters(), "lr": 0.01})
+        for batch in batches:
+            self.optimizer.zero_grad()
+            model(**batch)["loss"].backward()
+            self.optimizer.step()
+        if self.scheduler:
+            self.scheduler.step()
+
+    def plain(self):
+        for number in range(1, ROUNDS + 1):
+            self.epoch(self.model, LOADER, number)
+        return weights(self.model)
+
+    def app(self):
+        return umbel.torch.federate(
+            self.model, lambda m, b, ctx: self.epoch(m, b, ctx.round), max, lambda: (LOADER, None)
+        )
+
+
+class Lightning:
+    """``callbacks`` makes them from Lightning's module of that name. ``schedules``: pairs of a function that makes a
+    scheduler, and its interval."""
+
+    def __init__(self, callbacks=lambda shipped: [], schedules=(), at_epoch_start=None, **settings):
+        import lightning
+
+        self.package, self.callbacks, self.settings = lightning.pytorch, callbacks, settings
+
+        class Module(Net, lightning.LightningModule):
+            def training_step(self, batch):
+                return self(**batch)["loss"]
+
+            def on_train_epoch_start(self):
+                if at_epoch_start:
+                    at_epoch_start(self)
+
+            def configure_optimizers(self):
+                optimizer = torch.optim.SGD([p for p in self.parameters() if p.requires_grad], lr=0.05)
+                return [optimizer], [{"scheduler": make(optimizer), "interval": unit} for make, unit in schedules]
+
+        self.module = Module
+
+    def trainer(self, epochs):
+        callbacks = self.callbacks(self.package.callbacks)
+        return self.package.Trainer(
+            max_epochs=epochs, accelerator="cpu", barebones=True, callbacks=callbacks, **self.settings
+        )
+
+    def plain(self):
+        self.trainer(ROUNDS).fit(model := self.module(), LOADER)
+        return weights(model)
+
+    def app(self):
+        return umbel.lightning.federate(self.module, lambda: self.trainer(1), lambda: (LOADER, None))
+
+
+def unfreezing(shipped):
+    class Unfreeze(shipped.BaseFinetuning):
+        def freeze_before_training(self, module):
+            self.freeze(module.backbone)
+
+        def finetune_function(self, module, epoch, optimizer):
+            if epoch == 1:
+                self.unfreeze_and_add_param_group(module.backbone, optimizer)
+
+    return [Unfreeze()]
+
+
+def freeze_for_two_epochs(module):
+    if module.current_epoch in (0, 2):
+        module.backbone.requires_grad_(module.current_epoch == 2)
+
+
+class HuggingFace:
+    """`Trainer` shuffles, so all rows are alike."""
+
+    rows = ROWS[:1] * 6
+
+    def __init__(self, schedule, **settings):
+        self.settings = {"lr_scheduler_type": schedule, "warmup_steps": 4, "learning_rate": 0.02}
+        self.settings |= {"use_cpu": True, **settings}
+
+    def trainer(self, model, data, epochs=1):
+        from transformers import Trainer, TrainingArguments
+
+        quiet = {"save_strategy": "no", "report_to": [], "disable_tqdm": True}
+        arguments = TrainingArguments(
+            num_train_epochs=epochs, per_device_train_batch_size=1, optim="sgd", **quiet, **self.settings
+        )
+        return Trainer(model, arguments, train_dataset=data[0], eval_dataset=data[0])
+
+    def plain(self):
+        self.trainer(model := Net(), [self.rows], ROUNDS).train()
+        return weights(model)
+
+    def app(self):
+        return umbel.transformers.federate(Net, self.trainer, lambda: (self.rows, None))
+
+
+class Keras:
+    """``optimizer`` makes it from Keras' module of optimizers. ``rate``: the function of a LearningRateScheduler."""
+
+    def __init__(self, optimizer=lambda shipped: shipped.SGD(0.05), rate=None, counts_epochs=False):
+        import keras
+
+        self.counts_epochs = counts_epochs
+        self.model = keras.Sequential([keras.Input((2,)), keras.layers.Dense(1, kernel_initializer="ones", name="out")])
+        self.model.compile(optimizer(keras.optimizers), "mse", jit_compile=False)
+        self.callbacks = [keras.callbacks.LearningRateScheduler(rate)] if rate else []
+
+    def fit(self, model, data, **epochs):
+        model.fit(*data, batch_size=2, shuffle=False, verbose=0, callbacks=self.callbacks, **epochs)
+
+    def fit_round(self, model, data, ctx):
+        self.fit(model, data, initial_epoch=ctx.round - 1, epochs=ctx.round)
+
+    def plain(self):
+        self.fit(self.model, (X, Y), epochs=ROUNDS)
+        return dict(zip(("out.kernel", "out.bias"), self.model.get_weights(), strict=True))
+
+    def app(self):
+        train = self.fit_round if self.counts_epochs else self.fit
+        return umbel.keras.federate(self.model, train, max, lambda: ((X, Y), None))
+
+
+def keras_schedule(name, *settings, kind="SGD"):
+    return partial(Keras, lambda shipped: getattr(shipped, kind)(getattr(shipped.schedules, name)(*settings)))
+
+
+class Jax:
+    def epoch(self, parameters, batches):
+        import jax
+
+        for x, y in batches:
+            gradient = jax.grad(lambda p, x=x, y=y: ((x @ p["w"] - y) ** 2).mean())(parameters)
+            parameters = {"w": parameters["w"] - 0.05 * gradient["w"]}
+        return parameters
+
+    def plain(self):
+        parameters = {"w": np.ones((2, 1), np.float32)}
+        for _ in range(ROUNDS):
+            parameters = self.epoch(parameters, [(X, Y)] * 2)
+        return parameters
+
+    def app(self):
+        return umbel.jax.federate({"w": np.ones((2, 1), np.float32)}, self.epoch, max, lambda: ([(X, Y)] * 2, None))
+
+
+def warm_up_and_decay(optimizer):
+    parts = [lr_scheduler.LinearLR(optimizer, 0.2, total_iters=2), lr_scheduler.ExponentialLR(optimizer, 0.9)]
+    return lr_scheduler.SequentialLR(optimizer, parts, [2])
+
+
+HALVING = partial(lr_scheduler.ExponentialLR, gamma=0.5)
+SCHEDULERS = {
+    "StepLR": partial(lr_scheduler.StepLR, step_size=2, gamma=0.9),
+    "MultiStepLR": partial(lr_scheduler.MultiStepLR, milestones=[1, 3, 14], gamma=0.5),
+    "LambdaLR": partial(lr_scheduler.LambdaLR, lr_lambda=lambda step: 1 / (1 + step)),
+    "PolynomialLR": partial(lr_scheduler.PolynomialLR, total_iters=30, power=2),
+    "CosineAnnealingLR": partial(lr_scheduler.CosineAnnealingLR, T_max=24),
+    "CosineAnnealingWarmRestarts": partial(lr_scheduler.CosineAnnealingWarmRestarts, T_0=2, T_mult=2),
+    "OneCycleLR": partial(lr_scheduler.OneCycleLR, max_lr=0.1, total_steps=24, cycle_momentum=False),
+    "CyclicLR": partial(lr_scheduler.CyclicLR, base_lr=0.01, max_lr=0.1, step_size_up=5, cycle_momentum=False),
+    "SequentialLR": warm_up_and_decay,
+}
+OF_TRAINER = {
+    **dict.fromkeys(("linear", "cosine", "polynomial", "constant_with_warmup", "inverse_sqrt"), None),
+    "cosine_with_restarts": {"num_cycles": 2},
+    "cosine_with_min_lr": {"min_lr": 0.005},
+    "warmup_stable_decay": {"num_decay_steps": 9},
+}
+SCRIPTS = {
+    "torch, kept SGD": Torch,
+    "torch, kept Adam": partial(Torch, torch.optim.Adam),
+    "torch, a group that is added later": partial(Torch, add_group_in=2),
+    **{f"torch, kept {name}": partial(Torch, schedule=make) for name, make in SCHEDULERS.items()},
+    **{f"Lightning, {name}": partial(Lightning, schedules=[(make, "step")]) for name, make in SCHEDULERS.items()},
+    "Lightning, two schedulers": partial(Lightning, schedules=[(SCHEDULERS["StepLR"], "step"), (HALVING, "epoch")]),
+    "Lightning, accumulation": partial(Lightning, schedules=[(HALVING, "step")], accumulate_grad_batches=4),
+    "Lightning, GradientAccumulationScheduler": partial(
+        Lightning,
+        lambda shipped: [shipped.GradientAccumulationScheduler({0: 3, 1: 2, 3: 4})],
+        [(SCHEDULERS["StepLR"], "step")],
+    ),
+    "Lightning, BaseFinetuning": partial(Lightning, unfreezing, [(HALVING, "epoch")]),
+    "Lightning, BackboneFinetuning": partial(Lightning, lambda shipped: [shipped.BackboneFinetuning(1)]),
+    "Lightning, a hook that unfreezes": partial(Lightning, at_epoch_start=freeze_for_two_epochs),
+    **{f"Trainer, {name}": partial(HuggingFace, name, lr_scheduler_kwargs=it) for name, it in OF_TRAINER.items()},
+    "Trainer, accumulation": partial(HuggingFace, "linear", gradient_accumulation_steps=4),
+    "Keras, ExponentialDecay": keras_schedule("ExponentialDecay", 0.1, 3, 0.5),
+    "Keras, CosineDecay with Adam": keras_schedule("CosineDecay", 0.1, 12, kind="Adam"),
+    "Keras, PiecewiseConstantDecay": keras_schedule("PiecewiseConstantDecay", [4], [0.1, 0.01]),
+    "Keras, accumulation": partial(Keras, lambda shipped: shipped.SGD(0.05, gradient_accumulation_steps=2)),
+    "Keras, LearningRateScheduler": partial(Keras, rate=lambda epoch, rate: rate if epoch < 2 else rate / 2),
+    "Keras, initial_epoch": partial(Keras, rate=lambda epoch, rate: rate / (1 + epoch), counts_epochs=True),
+    "JAX": Jax,
+}
+
+
+@pytest.fixture(autouse=True)
+def _in_a_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
+def test_rounds_equal_the_epochs_of_the_plain_script(script):
+    expected = script().plain()
+    for restarts in (False, True):
+        silo = Silo(script().app(), rounds=ROUNDS, state={})
+        for _ in range(ROUNDS):
+            silo.app = script().app() if restarts else silo.app
+            silo.train()
+            silo.settings["state"] = silo_state.from_bytes(silo_state.to_bytes(kept_arrays(silo.settings["state"])))
+            assert not silo.notices
+        for name, values in expected.items():
+            np.testing.assert_allclose(silo.model[name], values, atol=1e-6, err_msg=f"{name}, {restarts=}")
+
+
+def test_a_silo_that_has_missed_rounds_unfreezes_like_the_others():
+    steady, late = (Silo(Lightning(unfreezing).app(), rounds=ROUNDS) for _ in range(2))
+    steady.train()
+    steady.train()
+    late.model, late.round = dict(steady.model), steady.round
+    assert late.train() == steady.train()
+    np.testing.assert_equal(late.model, steady.model)
+
+
+def test_the_plan_counts_the_steps_of_the_rounds_own_accumulation():
+    silo = Silo(SCRIPTS["Lightning, GradientAccumulationScheduler"]().app(), rounds=ROUNDS)
+    assert [silo.train(cut_at=1)[1] for _ in range(ROUNDS)] == [2, 3, 3, 2]
+
+
+def with_keras_callback():
+    import keras
+
+    script = Keras()
+    script.callbacks = [keras.callbacks.ReduceLROnPlateau("loss")]
+    return script
+
+
+def ignoring_the_round():
+    script = Keras(rate=lambda epoch: 0.1, counts_epochs=True)
+    script.fit_round = lambda model, data, ctx: script.fit(model, data)
+    return script
+
+
+def adding_a_group(module):
+    module.trainer.optimizers[0].add_param_group({"params": []})
+
+
+@pytest.mark.parametrize(
+    ("script", "notice"),
+    [
+        (partial(Lightning, lambda it: [it.EarlyStopping("loss", strict=False)]), "EarlyStopping begins again"),
+        (partial(Lightning, lambda it: [it.StochasticWeightAveraging(0.01)]), "StochasticWeightAveraging begins again"),
+        (partial(Lightning, at_epoch_start=adding_a_group), "own group"),
+        (partial(HuggingFace, "reduce_lr_on_plateau", eval_strategy="epoch"), "ReduceLROnPlateau begins again"),
+        (with_keras_callback, "ReduceLROnPlateau begins again"),
+        (ignoring_the_round, "own epochs"),
+    ],
+)
+def test_what_does_not_go_on_over_the_rounds_trains_with_a_notice(script, notice):
+    silo = Silo(script().app(), rounds=ROUNDS)
+    before = {name: array.copy() for name, array in silo.model.items()}
+    silo.train()
+    assert silo.notices == [notice]
+    assert any((silo.model[name] != array).any() for name, array in before.items())
