@@ -233,7 +233,8 @@ def _by_name(returned: Any, model: Any) -> Any:
     if isinstance(history, dict):
         return {name: value[-1] if value and isinstance(value, list) else value for name, value in history.items()}
     numbers = returned if isinstance(returned, list) else [returned]
-    if all(isinstance(number, float | np.floating) for number in numbers):
+    # Keras 3.6 gives them as arrays without dimensions.
+    if all(isinstance(number, float | np.floating | np.ndarray) and np.ndim(number) == 0 for number in numbers):
         named = {name: float(value) for name, value in model.get_metrics_result().items()}
         if sorted(named.values()) == sorted(map(float, numbers)):
             return named

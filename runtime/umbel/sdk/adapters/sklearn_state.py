@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from sklearn.base import ClusterMixin
 from sklearn.exceptions import NotFittedError
+from sklearn.feature_extraction.text import HashingVectorizer
 from sklearn.pipeline import Pipeline
 from sklearn.utils.validation import check_is_fitted
 
@@ -94,7 +95,8 @@ def unfitted_part(model: Any) -> Any:
 
 
 def _ready(step: Any) -> bool:
-    if step in (None, "passthrough"):
+    # HashingVectorizer learns nothing, but scikit-learn 1.6 does not declare that.
+    if step in (None, "passthrough") or isinstance(step, HashingVectorizer):
         return True
     try:
         check_is_fitted(step)

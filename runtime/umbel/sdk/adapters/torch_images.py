@@ -14,6 +14,7 @@ from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
 Pooled = tuple[torch.Tensor, torch.Tensor]  # the largest values, and their places
+NEED_USUAL_ORDER = (torch.Tensor.view, torch.Tensor.view_as, functional.group_norm)  # the last only in older versions
 
 
 def neighbouring_channels(images: torch.Tensor) -> torch.Tensor:
@@ -33,9 +34,9 @@ class ForImages(TorchFunctionMode):  # type: ignore[misc]
         try:
             return function(*args, **(kwargs or {}))
         except RuntimeError:
-            if function not in (torch.Tensor.view, torch.Tensor.view_as):
+            if function not in NEED_USUAL_ORDER:
                 raise
-            return function(args[0].contiguous(), *args[1:], **(kwargs or {}))  # these need the usual order
+            return function(args[0].contiguous(), *args[1:], **(kwargs or {}))
 
 
 def _max_pool(
