@@ -80,7 +80,7 @@ class FixedBatches(StandIn):
 
     def sample(self, count: int, uniform: Callable[[int], NDArray[np.float64]]) -> list[Any]:
         """Returns random examples. They repeat only if the dataset has too few."""
-        rows = np.resize(np.argsort(uniform(len(self._indices))), count)
+        rows = np.resize(np.argsort(uniform(len(self._indices))), count).tolist()
         return [self.dataset[self._indices[row]] for row in rows]
 
     def __iter__(self) -> Iterator[Any]:

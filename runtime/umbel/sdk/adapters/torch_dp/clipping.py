@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import warnings
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import torch
@@ -28,7 +29,7 @@ Loss = Callable[[nn.Module, Any], Any]
 
 def part_size(module: nn.Module) -> int:
     """Returns how many gradients of the module are computed at a time."""
-    values = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
+    values: int = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
     return max(1, min(MOST_UNITS, MOST_VALUES // max(1, values)))
 
 
@@ -123,7 +124,7 @@ class _WithLoss(nn.Module):  # type: ignore[misc]
 
     def __init__(self, module: nn.Module, loss: Loss) -> None:
         super().__init__()
-        self.module, self._loss = module, lambda batch: loss(module, batch)
+        self.module, self._loss = module, partial(loss, module)
 
     def forward(self, batch: Any) -> Any:
         return self._loss(batch)

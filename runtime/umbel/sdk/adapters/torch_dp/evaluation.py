@@ -139,7 +139,7 @@ def _examples_of(held_out: Any) -> Iterator[Example]:
         for item in dataset if streams else (dataset[index] for index in _indices(held_out)):
             yield partial(_loader_of, held_out, item)
     elif isinstance(held_out, data.Dataset) and not isinstance(held_out, data.IterableDataset):
-        for index in range(len(held_out)):  # type: ignore[arg-type]
+        for index in range(len(held_out)):
             yield partial(_dataset_of, held_out, index)
     elif is_whole(held_out) or hasattr(held_out, "shape"):
         yield from (partial(_copies, held_out, size_of(held_out), row) for row in range(size_of(held_out)))
@@ -160,7 +160,7 @@ def _indices(loader: Any) -> list[Any]:
     return list(dict.fromkeys(int(index) if hasattr(index, "item") else index for index in sampler))
 
 
-class _Repeated(data.Dataset):  # type: ignore[misc,type-arg]
+class _Repeated(data.Dataset):  # type: ignore[misc]
     """A dataset of copies of one item. It has the other attributes of the original, such as the names of classes."""
 
     def __init__(self, original: Any, item: Any, count: int) -> None:
@@ -178,7 +178,7 @@ class _Repeated(data.Dataset):  # type: ignore[misc,type-arg]
         return getattr(self._original, name)
 
 
-def _loader_of(loader: Any, item: Any, count: int) -> Loader:
+def _loader_of(loader: Any, item: Any, count: int) -> Any:
     return data.DataLoader(_Repeated(loader.dataset, item, count), count, collate_fn=loader.collate_fn)
 
 
