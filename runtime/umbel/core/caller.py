@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import put_vector, vector_of
-from umbel.core import example_privacy, silo_state
+from umbel.core import example_privacy, proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work, row
 from umbel.core.working_copy import WorkingCopy, kept_arrays
@@ -146,6 +146,8 @@ class Caller(ABC):
                 self._add_terms(work, place)
         else:
             self.require_used(context._terms, "fit")
+            if proximal_notice.is_ignored(context.strategy_parameters):
+                self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
         if not self._learns:  # one that has learnt everything may come back unchanged
             self._learns = update.gradients or not self._copy.is_unchanged() or _differ(kept, private)
             if not self._learns:
@@ -225,7 +227,7 @@ class Caller(ABC):
         self._copy.model = row(work.model, place)
         fields: dict[str, Any] = {
             "round": work.round,
-            "strategy_parameters": dict(work.parameters),
+            "strategy_parameters": proximal_notice.for_client(work.parameters),
             "state": silo_state.part(state, USER) if state else {},
             "_progress": progress,
             "_terms": terms or GradientTerms(),

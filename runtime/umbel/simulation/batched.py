@@ -9,7 +9,8 @@ from typing import Any, cast
 import numpy as np
 
 from umbel.aggregation.query import tensors_of
-from umbel.core import silo_state
+from umbel.core import proximal_notice, silo_state
+from umbel.core.caller import MODEL
 from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work, copies
 from umbel.sdk.api import Client
 from umbel.sdk.gradient_terms import GradientTerms
@@ -48,12 +49,14 @@ class Batched(OneByOne):
         )
         given = dict(parameters)
         after_step = partial(_show_row, work.after_step, given) if work.after_step else None
-        cohort = self._cohort(work, work.parameters, terms, after_step)
+        cohort = self._cohort(work, proximal_notice.for_client(work.parameters), terms, after_step)
         seed_globals(self.job.seed, work.round, work.silos[0])
         returned = self._call("fit_many", given, cohort)
         if not isinstance(returned, Updates):
             raise ClientError(f"`fit_many` returned {type(returned).__name__}; return umbel.Updates(parameters)")
         self.require_used(terms, "fit_many")
+        if proximal_notice.is_ignored(cohort.strategy_parameters):
+            self.remark(work.silos[0], MODEL, f"`fit_many` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
         self._copy_back(returned.parameters, parameters)
         done, planned = cohort.steps_done
         metrics = _of_each(returned.metrics, count)

@@ -102,3 +102,20 @@ def test_sizes_that_count_twice_are_said(tmp_path: Path, updates: int, weighting
     rounds = {"total": 1, "updates": updates, "selection": "ByExamples"}
     said, _ = simulated(job_file(tmp_path, {}, rounds=rounds, strategy={"name": "FedAvg", "weighting": weighting}))
     assert ("counts a silo's size twice" in said) == twice
+
+
+@pytest.mark.parametrize(
+    ("line", "ignored"),
+    [
+        ("pass", True),
+        ("ctx.strategy_parameters['serverLearningRate']", True),
+        ("umbel.Proximal(parameters, ctx)", False),
+        ("ctx.strategy_parameters['mu']", False),
+        ("dict(ctx.strategy_parameters)", False),
+        ("ctx.strategy_parameters.copy()", False),
+    ],
+)
+def test_a_client_that_never_reads_mu_is_told(tmp_path: Path, line: str, ignored: bool) -> None:
+    job = job_file(tmp_path, {}, strategy="FedProx")
+    (tmp_path / "client.py").write_text(CLIENT.replace("ctx.progress(", f"{line}; ctx.progress("))
+    assert simulated(job)[0].count("`fit` ignores spec.strategy.parameters.mu") == ignored
