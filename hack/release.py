@@ -17,7 +17,8 @@ import click
 import yaml
 
 from umbel.errors import CliError
-from umbel.images.builder import PROGRAMS, REFERENCE, Builder, last_line
+from umbel.images import architecture
+from umbel.images.builder import PROGRAMS, REFERENCE, Builder, last_line, registry_of
 
 ROOT = Path(__file__).resolve().parents[1]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
@@ -30,7 +31,7 @@ CONTROL, ANALYSIS = "registry.local/umbel-control", "registry.local/umbel-analys
 @click.option("--base", default="", metavar="IMAGE", help="An image with Python, on which all images are built.")
 @click.option("--builder", "program", type=click.Choice(PROGRAMS), help="Default: the first of them that works.")
 @click.option("--build-option", "options", multiple=True, help="An option of the builder's build command.")
-@click.option("--plain-http", is_flag=True, help="Push the charts without TLS.")
+@click.option("--plain-http", is_flag=True, help="Push charts and images without TLS.")
 @click.option("--out", type=click.Path(path_type=Path), default="dist", help="Folder for wheels and charts.")
 def release(
     registry: str, base: str, program: str | None, options: tuple[str, ...], plain_http: bool, out: Path
@@ -40,13 +41,15 @@ def release(
     if not REFERENCE.fullmatch(f"{registry}/umbel"):
         raise CliError("REGISTRY: is not a place for images; write make release REGISTRY=registry.example.org/fl")
     check_versions()
-    builder = Builder.find(program, options)
+    builder = Builder.find(program, options, registry_of(registry) if plain_http else "")
     helm = shutil.which("helm") or f"{run('install Helm', ROOT / 'hack/tools/build', 'helm')}/helm"
     for project in (ROOT, ROOT / "operator"):
         run("run make clean", sys.executable, "-m", "uv", "build", "--wheel", f"--out-dir={out}", project)
     images = {name: f"{registry}/umbel-{name}:{VERSION}" for name in ("client", "control")}
     for name, image in images.items():
         builder.build(image, ROOT / f"{name}_image/Containerfile", ROOT, {"BASE": base})
+        if fault := architecture.unasked(builder, image):
+            raise CliError(f"{fault}, in OPTIONS")
     analysis, folder = f"{registry}/umbel-analysis:{VERSION}", ROOT / "analysis_image"
     builder.build(analysis, folder / "Containerfile", folder, {"BASE": images["client"]})
     digests = {image: builder.push(image) for image in (*images.values(), analysis)}
@@ -54,7 +57,7 @@ def release(
         click.echo(f"image   {image}@{digest}")
     published = {CONTROL: f"{registry}/umbel-control", ANALYSIS: f"{registry}/umbel-analysis@{digests[analysis]}"}
     packages = [package(helm, chart, published, out) for chart in CHARTS]
-    login = f"run `{helm} registry login {registry.partition('/')[0]}`"
+    login = f"run `{helm} registry login {registry_of(registry)}`"
     for chart, file in zip(CHARTS, packages, strict=True):
         run(login, helm, "push", file, f"oci://{registry}/charts", *(["--plain-http"] if plain_http else []))
         click.echo(f"chart   oci://{registry}/charts/{chart} --version {VERSION}")

@@ -8,8 +8,8 @@ import click
 
 from umbel import files
 from umbel.errors import CliError
-from umbel.images import check, credentials, pinning, recipe
-from umbel.images.builder import PROGRAMS, REFERENCE, Builder
+from umbel.images import architecture, check, credentials, pinning, recipe
+from umbel.images.builder import PROGRAMS, REFERENCE, Builder, registry_of
 from umbel.job import load
 
 
@@ -32,27 +32,33 @@ from umbel.job import load
     help="An option of the builder's build command, like --platform=linux/amd64; may be repeated.",
 )
 @click.option("--no-check", is_flag=True, help="Do not try the image, on a machine that cannot run containers.")
+@click.option("--plain-http", is_flag=True, help="Reach the registry of --push without TLS; for podman and buildah.")
 def build_command(
-    path: Path, push: str, base: str, program: str | None, options: tuple[str, ...], no_check: bool
+    path: Path, push: str, base: str, program: str | None, options: tuple[str, ...], no_check: bool, plain_http: bool
 ) -> int:
     """Build the container image of JOB, which is a manifest or a folder with a job.yaml.
 
     The image has the folder's files, the packages of requirements.txt or pyproject.toml, and the pretrained weights
     that `initial` downloads. Before the push, `initial` runs in it as in a pod: offline, read-only and not as root.
+    Tables, data/ and credentials from the folder stop the push, unless the ignore file has a line !NAME for them.
     """
     manifest = path / "job.yaml" if path.is_dir() else path
     job = load(manifest)
     image = push or f"localhost/{job.metadata.name}"
     if (reference := REFERENCE.fullmatch(image)) is None:
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")
-    builder = Builder.find(program, options)
+    builder = Builder.find(program, options, registry_of(image) if plain_http else "")
     containerfile = recipe.find(manifest.parent) or _write_recipe(manifest.parent)
     default = recipe.default_base(containerfile, reference["repository"])
     if default and not (base or push):
         raise CliError(f"{containerfile}: needs Umbel's client image; name it with --base, or give --push")
-    credentials.refuse_in(containerfile, builder.program)
+    credentials.refuse_in(containerfile, builder.kind)
     builder.build(image, containerfile, manifest.parent, {"BASE": base or default, "UMBEL_APP": check.app_of(job)})
+    credentials.refuse_in_image(builder, image, containerfile)
+    if warning := architecture.unasked(builder, image):
+        click.echo(f"umbel: warning: {warning}", err=True)
     if not no_check:
+        architecture.refuse_wrong_label(builder, image)
         measured = check.try_initial(builder, image, job)
         click.echo("checked: `initial` runs offline, read-only and not as root")
         if warning := check.memory_warning(job, measured):

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import IO
 
 from umbel.errors import CliError
 
@@ -21,44 +24,74 @@ REFERENCE = re.compile(rf"(?P<repository>{_PART}(?::[0-9]+)?(?:/{_PART})+)(?::\w
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """``options``: more options of the program's `build`. All methods raise CliError."""
+    """A program that builds images. All methods raise CliError.
+
+    ``program``: its command. ``kind``: which of `PROGRAMS` it really is; the package podman-docker installs podman as
+    `docker`. ``options``: more options of its `build`. ``plain_http``: a registry that is reached without TLS.
+    """
 
     program: str
+    kind: str
     options: Sequence[str] = ()
+    plain_http: str = ""
 
     @classmethod
-    def find(cls, wanted: str | None = None, options: Sequence[str] = ()) -> Builder:
+    def find(cls, wanted: str | None = None, options: Sequence[str] = (), plain_http: str = "") -> Builder:
         """Returns the first builder that works. Docker's client is often installed without a running engine."""
         faults = []
         for program in (wanted,) if wanted else PROGRAMS:
+            builder = cls(program, program, options, plain_http)
             if shutil.which(program) is None:
                 faults.append(f"{program} is not installed")
-            elif cls(program)._call("info").returncode:
+            elif (info := builder._call("info")).returncode:
                 faults.append(f"`{program} info` fails")
+            elif program == "docker" and "buildahVersion" in info.stdout:  # `--version` repeats the command's name
+                return replace(builder, kind="podman")
             else:
-                return cls(program, options)
+                return builder
         raise CliError(f"no image can be built: {', '.join(faults)}; install or start one of {', '.join(PROGRAMS)}")
 
     def build(self, image: str, containerfile: Path, context: Path, arguments: Mapping[str, str]) -> None:
         """Shows the builder's output on stderr. Empty ``arguments`` are left out."""
+        base = arguments.get("BASE", "")
         command = [
-            *(self.program, "build", *(["--layers"] if self.program == "buildah" else [])),
+            *(self.program, "build", *self._own_build_options(), *self._tls_options(base)),
             *(f"--build-arg={name}={value}" for name, value in arguments.items() if value),
             *(*self.options, f"--tag={image}", f"--file={containerfile.absolute()}", str(context.absolute())),
         ]
+        last_lines: deque[str] = deque(maxlen=20)
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
             for line in process.stdout or ():
-                sys.stderr.write(line.decode(errors="replace"))
+                last_lines.append(line.decode(errors="replace"))
+                sys.stderr.write(last_lines[-1])
         if process.returncode:
-            base = arguments.get("BASE") or "its base image"
-            raise CliError(
-                f"{containerfile}: the build failed, see above; if {base} could not be pulled, "
+            remedy = self._tls_remedy(base or image, "".join(last_lines)) or (
+                f"if {base or 'its base image'} could not be pulled, "
                 f"run `{self.program} login`, or name another image with --base"
             )
+            raise CliError(f"{containerfile}: the build failed, see above; {remedy}")
+
+    def architecture(self, image: str) -> str:
+        """Returns the architecture that the image is labeled with, like amd64; "" if the builder does not tell."""
+        if self.kind == "buildah":
+            done = self._call("inspect", "--type=image", "--format={{.OCIv1.Architecture}}", image)
+        else:
+            done = self._call("image", "inspect", "--format={{.Architecture}}", image)
+        return last_line(done.stdout)
+
+    @contextlib.contextmanager
+    def archive(self, image: str) -> Iterator[IO[bytes]]:
+        """Yields the image as a stream in the format of `docker save`."""
+        buildah = ("push", "--quiet", image, "docker-archive:/dev/stdout")
+        command = [self.program, *(buildah if self.kind == "buildah" else ("save", image))]
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+            assert process.stdout is not None
+            yield process.stdout
+            process.stdout.read()  # the archive's padding
 
     def run(self, image: str, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
         """Runs a command as a pod would: offline, read-only but for /tmp, and not as root."""
-        if self.program != "buildah":
+        if self.kind != "buildah":
             confined = (*AS_A_POD, "--read-only", "--tmpfs=/tmp:rw,exec,mode=1777")
             return self._call("run", "--rm", *confined, f"--entrypoint={command[0]}", image, *command[1:])
         made = self._call("from", "--pull-never", "--quiet", image)
@@ -76,16 +109,44 @@ class Builder:
     def push(self, image: str) -> str:
         """Returns the digest that the image has in the registry."""
         with tempfile.NamedTemporaryFile("r") as file:
-            done = self._call("push", *([] if self.program == "docker" else [f"--digestfile={file.name}"]), image)
+            digest_option = [] if self.kind == "docker" else [f"--digestfile={file.name}"]
+            done = self._call("push", *digest_option, *self._tls_options(image), image)
             digests: list[str] = re.findall(r"sha256:[0-9a-f]{64}", Path(file.name).read_text() or done.stdout)
         if done.returncode or not digests:
-            remedy = f"run `{self.program} login {image.partition('/')[0]}`, and check that you may push there"
+            login = f"run `{self.program} login {registry_of(image)}`, and check that you may push there"
+            remedy = self._tls_remedy(image, done.stderr) or login
             raise CliError(f"{image} was not pushed: {last_line(done.stderr)}; {remedy}")
         return digests[-1]
+
+    def _own_build_options(self) -> list[str]:
+        if self.kind == "buildah":
+            return ["--layers"]
+        # Without --load, buildx's container driver keeps the image to itself. The legacy builder lacks the option.
+        if self.kind == "docker" and "--load" in self._call("build", "--help").stdout:
+            return ["--load"]
+        return []
+
+    def _tls_options(self, image: str) -> list[str]:
+        """Docker has no such option: its daemon has a list of registries without TLS."""
+        plain = self.plain_http and registry_of(image) == self.plain_http
+        return ["--tls-verify=false"] if plain and self.kind != "docker" else []
+
+    def _tls_remedy(self, image: str, output: str) -> str:
+        """Returns what to do if the builder's ``output`` says that the image's registry has no TLS, and else ""."""
+        if "server gave HTTP response to HTTPS client" not in output:
+            return ""
+        registry = registry_of(image)
+        if self.kind == "docker":
+            return f'{registry} has no TLS: add it to "insecure-registries" in daemon.json, and restart Docker'
+        return f"{registry} has no TLS: give --plain-http"
 
     def _call(self, *words: str) -> subprocess.CompletedProcess[str]:
         command = [self.program, *words]
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
+
+
+def registry_of(image: str) -> str:
+    return image.partition("/")[0]
 
 
 def last_line(text: str) -> str:

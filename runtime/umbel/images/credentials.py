@@ -1,17 +1,25 @@
-"""Finds credentials in a job's folder that its image would get, which every silo can read."""
+"""Keeps credentials and data of a job's folder out of its image, which every silo can read.
+
+There are two checks. Before the build, `refuse_in` reads the Containerfile and the ignore files, so that the usual
+mistakes are reported at once. It can only predict what a builder will copy. So after the build, `refuse_in_image`
+searches the image itself.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
 from umbel.errors import CliError
+from umbel.images import layers
+from umbel.images.builder import Builder
 
 Parts = Sequence[str]  # of a path or a pattern
+Rule = tuple[bool, Parts]  # of an ignore file: whether it lets files in, and its pattern
 
 HEAD_BYTES = 64 * 1024
 KEY = rb"(?:^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n[\w+/]|PRIVATE KEY-----(?:\s|\\r|\\n)+[\w+/]{40})"
@@ -22,20 +30,93 @@ OBJECTS = {
     "a kubeconfig": (b"Config", b"client-key-data|token|password"),
 }
 MANIFESTS = (".yaml", ".yml", ".json")  # only there is a Secret more than an example, and only outside templates
+TABLES = (".csv", ".tsv", ".csv.gz", ".tsv.gz", ".parquet", ".xlsx", ".xls", ".feather", ".sas7bdat", ".sav", ".dta")
+DATA_FOLDER = "data"
+TABLE, DATA = "a table", "data"
+INSTALLED = ("site-packages", "dist-packages")  # of a virtual environment in the folder; the image may have them too
+MOST_NAMED = 5  # files in one message
 
 
 def refuse_in(containerfile: Path, program: str) -> None:
-    """Raises CliError, unless a line like ``!name`` in the ignore file lets that very file in. ``program``: the
-    builder."""
+    """Raises CliError if the builder is going to copy a private file that the ignore file does not name in a line like
+    ``!name``. ``program``: the kind of builder."""
     folder, sources = containerfile.parent, list(_sources(_text(containerfile)))
     for ignore in _ignore_files(containerfile, program):
-        lines = [line.strip() for line in _text(ignore).splitlines() if line.strip() and not line.startswith("#")]
-        rules = [(line.startswith("!"), _parts(line.lstrip("!"))) for line in lines]
+        rules = _rules(ignore)
         copied = (path for path in _context(folder, rules) if any(_covers(it, path.parts) for it in sources))
-        found = [f"{it} is {kind}" for it in copied if (True, it.parts) not in rules and (kind := _kind(folder / it))]
-        if found:
-            remedy = f"move such files out of the folder, or list them in {ignore.name}"
-            raise CliError(f"{folder}: {', '.join(found)}, and every silo could read the image; {remedy}")
+        if found := [f"{path} is {kind}" for path, kind in _private(folder, copied, rules)]:
+            raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore)}")
+
+
+def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
+    """Raises CliError if a layer of the image has a private file of the folder that no ignore file names."""
+    folder, ignore_files = containerfile.parent, _ignore_files(containerfile, builder.kind)
+    rules = [rule for ignore in ignore_files for rule in _rules(ignore)]
+    own = (path for path in _context(folder, ()) if not _is_installed(path))
+    private = {folder / path: kind for path, kind in _private(folder, own, rules)}
+    if not private:
+        return
+    try:
+        with builder.archive(image) as archive:
+            copied = layers.search(archive, private)
+    except (layers.UnreadableImageError, OSError) as error:
+        example = next(iter(private)).relative_to(folder)
+        remedy = f"build from a folder without data and credentials, such as {example}"
+        raise CliError(f"{image} cannot be searched for private files: {error}; {remedy}") from error
+    if found := [f"{it.relative_to(folder)} is {private[it]} (copied to {copied[it]})" for it in sorted(copied)]:
+        raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore_files[0])}")
+
+
+def _listed(found: Sequence[str]) -> str:
+    more = len(found) - MOST_NAMED
+    return ", ".join(found[:MOST_NAMED]) + (f" ({more} more are private too)" if more > 0 else "")
+
+
+def _remedy(ignore: Path) -> str:
+    return f"move such files out of the folder, or list them in {ignore.name}; a line !NAME there publishes a file"
+
+
+def _rules(ignore: Path) -> list[Rule]:
+    lines = [line.strip() for line in _text(ignore).splitlines() if line.strip() and not line.startswith("#")]
+    return [(line.startswith("!"), _parts(line.lstrip("!"))) for line in lines]
+
+
+def _private(folder: Path, paths: Iterable[Path], rules: Sequence[Rule]) -> Iterator[tuple[Path, str]]:
+    """Yields the files that must not be published, each with what it is. ``paths``: relative to ``folder``."""
+    published = [pattern for lets_in, pattern in rules if lets_in]
+    for path in paths:
+        if path.parts in published or not _has_content(folder / path):
+            continue
+        kind = "" if _is_installed(path) else _kind_by_name(path)
+        if kind in (TABLE, DATA) and any(_names_data(pattern, path) for pattern in published):
+            kind = ""
+        if kind := kind or _kind(folder / path):
+            yield path, kind
+
+
+def _is_installed(path: Path) -> bool:
+    return any(part in INSTALLED for part in path.parts)
+
+
+def _has_content(path: Path) -> bool:
+    """A link has none, because the image gets it as a link. The builder cannot copy what the user cannot read."""
+    return not path.is_symlink() and path.is_file() and os.access(path, os.R_OK) and path.stat().st_size > 0
+
+
+def _kind_by_name(path: Path) -> str:
+    name = path.name.lower()
+    if name == ".env" or (name.startswith(".env.") and path.suffix not in (".example", ".sample", ".template")):
+        return "a file for passwords"
+    if name.endswith(TABLES):
+        return TABLE
+    is_code = path.suffix in (".py", ".pyc")
+    return DATA if path.parts[:-1][:1] == (DATA_FOLDER,) and not is_code else ""
+
+
+def _names_data(pattern: Parts, path: Path) -> bool:
+    """Whether ``!pattern`` publishes data on purpose, as ``!data/public`` and ``!*.csv`` do, but not ``!src``."""
+    on_purpose = bool(pattern) and (pattern[0] == DATA_FOLDER or pattern[-1].lower().endswith(TABLES))
+    return on_purpose and _covers(pattern, path.parts)
 
 
 def _ignore_files(containerfile: Path, program: str) -> list[Path]:
@@ -67,8 +148,8 @@ def _sources(containerfile: str) -> Iterator[Parts]:
             yield from map(_parts, named)
 
 
-def _context(folder: Path, rules: Sequence[tuple[bool, Parts]]) -> Iterator[Path]:
-    """Yields the files that the builder gets. ``rules``: whether each pattern lets files in; the last one counts."""
+def _context(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
+    """Yields the files that the builder gets. Of the rules that match a file, the last one counts."""
 
     def is_in(path: Path, *, or_below: bool) -> bool:
         return next((lets for lets, it in reversed(rules) if _covers(it, path.parts, lets and or_below)), True)
@@ -90,9 +171,10 @@ def _covers(pattern: Parts, path: Parts, or_below: bool = False) -> bool:
 
 def _kind(path: Path) -> str:
     head = b""
-    if path.is_file() and not path.is_symlink():  # the image gets a link as a link
-        with contextlib.suppress(OSError), path.open("rb") as file:  # the builder reports what it cannot read
-            head = file.read(HEAD_BYTES)
+    with contextlib.suppress(OSError), path.open("rb") as file:  # the builder reports what it cannot read
+        head = file.read(HEAD_BYTES)
+    if b"kind" not in head and b"PRIVATE KEY" not in head:  # spares most files the slower searches
+        return ""
     for what, (kind, field) in OBJECTS.items():
         if _has(head, b"kind", kind) and _has(head, field):
             return what

@@ -1,9 +1,11 @@
-"""`umbel build` without a real builder. tests/cluster/test_release.py has one, and a registry."""
+"""`umbel build` without a real builder. tests/images and tests/cluster/test_release.py have one, and a registry."""
 
 from __future__ import annotations
 
 import contextlib
+import io
 import json
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -23,7 +25,9 @@ DIGEST = "sha256:" + "ab" * 32
 DOCKER = f"""#!/bin/sh
 printf '%s\\n' "$*" >> "$0.log"
 case $1 in
-run) echo '[1, 1, 1]' ;;
+run) case $* in *uname*) echo x86_64 ;; *) echo '[1, 1, 1]' ;; esac ;;
+image) echo amd64 ;;
+save) /bin/tar -C "$0.image" -cf - manifest.json layer.tar ;;
 push) echo "v1: digest: {DIGEST} size: 1573" ;;
 esac
 """
@@ -39,13 +43,31 @@ def job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def install_docker(folder: Path, script: str) -> None:
     (folder / "docker").write_text(script)
     (folder / "docker").chmod(0o755)
+    write_image(folder, {})
+
+
+def write_image(folder: Path, files: dict[str, bytes]) -> None:
+    """Writes what the stand-in saves: an image with one layer."""
+    (folder / "docker.image").mkdir(exist_ok=True)
+    (folder / "docker.image/manifest.json").write_text('[{"Layers": ["layer.tar"]}]')
+    with tarfile.open(folder / "docker.image/layer.tar", "w:gz") as layer:
+        for name, content in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(content)
+            layer.addfile(member, io.BytesIO(content))
+
+
+def calls(folder: Path) -> dict[str, list[str]]:
+    """Returns the last call of each of the stand-in's commands."""
+    return {line.split()[0]: line.split() for line in (folder / "docker.log").read_text().splitlines()}
 
 
 def test_the_commands_for_docker(job: Path, tmp_path: Path) -> None:
     assert job.with_name("Containerfile").exists(), "`umbel new` writes it"
     install_docker(tmp_path, DOCKER)
     assert run(["build", str(job.parent), "--push", "registry.example.org:5000/fl/my-job:v1"]) == 0
-    _, build, tried, push = (line.split() for line in (tmp_path / "docker.log").read_text().splitlines())
+    build, tried, push = (calls(tmp_path)[command] for command in ("build", "run", "push"))
+    assert "--load" not in build
     assert f"--build-arg=BASE=registry.example.org:5000/fl/umbel-client:{umbel.__version__}" in build
     assert {"run", "--network=none", "--read-only", "--user=65532:65532"} <= set(tried)
     assert push == ["push", "registry.example.org:5000/fl/my-job:v1"]
@@ -215,3 +237,59 @@ def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) 
     (tmp_path / "notes.md").write_text(f"The invitation:\n\nkind: {BUNDLE_KIND}\nsilo: a\n")
     with pytest.raises(CliError, match=r": notes\.md is an invitation of a silo, secret\.yaml is a Secret, and"):
         credentials.refuse_in(tmp_path / "Containerfile", "docker")
+
+
+@pytest.mark.parametrize(
+    ("name", "ignored", "kind"),
+    [
+        ("data/patients.csv", "*.tmp", "a table"),
+        ("src/Patients.CSV", "*\n!src", "a table"),
+        ("data/scans/1.png", "", "data"),
+        (".env", "!.*", "a file for passwords"),
+        (".env.example", "", ""),
+        ("data/loader.py", "", ""),
+        ("venv/lib/site-packages/sklearn/iris.csv", "", ""),
+        ("data/public/classes.txt", "data\n!data/public", ""),
+        ("labels/a.csv", "!labels/*.csv", ""),
+        (".env", "!.env", ""),
+    ],
+)
+def test_data_stays_out_unless_the_user_names_it(tmp_path: Path, name: str, ignored: str, kind: str) -> None:
+    (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+    for path, text in {name: "1,1", "Dockerfile": "COPY . /app", ".containerignore": ignored}.items():
+        (tmp_path / path).write_text(text)
+    with pytest.raises(CliError, match=f"{name} is {kind}, and") if kind else contextlib.nullcontext():
+        credentials.refuse_in(tmp_path / "Dockerfile", "podman")
+
+
+def test_the_built_image_decides_whatever_the_ignore_file_says(
+    job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    install_docker(tmp_path, DOCKER)
+    job.with_name("patients.csv").write_bytes(b"id,sick\n1,1\n")
+    build = ["build", str(job), "--push", "a.example/b"]
+    write_image(tmp_path, {"app/renamed": b"id,sick\n1,1\n"})
+    assert run(build) == 2
+    assert "patients.csv is a table (copied to /app/renamed)" in capsys.readouterr().err
+    (tmp_path / "docker.image/layer.tar").write_bytes(b"\x28\xb5\x2f\xfd" + 1024 * b"z")
+    assert run(build) == 2
+    assert "cannot be searched for private files: layer layer.tar" in capsys.readouterr().err
+    assert "push" not in calls(tmp_path)
+    write_image(tmp_path, {"opt/lib/patients.csv": b"id,sick\n1,0\n"})  # of the same name and size, but a package's
+    assert run(build) == 0
+
+
+def test_buildx_loads_the_image(job: Path, tmp_path: Path) -> None:
+    install_docker(tmp_path, DOCKER.replace("image)", "build) echo '  --load  Shorthand for --output' ;;\nimage)"))
+    assert run(["build", str(job), "--base", "base"]) == 0
+    assert "--load" in calls(tmp_path)["build"]
+
+
+def test_an_unusual_architecture_is_said_unless_it_was_asked_for(
+    job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    install_docker(tmp_path, DOCKER.replace("amd64", "arm64").replace("x86_64", "aarch64"))
+    assert run(["build", str(job), "--base", "base"]) == 0
+    assert "is built for arm64, and does not run on amd64 nodes" in capsys.readouterr().err
+    assert run(["build", str(job), "--base", "base", "--build-option=--platform=linux/arm64"]) == 0
+    assert "arm64" not in capsys.readouterr().err

@@ -1,0 +1,39 @@
+"""Checks for which processor an image is built."""
+
+from __future__ import annotations
+
+from umbel.errors import CliError
+from umbel.images.builder import Builder, last_line
+
+USUAL = "amd64"  # of the nodes of most clusters
+# The architectures of images, by the names that `uname -m` has for them.
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "ppc64le": "ppc64le", "s390x": "s390x", "riscv64": "riscv64"}
+
+
+def refuse_wrong_label(builder: Builder, image: str) -> None:
+    """Raises CliError if the image's programs are for another processor than its label says.
+
+    A builder labels the image as it was told to, even if the base image exists for another architecture only. Nodes
+    trust the label, and the pod then fails with "exec format error".
+    """
+    label = builder.architecture(image)
+    if label not in ARCHITECTURES.values():
+        return
+    machine = last_line(builder.run(image, ["uname", "-m"]).stdout)
+    if (real := ARCHITECTURES.get(machine, label)) != label:
+        raise CliError(
+            f"{image} is labeled {label}, but its programs are for {real}; name a base image for {label} with --base, "
+            f"or give --build-option=--platform=linux/{real}"
+        )
+
+
+def unasked(builder: Builder, image: str) -> str:
+    """Returns a line if the image has an unusual architecture that the user has not asked for, and else ""."""
+    if any(option.startswith(("--platform", "--arch")) for option in builder.options):
+        return ""
+    if (label := builder.architecture(image)) in ("", USUAL):
+        return ""
+    return (
+        f"{image} is built for {label}, and does not run on {USUAL} nodes; name the architecture of the cluster with "
+        f"--build-option=--platform=linux/{USUAL} or --build-option=--platform=linux/{label}"
+    )
