@@ -38,6 +38,9 @@ uninstall:
   enabled: true
   # How long it waits for jobs, servers and silos to be gone before it goes on without.
   timeoutSeconds: 240
+  # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
+  # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
+  checkRelease: true
 
 # The resources of the operator's container.
 resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}

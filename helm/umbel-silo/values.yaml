@@ -26,7 +26,7 @@ site: {}
   #   Umbel runs. Default: false
   # datasets: Data sets by name, at most 256. {} makes a data set known by name only.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
-  # datasets.NAME.subPath: Folder in that volume. Default: the whole volume.
+  # datasets.NAME.subPath: Folder or file in that volume. Default: the whole volume.
   # datasets.NAME.namespaces: Patterns of the hub's namespaces whose jobs may use it. Default: ['*']
   # datasets.NAME.jobs: Patterns of the names of jobs that may use it. Default: ['*']
   # datasets.NAME.budget.unit: The unit that each job has to protect. A budget for Example also takes jobs for Person.
@@ -117,6 +117,9 @@ uninstall:
   enabled: true
   # How long it waits for the clients' pods to be gone.
   timeoutSeconds: 240
+  # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
+  # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
+  checkRelease: true
 
 # The resources of the agent's container.
 resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {memory: 256Mi}}

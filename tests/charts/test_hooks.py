@@ -84,7 +84,9 @@ def test_the_uninstall_hook_uses_every_right_that_it_has(hub: _api.Api, keep: bo
     silo = {"apiVersion": "umbel.dev/v1alpha1", "kind": "Silo", "metadata": {"name": "hospital-a"}, "spec": {}}
     hub.kubectl("apply", "-f", "-", input=yaml.safe_dump_all([job, server, silo]))
     hook = rights_in(charts.HUB, "uninstall.yaml", f"--set=crds.keep={json.dumps(keep)}")
-    command = ["hub", "uninstall", "--timeout=30", *(["--keep"] if keep else [])]
+    with pytest.raises(ClusterError, match=HOOK_TIMED_OUT):  # no pod runs here, so the hook is played
+        helm(hub, "uninstall", HUB, "--timeout=1s")
+    command = ["hub", "uninstall", "--timeout=30", f"--release={HUB}", *(["--keep"] if keep else [])]
     asked(hub, hook, SYSTEM, "umbel-hub-uninstall", *command)
     assert bool(hub.kubectl("get", "fj,silo", "-A", "-o", "name")) == keep
 
@@ -99,6 +101,8 @@ def test_a_hub_whose_uninstallation_has_failed_is_brought_back(hub: _api.Api) ->
     assert replicas() == "0"
     helm(hub, "rollback", HUB, "1")
     assert replicas() == "1"
+    subprocess.run([*command, f"--release={HUB}", "--kubeconfig", hub.kubeconfig], check=True, timeout=120)
+    assert replicas() == "1", "the revision whose uninstallation was rolled back does not count"
     helm(hub, "upgrade", HUB, charts.HUB)
 
 
@@ -124,6 +128,22 @@ def test_a_silo_whose_uninstallation_has_failed_is_brought_back(api: _api.Api, t
     finally:
         clinic("uninstall", "clinic", "--no-hooks")
         api.kubectl("delete", "pod,job", *where, "-l", "app.kubernetes.io/instance=clinic")
+
+
+@pytest.mark.parametrize("chart", [charts.HUB, charts.SILO], ids=lambda chart: chart.name)
+def test_a_hook_that_is_only_rendered_removes_nothing(hub: _api.Api, chart: Path, tmp_path: Path) -> None:
+    """Its command is played as kustomize would apply it: for a release that Helm does not know, and for one that is
+    installed. tests/charts/test_life.py applies the Jobs under a running job."""
+    (tmp_path / "site.yaml").write_text("silo: ward\n")
+    values = ["--set=crds.keep=false"] if chart == charts.HUB else ["--set=site.silo=ward,hub.existingSecret=hub"]
+    for release in ("rendered", HUB):
+        *_, job = charts.rendered(chart, "--show-only=templates/uninstall.yaml", *values, release=release)
+        (container,) = job["spec"]["template"]["spec"]["containers"]
+        words = [word.replace("/etc/umbel", str(tmp_path)) for word in (*container["command"][1:], *container["args"])]
+        where = ["--namespace", SYSTEM, "--kubeconfig", hub.kubeconfig]
+        done = subprocess.run([UMBEL, *words, *where], capture_output=True, text=True, check=True, timeout=120)
+        assert done.stdout.startswith(f"nothing was removed, because Helm is not uninstalling a release {release} ")
+    assert hub.kubectl("get", "deploy", "umbel-operator", *WHERE, "-o", "jsonpath={.spec.replicas}") == "1"
 
 
 def test_the_test_uses_every_right_that_it_has(hub: _api.Api) -> None:

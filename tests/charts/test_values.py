@@ -61,6 +61,12 @@ def test_lint(chart: Path) -> None:
         (charts.SILO, "site.slurm.partition=x", "at '/site': additional properties 'slurm' not allowed"),
         (charts.SILO, "site.policy.approval=Auto", "site.policy has approval Auto and no clients: write out"),
         (charts.SILO, "site.policy.requireDigest=false", "site.policy has requireDigest false under approval Manual"),
+        (
+            charts.SILO,
+            "site.datasets.ct.volumeClaim=nas,site.datasets.ct.volumes[0].volumeClaim=nas,"
+            "site.datasets.ct.volumes[0].mountPath=/cache,site.datasets.ct.volumes[0].readOnly=false",
+            "site.datasets.ct.volumes makes nas writable, which holds a dataset",
+        ),
         (charts.SILO, "hub.existingSecret=", "how is the hub reached?"),
         (charts.SILO, "hub.kubeconfig=x", "hub.kubeconfig and hub.existingSecret are given: give one"),
     ],

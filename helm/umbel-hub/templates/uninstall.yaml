@@ -54,6 +54,12 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
+  {{- if ne (toString .Values.uninstall.checkRelease) "false" }}
+  # The labels of Helm's Secrets tell whether the release is being uninstalled.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [list]
+  {{- end }}
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [umbel-operator]
@@ -114,6 +120,9 @@ spec:
             - --namespace={{ .Release.Namespace }}
             - --deployment={{ include "umbel-hub.name" . }}
             - --timeout={{ .Values.uninstall.timeoutSeconds }}
+            {{- if ne (toString .Values.uninstall.checkRelease) "false" }}
+            - --release={{ .Release.Name }}
+            {{- end }}
             {{- if .Values.crds.keep }}
             - --keep
             {{- end }}

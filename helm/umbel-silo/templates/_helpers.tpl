@@ -117,13 +117,14 @@ volumes:
 {{- define "umbel-silo.container" -}}
 image: {{ include "umbel-silo.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- with .Values.env }}
 env:
-  {{- range $name, $value := . }}
+  {{- /* With this image, a client's pod checks that the subPath of its data exists. */}}
+  - name: UMBEL_AGENT_IMAGE
+    value: {{ dict "name" (include "umbel-silo.image" .) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.imagePullSecrets | toJson | quote }}
+  {{- range $name, $value := .Values.env }}
   - name: {{ $name }}
     value: {{ $value | quote }}
   {{- end }}
-{{- end }}
 resources:
   {{- toYaml .Values.resources | nindent 2 }}
 securityContext:

@@ -39,3 +39,14 @@
 {{- fail "hub.kubeconfig is not a kubeconfig: give the file that `umbel silo add` printed, by --set-file" }}
 {{- end }}
 {{- end }}
+{{- $data := list }}
+{{- range .Values.site.datasets }}
+{{- $data = append $data (. | default dict).volumeClaim }}
+{{- end }}
+{{- range $name, $dataset := .Values.site.datasets }}
+{{- range ($dataset | default dict).volumes }}
+{{- if and .volumeClaim (has .volumeClaim $data) (eq (toString .readOnly) "false") }}
+{{- fail (printf "site.datasets.%s.volumes makes %s writable, which holds a dataset, and Kubernetes would change group and mode of all its files: give %s a claim of its own" $name .volumeClaim .mountPath) }}
+{{- end }}
+{{- end }}
+{{- end }}

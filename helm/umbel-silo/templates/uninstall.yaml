@@ -57,5 +57,8 @@ spec:
             - --pods={{ include "umbel-silo.selector" . | replace ": " "=" | replace "\n" "," }}
             - --hub-secret={{ include "umbel-silo.renewedSecret" . }}
             - --timeout={{ .Values.uninstall.timeoutSeconds }}
+            {{- if ne (toString .Values.uninstall.checkRelease) "false" }}
+            - --release={{ .Release.Name }}
+            {{- end }}
           {{- include "umbel-silo.container" . | nindent 10 }}
 {{- end }}

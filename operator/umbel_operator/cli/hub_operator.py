@@ -117,16 +117,23 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
 @click.option("--deployment", default="umbel-operator", show_default=True, help="The operator's Deployment.")
 @click.option("--keep", is_flag=True, help="Keep jobs and silos for a hub that is installed later; stop the servers.")
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for jobs, servers and silos to end.")
-def uninstall_command(kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float) -> None:
+@click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
+def uninstall_command(
+    kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float, release: str
+) -> None:
     """Prepare the removal of the hub, so that nothing is left behind that waits for its operator.
 
     Deletes jobs, silos and the certificate authority, or with --keep stops the servers of jobs; stops the operator;
     takes its finalizers off. The chart runs it before it is uninstalled.
     """
+    from umbel_operator.helm_release import reason_to_stay
     from umbel_operator.hub.settings import HubSettings
     from umbel_operator.hub.uninstall import Uninstall
 
     async def work(kube: Kube) -> None:
+        if reason := await reason_to_stay(kube, namespace, release):
+            click.echo(reason)
+            return
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
         await (steps.keeping() if keep else steps.removing())
 

@@ -14,6 +14,7 @@ from umbel_operator.access import Access
 from umbel_operator.agent.approvals.store import ApprovalStore, ConfigMapStore, FolderStore
 from umbel_operator.agent.backends.base import Backend
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.backends.slurm.backend import SlurmBackend
@@ -59,7 +60,7 @@ async def open_backend(
         try:
             here = namespace or silo.access.namespace
             approvals = ConfigMapStore(silo, here, site.silo, hub_secret)
-            backend = KubernetesBackend(silo, here, site.silo, hub_secret)
+            backend = KubernetesBackend(silo, here, site.silo, hub_secret, AgentImage.of(os.environ))
             yield OpenBackend(backend, approvals, PrivacySecret(silo, here, site.silo), silo, here)
         finally:
             await silo.close()

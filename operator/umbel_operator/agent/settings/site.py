@@ -18,7 +18,7 @@ from umbel.manifest.translate import faults_of
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.privacy.settings import PrivacyMinimum
 from umbel_operator.agent.settings.eligibility import unmeasurable
-from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable
+from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable, writable_data
 from umbel_operator.agent.settings.site_values import EVERY, Folder, Patterns, Variable, wrong
 
 DEFAULT_RESOURCES = Resources(requests={"cpu": "100m", "memory": "256Mi"}, limits={"cpu": "1", "memory": "2Gi"})
@@ -279,6 +279,7 @@ def _datasets(listed: Any, faults: list[Fault]) -> dict[str, SiteDataset]:
                     Fault(f"datasets.{name}" + ("" if f.field == "the manifest" else f".{f.field}"), f.fault, f.remedy)
                     for f in faults_of(error, SiteDataset)
                 ]
+    faults += writable_data(found)
     if len(found) > 256:
         faults.append(Fault("datasets", f"has {len(found)} entries", "keep at most 256"))
     return found

@@ -86,7 +86,9 @@ class SiteDataset(Part):
     volume_claim: DnsName | None = Field(
         default=None, description="PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data."
     )
-    sub_path: SubPath | None = Field(default=None, description="Folder in that volume. Default: the whole volume.")
+    sub_path: SubPath | None = Field(
+        default=None, description="Folder or file in that volume. Default: the whole volume."
+    )
     path: Folder | None = Field(
         default=None, description="Absolute path of the data, for clients that run as processes or Slurm jobs."
     )
@@ -131,6 +133,18 @@ class SiteDataset(Part):
     def claims(self) -> list[str]:
         """The names of its PersistentVolumeClaims, each once."""
         return list(dict.fromkeys(filter(None, (self.volume_claim, *(one.volume_claim for one in self.volumes)))))
+
+
+def writable_data(datasets: Mapping[str, SiteDataset]) -> Iterator[Fault]:
+    """Yields the writable volumes on a claim that holds a dataset. The kubelet gives every file of a writable claim to
+    the pod's group and makes it writable for that group, whatever the `subPath`."""
+    holding_data = {dataset.volume_claim for dataset in datasets.values()} - {None}
+    for name, dataset in datasets.items():
+        for number, volume in enumerate(dataset.volumes):
+            if not volume.read_only and volume.volume_claim in holding_data:
+                harm = "Kubernetes would change group and mode of all its files"
+                fault = f"makes {volume.volume_claim} writable, which holds a dataset, and {harm}"
+                yield Fault(f"datasets.{name}.volumes[{number}]", fault, f"give {volume.mount_path} a claim of its own")
 
 
 def unusable(name: str, dataset: SiteDataset, backend: str, *, contained: bool) -> Iterator[Fault]:

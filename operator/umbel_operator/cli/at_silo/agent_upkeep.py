@@ -18,6 +18,7 @@ from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 from umbel_operator.agent.upkeep import check, uninstall
+from umbel_operator.helm_release import reason_to_stay
 
 BACKENDS = get_args(BackendName)
 SITE = click.option("--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file.")
@@ -100,6 +101,7 @@ def _show_open_choices(site: SiteFile) -> None:
 @click.option("--pods", required=True, metavar="SELECTOR", help="Labels of the agent's pod, to wait for its end.")
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the renewed kubeconfig, which is deleted.")
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for pods to be gone.")
+@click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
 @KUBECONFIG
 @NAMESPACE
 def uninstall_command(
@@ -108,6 +110,7 @@ def uninstall_command(
     pods: str,
     hub_secret: str,
     timeout: float,
+    release: str,
     kubeconfig: Path | None,
     namespace: str,
 ) -> None:
@@ -120,6 +123,9 @@ def uninstall_command(
     async def work(silo: kube.Kube | None) -> None:
         assert silo is not None
         here = namespace or silo.access.namespace
+        if reason := await reason_to_stay(silo, here, release):
+            click.echo(reason)
+            return
         await uninstall.stop_agent(silo, here, deployment, pods, end)
         click.echo("the agent has stopped")
         await uninstall.remove_clients(silo, here, site, hub_secret, end, click.echo)

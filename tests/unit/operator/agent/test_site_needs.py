@@ -28,7 +28,8 @@ WARD = {
     "secretEnv": [{"name": "PGPASSWORD", "secret": "db", "key": "password"}],
     "volumes": [
         {"mountPath": "/certs", "secret": "db-tls"},
-        {"mountPath": "/cache", "volumeClaim": "scans", "subPath": "cache", "readOnly": False},
+        {"mountPath": "/cache", "volumeClaim": "cache", "subPath": "cache", "readOnly": False},
+        {"mountPath": "/models", "volumeClaim": "scans", "subPath": "models"},
     ],
     "serviceAccountName": "reader",
     "supplementalGroups": [4000],
@@ -50,10 +51,11 @@ def test_a_client_gets_what_its_data_set_needs() -> None:
         {"name": "PGHOST", "value": "db"},
         {"name": "PGPASSWORD", "valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}},
     ]
-    assert [(m["name"], m["mountPath"], m["readOnly"]) for m in container["volumeMounts"][-3:]] == [
+    assert [(m["name"], m["mountPath"], m["readOnly"]) for m in container["volumeMounts"][-4:]] == [
         ("data", "/data", True),
         ("secret-0", "/certs", True),
-        ("data", "/cache", False),
+        ("claim-1", "/cache", False),
+        ("data", "/models", True),
     ]
     assert str(made["volumes"]).count("scans") == 1
     assert "10.7.0.1/32" in str(manifests.network_policy(client(dataset="ward"), SITE, "here", SERVER))

@@ -38,6 +38,11 @@ DATASETS = [
     ("kubernetes", "give volumeClaim or secret", "volumes: [{mountPath: /m, «path: /a|secret: a»}]"),
     ("kubernetes", "give exactly one of them", "volumes: [{mountPath: /m«|, volumeClaim: a»}]"),
     ("kubernetes", "take readOnly out", "volumes: [{mountPath: /m, secret: a«, readOnly: false|»}]"),
+    (
+        "kubernetes",
+        "a claim of its own",
+        "volumeClaim: a, volumes: [{mountPath: /m, volumeClaim: «a|b», readOnly: false}]",
+    ),
     ("kubernetes", "like /models", "volumes: [{mountPath: «/data|/models», secret: a}]"),
     ("kubernetes", "list the columns on offer", "table: {«|columns: [age]»}"),
     ("process", "give path", "«volumeClaim: d|path: /d»"),

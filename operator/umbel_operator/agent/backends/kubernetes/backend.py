@@ -14,6 +14,7 @@ from umbel_operator.agent import identity
 from umbel_operator.agent.backends.base import UNREACHABLE, BackendError
 from umbel_operator.agent.backends.kubernetes import datasets, diagnosis, manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, PodClient, job_uid
 from umbel_operator.agent.federatedclient import (
     CLIENT,
@@ -42,11 +43,14 @@ T = TypeVar("T")
 class KubernetesBackend:
     """``namespace``: where all objects are made. Several agents may share it. Each sees only the objects of its silo,
     and removes none that are labelled with another hub. ``hub_secret``: the Secret with the agent's access to its hub,
-    if there is one. ``hub``: the value of the label, once it is known."""
+    if there is one. ``hub``: the value of the label, once it is known. ``image``: the agent's own, if it is known."""
 
     name = "kubernetes"
 
-    def __init__(self, api: kube.Kube, namespace: str, silo: str, hub_secret: str = "") -> None:
+    def __init__(
+        self, api: kube.Kube, namespace: str, silo: str, hub_secret: str = "", image: AgentImage | None = None
+    ) -> None:
+        self._image = image
         self._api = api
         self._namespace = namespace
         self._silo = silo
@@ -70,7 +74,7 @@ class KubernetesBackend:
         seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(named), None), missing)
         if client is not None and client.continues is not None:
             seen = replace(seen, earlier_volume=await self._state_volume(client.continues))
-        return PodClient(client, site, seen.without(foreign), self._namespace)
+        return PodClient(client, site, seen.without(foreign), self._namespace, self._image)
 
     async def _foreign_jobs(self, name: str, client: FederatedClient | None, found: list[Object]) -> set[str]:
         """Returns the uids of another hub's jobs that have a client of this name. Objects of the client's own job are

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
 from typing import Any
 
 from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset
 
 Object = dict[str, Any]
+
+NAMED_DATA = "/run/umbel/data"  # the folder in which a single file has its own name
 
 
 def volumes(dataset: SiteDataset) -> Iterator[Object]:
@@ -20,9 +23,18 @@ def volumes(dataset: SiteDataset) -> Iterator[Object]:
             yield {"name": f"secret-{number}", "secret": {"secretName": volume.secret, "defaultMode": 0o440}}
 
 
+def data_path(dataset: SiteDataset) -> str | None:
+    """Returns `ctx.dataset.path`. A name with a suffix is kept, because libraries choose the format by it."""
+    if dataset.volume_claim is None:
+        return None
+    part = PurePosixPath(dataset.sub_path or "")
+    return f"{NAMED_DATA}/{part.name}" if part.suffix else DATA
+
+
 def mounts(dataset: SiteDataset) -> Iterator[Object]:
-    if dataset.volume_claim is not None:
-        yield _mount("data", DATA, dataset.sub_path, read_only=True)
+    if (path := data_path(dataset)) is not None:
+        for place in dict.fromkeys((DATA, path)):
+            yield _mount("data", place, dataset.sub_path, read_only=True)
     for number, volume in enumerate(dataset.volumes):
         name = _name(dataset, volume.volume_claim) if volume.volume_claim else f"secret-{number}"
         yield _mount(name, volume.mount_path, volume.sub_path, read_only=volume.read_only)

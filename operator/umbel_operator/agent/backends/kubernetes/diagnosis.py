@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from umbel import exit_codes
+from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
 from umbel_operator.agent.lifecycle import final_of
 from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
@@ -30,6 +31,7 @@ CONFIG_ERROR = "CreateContainerConfigError"
 REFUSED = "Refused"
 QUEUED = "Queued"
 SECRET_MISSING = "SecretMissing"
+DATA_MISSING = "DataMissing"
 POD_REFUSED = "PodNotAdmitted"
 
 PULLING = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "RegistryUnavailable"}
@@ -63,7 +65,7 @@ def diagnose(
         return _pending(pending_seconds)
     if queued([pod]):
         return not_ready(QUEUED, "its pod waits for admission by a queue of the silo's cluster")
-    return _container_diagnosis(pod, now) or _pod_diagnosis(pod, list(unbound), pending_seconds)
+    return _path_diagnosis(pod) or _container_diagnosis(pod, now) or _pod_diagnosis(pod, list(unbound), pending_seconds)
 
 
 def newest(pods: Iterable[Object]) -> Object | None:
@@ -110,6 +112,18 @@ def _ends(status: Object) -> Iterable[Object]:
     for state in (status.get("state"), status.get("lastState")):
         if ended := (state or {}).get("terminated"):
             yield ended
+
+
+def _path_diagnosis(pod: Object) -> Diagnosis | None:
+    """Returns None unless the check of the data's paths keeps the client from starting."""
+    statuses = (pod.get("status") or {}).get("initContainerStatuses") or []
+    status: Object = next((status for status in statuses if status.get("name") == path_check.CONTAINER), {})
+    if ((status.get("state") or {}).get("waiting") or {}).get("reason") in PULLING:
+        return not_ready(IMAGE_PULL, "the pod's node cannot pull the agent's image, which checks the dataset's paths")
+    if next(iter(_ends(status)), {}).get("exitCode") == path_check.MISSING:
+        where = f"the log of the pod's container {path_check.CONTAINER} names it"
+        return not_ready(DATA_MISSING, f"a subPath of the dataset does not exist in its volume; {where}")
+    return None
 
 
 def _container_diagnosis(pod: Object, now: float) -> Diagnosis | None:

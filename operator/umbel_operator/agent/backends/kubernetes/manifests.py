@@ -19,7 +19,7 @@ from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY
 from umbel_operator.agent.resources import effective, whole_cpus
 from umbel_operator.agent.settings import eligibility
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.settings.site_datasets import DATA, EARLIER, SHARED, STATE, TLS, TMP, Egress
+from umbel_operator.agent.settings.site_datasets import EARLIER, SHARED, STATE, TLS, TMP, Egress
 from umbel_operator.digest import stamped
 from umbel_operator.names import DIGEST
 
@@ -241,7 +241,7 @@ def _container(client: FederatedClient, site: SiteFile, server: ServerAddress) -
         "image": client.image,
         "imagePullPolicy": site.pods.image_pull_policy,
         "command": ["umbel"],
-        "args": _arguments(client, site, server, data=dataset.volume_claim is not None),
+        "args": _arguments(client, site, server, data=datasets.data_path(dataset)),
         "env": datasets.environment(
             dataset, _environment(site, resources["limits"]) | client_variables.of_job(client, site)
         ),
@@ -254,7 +254,7 @@ def _container(client: FederatedClient, site: SiteFile, server: ServerAddress) -
     }
 
 
-def _arguments(client: FederatedClient, site: SiteFile, server: ServerAddress, *, data: bool) -> list[str]:
+def _arguments(client: FederatedClient, site: SiteFile, server: ServerAddress, *, data: str | None) -> list[str]:
     options = {
         "--server": server.url,
         "--server-name": server.name,
@@ -262,7 +262,7 @@ def _arguments(client: FederatedClient, site: SiteFile, server: ServerAddress, *
         "--client": client.client,
         "--silo": client.silo,
         "--dataset": client.dataset,
-        **({"--data": DATA} if data else {}),
+        **({"--data": data} if data else {}),
         "--state": STATE,
         **({"--privacy": f"{TLS}/{PRIVACY}"} if client.terms else {}),
     }

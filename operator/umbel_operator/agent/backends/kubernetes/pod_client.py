@@ -17,6 +17,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
     queued,
     running,
 )
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, with_path_check
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
@@ -58,9 +59,18 @@ class ClusterObjects:
 
 
 class PodClient:
-    """``client``: None if the FederatedClient is gone. ``namespace``: where all objects are made."""
+    """``client``: None if the FederatedClient is gone. ``namespace``: where all objects are made. ``image``: the
+    agent's own, if it is known."""
 
-    def __init__(self, client: FederatedClient | None, site: SiteFile, seen: ClusterObjects, namespace: str) -> None:
+    def __init__(
+        self,
+        client: FederatedClient | None,
+        site: SiteFile,
+        seen: ClusterObjects,
+        namespace: str,
+        image: AgentImage | None = None,
+    ) -> None:
+        self._image = image
         self._asked = client
         self._site = site
         self._seen = seen
@@ -160,7 +170,8 @@ class PodClient:
             if seen.earlier_volume:
                 deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
             if found is None or _needs_restart(deployment, found) or found["spec"].get("replicas") != replicas:
-                draft.actions.append(ApplyObject(manifests.with_gpu_check(deployment, client, site)))
+                checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
+                draft.actions.append(ApplyObject(checked))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""
