@@ -42,8 +42,8 @@ uninstall:
   # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
   checkRelease: true
 
-# The resources of the operator's container.
-resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
+# The resources of the operator's container. A CPU limit below the request is raised to it.
+resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {cpu: '1', memory: 512Mi}}
   # requests: What the scheduler keeps free.
   # limits: What it may use.
 
@@ -84,7 +84,8 @@ serviceAccount:
 rbac:
   # Whether the chart makes the ClusterRole, the Role and their bindings.
   create: true
-  # Whether it also makes the ClusterRoles umbel-job-author and umbel-job-reader, which it binds to nobody.
+  # Whether it also makes the ClusterRoles umbel-job-author, umbel-job-reader, umbel-silo-reader and umbel-client-
+  # reader, which it binds to nobody.
   userRoles: true
   # Whether everybody with the role admin or edit in a namespace may also create jobs there.
   aggregate: false

@@ -121,8 +121,8 @@ uninstall:
   # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
   checkRelease: true
 
-# The resources of the agent's container.
-resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {memory: 256Mi}}
+# The resources of the agent's container. A CPU limit below the request is raised to it.
+resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {cpu: '1', memory: 256Mi}}
   # requests: What the scheduler keeps free.
   # limits: What it may use.
 

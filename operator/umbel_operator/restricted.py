@@ -1,10 +1,29 @@
-"""The security contexts that Pod Security `restricted` requires, for the user of the client image."""
+"""The template of every pod that Umbel's programs make: servers, clients, and the pods that read their volumes.
+
+It meets Pod Security `restricted`, for the user of the client image.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 USER = 65532
+
+
+def template(metadata: Mapping[str, Any], spec: Mapping[str, Any], *, fixed_user: bool = True) -> dict[str, Any]:
+    """Returns a pod's metadata and spec, with what all pods have in common. ``spec``: what is special about this one.
+    Its `securityContext` is added to the common one."""
+    return {
+        "metadata": dict(metadata),
+        "spec": {
+            **spec,
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "securityContext": {**spec.get("securityContext", {}), **pod(fixed_user=fixed_user)},
+            "containers": [{**each, "securityContext": container()} for each in spec["containers"]],
+        },
+    }
 
 
 def pod(*, fixed_user: bool = True) -> dict[str, Any]:

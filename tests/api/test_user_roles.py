@@ -17,8 +17,10 @@ RBAC = "rbac.authorization.k8s.io"
 
 
 def test_authors_write_jobs_and_readers_read_them_in_one_namespace(api: Api) -> None:
-    def may(user: str, verb: str, namespace: str = "default", subresource: str = "") -> bool:
-        asked = {"group": "umbel.dev", "resource": "federatedjobs", "subresource": subresource}
+    def may(
+        user: str, verb: str, namespace: str = "default", subresource: str = "", kind: str = "federatedjobs"
+    ) -> bool:
+        asked = {"group": "umbel.dev", "resource": kind, "subresource": subresource}
         spec = {"user": user, "resourceAttributes": {**asked, "verb": verb, "namespace": namespace}}
         review = json.dumps({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec})
         path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
@@ -33,7 +35,14 @@ def test_authors_write_jobs_and_readers_read_them_in_one_namespace(api: Api) -> 
         assert not may("reader", "create")
         assert not may("author", "create", namespace="kube-system")
         assert not may("author", "patch", subresource="status")
+        api.kubectl("create", "clusterrolebinding", "author", "--clusterrole=umbel-silo-reader", "--user=author")
+        until(lambda: may("author", "list", "", kind="silos"), "the binding for silos")
+        assert not may("author", "patch", "", kind="silos")
+        assert not may("author", "list", "", kind="federatedclients")
+        api.kubectl("create", "clusterrolebinding", "reader", "--clusterrole=umbel-client-reader", "--user=reader")
+        until(lambda: may("reader", "list", "", kind="federatedclients"), "the binding for clients")
     finally:
+        api.kubectl("delete", "clusterrolebinding", "reader", "author", "--ignore-not-found")
         api.kubectl("delete", "rolebinding", "reader", "author", "--ignore-not-found")
         api.kubectl("delete", "-f", "-", input=roles)
 

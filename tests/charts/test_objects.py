@@ -41,7 +41,8 @@ def test_pod_security_is_restricted(chart: Path) -> None:
             assert own["allowPrivilegeEscalation"] is False
             assert own["capabilities"] == {"drop": ["ALL"]}
             assert own["readOnlyRootFilesystem"] is True
-            assert container["resources"]["limits"]["memory"]
+            for amounts in (container["resources"]["requests"], container["resources"]["limits"]):
+                assert amounts.keys() >= {"cpu", "memory"}, "a quota may demand each of them"
 
 
 @pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)

@@ -222,3 +222,11 @@ def test_the_agent_accepts_a_site_file_that_the_schema_accepts(tmp_path: Path) -
     written = yaml.safe_load(found["data"]["site.yaml"])
     assert written == WHOLE
     parse(written)
+
+
+@pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
+def test_the_default_cpu_limit_is_never_below_the_request(chart: Path) -> None:
+    for request, limit in (("900m", "1"), ("1500m", "1500m")):
+        values = (*EVERYTHING[chart], f"--set=resources.requests.cpu={request}")
+        (made,) = charts.rendered(chart, "--show-only=templates/deployment.yaml", *values)
+        assert made["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"] == limit

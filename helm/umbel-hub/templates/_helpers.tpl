@@ -160,3 +160,21 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- define "umbel-hub.choosesUsers" -}}
 {{- if eq (toString .Values.fixedUser) "false" }}true{{ end }}
 {{- end }}
+
+{{/* The containers' resources. A quota may demand a CPU limit, so there is a default one. The API server would refuse
+     it if the values request more. */}}
+{{- define "umbel-hub.resources" -}}
+{{- $resources := deepCopy (.Values.resources | default dict) }}
+{{- $request := ($resources.requests | default dict).cpu }}
+{{- $limit := ($resources.limits | default dict).cpu }}
+{{- if and $request $limit }}
+{{- if gt (include "umbel-hub.cores" $request | float64) (include "umbel-hub.cores" $limit | float64) }}
+{{- $_ := set $resources.limits "cpu" $request }}
+{{- end }}
+{{- end }}
+{{- toYaml $resources }}
+{{- end }}
+
+{{- define "umbel-hub.cores" -}}
+{{- divf (toString . | trimSuffix "m" | float64) (ternary 1000 1 (toString . | hasSuffix "m")) }}
+{{- end }}

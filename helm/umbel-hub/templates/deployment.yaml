@@ -99,7 +99,7 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 3
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- include "umbel-hub.resources" . | nindent 12 }}
           securityContext:
             {{- include "umbel-hub.containerSecurity" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError

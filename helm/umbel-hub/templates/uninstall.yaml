@@ -127,7 +127,7 @@ spec:
             - --keep
             {{- end }}
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- include "umbel-hub.resources" . | nindent 12 }}
           securityContext:
             {{- include "umbel-hub.containerSecurity" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError

@@ -44,4 +44,28 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, delete]
+---
+# Silos belong to no namespace, so this role needs a ClusterRoleBinding.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: umbel-silo-reader
+  labels:
+    {{- include "umbel-hub.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [umbel.dev]
+    resources: [silos]
+    verbs: [get, list, watch]
+---
+# FederatedClients are in the silos' namespaces, and show the jobs of all teams.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: umbel-client-reader
+  labels:
+    {{- include "umbel-hub.labels" . | nindent 4 }}
+rules:
+  - apiGroups: [umbel.dev]
+    resources: [federatedclients]
+    verbs: [get, list, watch]
 {{- end }}

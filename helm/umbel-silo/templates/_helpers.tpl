@@ -126,7 +126,7 @@ env:
     value: {{ $value | quote }}
   {{- end }}
 resources:
-  {{- toYaml .Values.resources | nindent 2 }}
+  {{- include "umbel-silo.resources" . | nindent 2 }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -159,4 +159,22 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
      `--reuse-values`, changes nothing. */}}
 {{- define "umbel-silo.choosesUsers" -}}
 {{- if eq (toString .Values.fixedUser) "false" }}true{{ end }}
+{{- end }}
+
+{{/* The containers' resources. A quota may demand a CPU limit, so there is a default one. The API server would refuse
+     it if the values request more. */}}
+{{- define "umbel-silo.resources" -}}
+{{- $resources := deepCopy (.Values.resources | default dict) }}
+{{- $request := ($resources.requests | default dict).cpu }}
+{{- $limit := ($resources.limits | default dict).cpu }}
+{{- if and $request $limit }}
+{{- if gt (include "umbel-silo.cores" $request | float64) (include "umbel-silo.cores" $limit | float64) }}
+{{- $_ := set $resources.limits "cpu" $request }}
+{{- end }}
+{{- end }}
+{{- toYaml $resources }}
+{{- end }}
+
+{{- define "umbel-silo.cores" -}}
+{{- divf (toString . | trimSuffix "m" | float64) (ternary 1000 1 (toString . | hasSuffix "m")) }}
 {{- end }}

@@ -26,6 +26,7 @@ from umbel.errors import CliError
 from umbel.server.released_rounds import ReleasedRounds
 from umbel_operator import names
 from umbel_operator.cli.results import job_report, job_results, model, volume_reader, volumes
+from umbel_operator.conditions import timestamp
 from umbel_operator.kube import ApiError
 
 from .api_fake import Api
@@ -421,3 +422,36 @@ def test_the_reading_pod_ends_only_when_no_command_has_run_for_a_while(monkeypat
     monkeypatch.setattr(os, "listdir", lambda _: ["self", str(os.getpid()), *(["99"] if sum(slept) < copying else [])])
     exec(volume_reader.UNTIL_IDLE, {})
     assert sum(slept) == pytest.approx(copying + volume_reader.IDLE_SECONDS, abs=10)
+
+
+@pytest.mark.parametrize(("age", "commands", "kept"), [(60, b"1", True), (1, b"0", True), (60, b"0", False)])
+async def test_removing_a_model_spares_the_pod_of_a_running_copy(
+    monkeypatch: pytest.MonkeyPatch, age: float, commands: bytes, kept: bool
+) -> None:
+    async def counted(*_: object) -> AsyncIterator[bytes]:
+        yield commands + b"\n"
+
+    monkeypatch.setattr(volume_reader, "read", counted)
+    pod = volume_reader._pod(volume_reader.Claim("claim", "default", "image"), "umbel-model-1")
+    running = {"name": "reader", "state": {"running": {"startedAt": timestamp(1000 - age)}}}
+    pod["status"] = {"phase": "Running", "containerStatuses": [running]}
+    kube = AsyncMock(list=AsyncMock(return_value=[pod]), now=lambda: 1000)
+    assert await volume_reader.release(kube, "claim", "default") == ["umbel-model-1"] * kept
+    assert kube.delete.called != kept
+
+
+async def test_the_reading_pod_has_the_labels_of_servers_and_those_that_are_given(api: Any) -> None:
+    of_servers = {"labels": {"team": "a", "cost": "1"}, "annotations": {"linkerd.io/inject": "disabled"}}
+    api.one("PersistentVolumeClaim", "digits-model")["metadata"]["annotations"] = {names.READER: json.dumps(of_servers)}
+    volume = await model.readable(api, "default", "digits", None, {"cost": "2"})
+    metadata = volume_reader._pod(await volumes.claim(api, volume, "image"), "umbel-model-1")["metadata"]
+    assert metadata["labels"] == {"team": "a", "cost": "2", names.MANAGED_BY: "umbel"}
+    assert metadata["annotations"] == of_servers["annotations"]
+    assert "write it like team=research" in CliRunner().invoke(model.logs, ["digits", "--pod-label=team"]).output
+
+
+def test_the_best_model_does_not_overwrite_the_last(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(api)))
+    monkeypatch.setattr(volumes, "fetch", AsyncMock(return_value=(3, "sha256:0")))
+    for options, file in (([], "digits.safetensors"), (["--best"], "digits-best.safetensors")):
+        assert CliRunner().invoke(model.get, ["digits", "-n", "default", *options]).output.startswith(f"{file}: ")

@@ -72,7 +72,7 @@ spec:
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command: [umbel, hub, check, --namespace={{ .Release.Namespace }}]
       resources:
-        {{- toYaml .Values.resources | nindent 8 }}
+        {{- include "umbel-hub.resources" . | nindent 8 }}
       securityContext:
         {{- include "umbel-hub.containerSecurity" . | nindent 8 }}
       volumeMounts:
@@ -88,7 +88,7 @@ spec:
           umbel run /tmp/test/job.yaml --out /tmp/run --quiet
       resources:
         requests: {cpu: 100m, memory: 256Mi}
-        limits: {memory: 1Gi}
+        limits: {cpu: "2", memory: 1Gi}
       securityContext:
         {{- include "umbel-hub.containerSecurity" . | nindent 8 }}
       volumeMounts:

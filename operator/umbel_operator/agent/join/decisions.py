@@ -102,14 +102,16 @@ def decide(kept: HubMembership | None, bundle: Bundle | None, silo: str | None) 
     if bundle is None:
         if kept is not None and kept.removed:
             raise AlreadyRemoved(
-                f"silo {kept.silo} was removed from the hub; to take part again, join with a new bundle"
+                f"another agent has replaced this one, or silo {kept.silo} was removed from the hub; "
+                "to take part again, join with a new bundle"
             )
         raise JoinError("this silo has not joined: run `umbel agent join BUNDLE`, or name the bundle by --join")
     used = joining.hashed(bundle.token)
     if kept is not None and kept.token_hash == used:
         if kept.removed:
             raise AlreadyRemoved(
-                f"silo {kept.silo} was removed from the hub, and this bundle was used; ask for a new one"
+                f"another agent has replaced this one, or silo {kept.silo} was removed from the hub, "
+                "and this bundle was used; ask for a new one"
             )
         return kept  # the answer was lost, and the hub knows the key
     return HubMembership(bundle.silo, bundle.url, bundle.trust_domain, bundle.authorities, new_key().decode(), used)

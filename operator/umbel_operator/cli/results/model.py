@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -31,6 +32,22 @@ RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and th
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
 UID = click.option("--uid", help="Beginning of the job's uid, if several jobs had that name.")
+
+
+def _labels(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
+    if wrong := next((text for text in given if not all(text.partition("=")[:2])), None):
+        raise click.BadParameter(f"{wrong} is not a label; write it like team=research")
+    return dict(text.partition("=")[::2] for text in given)
+
+
+POD_LABELS = click.option(
+    "--pod-label",
+    "pod_labels",
+    multiple=True,
+    callback=_labels,
+    metavar="KEY=VALUE",
+    help="A label of that pod, besides those that the hub gives to servers; may be repeated.",
+)
 
 
 @click.group("model", short_help="Fetch, list and remove the models of jobs.")
@@ -64,6 +81,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
     help="File with assumptions for CO2e, like energy.yaml.",
 )
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
+@POD_LABELS
 @UID
 @NAMESPACE
 @KUBECONFIG
@@ -73,6 +91,7 @@ def report(
     out: Path | None,
     energy: Path | None,
     image: str | None,
+    pod_labels: dict[str, str],
     uid: str | None,
     namespace: str | None,
     kubeconfig: Path | None,
@@ -85,7 +104,7 @@ def report(
     assumptions = read_energy(energy) if energy else Energy()
 
     async def work(kube: Kube) -> str:
-        volume = await readable(kube, namespace or kube.access.namespace, job, uid)
+        volume = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         if job_results.has_results(volume):
             return job_results.page(job, await job_results.read(kube, volume, image or volume.image))
         live = await job_of(kube, volume)
@@ -117,10 +136,11 @@ def _or_dash(value: object) -> object:
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help="File to write, <job>.safetensors by default; for results a folder, <job>.",
+    help="File to write, <job>.safetensors or <job>-best.safetensors by default; for results a folder, <job>.",
 )
 @click.option("--best", is_flag=True, help="The model that evaluated best, which spec.model.keep has kept.")
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
+@POD_LABELS
 @UID
 @NAMESPACE
 @KUBECONFIG
@@ -130,6 +150,7 @@ def get(
     output: Path | None,
     best: bool,
     image: str | None,
+    pod_labels: dict[str, str],
     uid: str | None,
     namespace: str | None,
     kubeconfig: Path | None,
@@ -141,10 +162,10 @@ def get(
     A pod of yours reads the volume and is removed again: you need permission to create and delete pods in the job's
     namespace, and pods/exec.
     """
-    out = output or Path(f"{job}.safetensors")
+    out = output or Path(f"{job}-best.safetensors" if best else f"{job}.safetensors")
 
     async def work(kube: Kube) -> str:
-        found = await readable(kube, namespace or kube.access.namespace, job, uid)
+        found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         if job_results.has_results(found) and not best:
             results, folder = await job_results.read(kube, found, image or found.image), output or Path(job)
             job_results.save(results, folder)
@@ -158,17 +179,24 @@ def get(
 @model.command("logs")
 @click.argument("job")
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
+@POD_LABELS
 @UID
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
 def logs(
-    job: str, image: str | None, uid: str | None, namespace: str | None, kubeconfig: Path | None, context: str | None
+    job: str,
+    image: str | None,
+    pod_labels: dict[str, str],
+    uid: str | None,
+    namespace: str | None,
+    kubeconfig: Path | None,
+    context: str | None,
 ) -> None:
     """Print the log of the server of JOB, from all its starts, also after its pod is gone."""
 
     async def work(kube: Kube) -> bytes:
-        found = await readable(kube, namespace or kube.access.namespace, job, uid)
+        found = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         return await volumes.read_files(kube, found, image or found.image, *kept_log.parts(f"job/{kept_log.SERVER}"))
 
     if not (text := with_hub(kubeconfig, context, work)):
@@ -177,9 +205,11 @@ def logs(
     click.echo(text.decode(errors="replace"), nl=False)
 
 
-async def readable(kube: Kube, namespace: str, job: str, uid: str | None) -> volumes.Volume:
+async def readable(
+    kube: Kube, namespace: str, job: str, uid: str | None, pod_labels: Mapping[str, str] | None = None
+) -> volumes.Volume:
     """Returns the job's volume. If the job has just ended, waits for its server to end, which would interrupt a copy.
-    Raises CliError."""
+    ``pod_labels``: more labels of the pod that reads it. Raises CliError."""
     found = await volume_of(kube, namespace, job, uid)
     end, waits = time.monotonic() + RELEASE_SECONDS, False
     while await _being_released(kube, found) and time.monotonic() < end:
@@ -188,7 +218,9 @@ async def readable(kube: Kube, namespace: str, job: str, uid: str | None) -> vol
         waits = True
         await asyncio.sleep(LOOK_SECONDS)
         found = await volume_of(kube, namespace, job, found.uid)
-    return found
+    if not pod_labels:
+        return found
+    return replace(found, pod={**found.pod, "labels": {**found.pod.get("labels", {}), **pod_labels}})
 
 
 async def _being_released(kube: Kube, volume: volumes.Volume) -> bool:

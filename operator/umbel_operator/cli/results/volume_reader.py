@@ -15,12 +15,13 @@ import click
 
 from umbel.errors import CliError
 from umbel_operator import names, restricted
+from umbel_operator.conditions import seconds
 from umbel_operator.exec import read
 from umbel_operator.hub.planning.server_pod import PULL_ERRORS
 from umbel_operator.kube import POD, ApiError, Kube, Object
 
 ROOT = "/state"  # where servers, clients and the reading pod mount the volume
-INHERITED = ("imagePullSecrets", "nodeSelector", "tolerations", "runtimeClassName", "nodeName")
+INHERITED = ("imagePullSecrets", "nodeSelector", "tolerations", "runtimeClassName", "priorityClassName", "nodeName")
 START_SECONDS = 120.0
 POD_PREFIX = "umbel-model-"
 READER = "reader"  # the container's name; a cluster may add containers of its own to every pod
@@ -34,13 +35,19 @@ while idle < {IDLE_SECONDS}:
     others = [name for name in os.listdir("/proc") if name.isdigit() and int(name) != os.getpid()]
     idle = 0 if others else idle + 10
 """
+# Prints how many processes there are besides the container's first one and itself.
+COUNT_COMMANDS = """
+import os
+print(sum(name.isdigit() and int(name) not in (1, os.getpid()) for name in os.listdir("/proc")))
+"""
+FIRST_COMMAND_SECONDS = 10.0  # a command that has made a pod has begun to read by then
 LOOK_SECONDS = 0.3
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A PersistentVolumeClaim. ``image``, ``labels``: of the reading pod, which takes the fields `INHERITED` from
-    ``pod``. ``user``: the pod that may have mounted the volume now."""
+    """A PersistentVolumeClaim. ``image``, ``labels``: of the reading pod, which takes the fields `INHERITED`, more
+    labels and its annotations from ``pod``. ``user``: the pod that may have mounted the volume now."""
 
     name: str
     namespace: str
@@ -100,11 +107,28 @@ async def release(kube: Kube, claim: str, namespace: str) -> list[str]:
         if not _mounts(pod, claim):
             continue
         own = meta["name"].startswith(POD_PREFIX) and (meta.get("labels") or {}).get(names.MANAGED_BY) == "umbel"
-        if own and pod["spec"]["containers"][0]["name"] == READER:
+        if own and pod["spec"]["containers"][0]["name"] == READER and not await _in_use(kube, pod):
             await kube.delete(POD, meta["name"], namespace, grace_seconds=0)
         else:
             holders.append(meta["name"])
     return holders
+
+
+async def _in_use(kube: Kube, pod: Object) -> bool:
+    """Whether a command reads from a reading pod, or waits for it to start."""
+    meta, status = pod["metadata"], pod.get("status") or {}
+    if status.get("phase") == "Pending":
+        return kube.now() - seconds(meta["creationTimestamp"]) < START_SECONDS
+    states = {each["name"]: each.get("state") or {} for each in status.get("containerStatuses") or ()}
+    if (running := states.get(READER, {}).get("running")) is None:
+        return False
+    if kube.now() - seconds(running["startedAt"]) < FIRST_COMMAND_SECONDS:
+        return True
+    try:
+        blocks = read(kube, meta["namespace"], meta["name"], READER, ["python3", "-c", COUNT_COMMANDS])
+        return b"".join([block async for block in blocks]).strip() != b"0"
+    except ApiError:
+        return True
 
 
 def _mounts(pod: Object, claim: str) -> bool:
@@ -177,30 +201,24 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
 
 
 def _pod(claim: Claim, name: str, *, fixed_user: bool = True) -> dict[str, Any]:
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": claim.namespace, "labels": {**claim.labels, names.MANAGED_BY: "umbel"}},
-        "spec": {
-            **{field: claim.pod[field] for field in INHERITED if claim.pod.get(field)},
-            "restartPolicy": "Never",
-            "automountServiceAccountToken": False,
-            "enableServiceLinks": False,
-            "securityContext": restricted.pod(fixed_user=fixed_user),
-            "containers": [
-                {
-                    "name": READER,
-                    "image": claim.image,
-                    "imagePullPolicy": "IfNotPresent",
-                    "command": ["python3", "-c", UNTIL_IDLE],
-                    "resources": {
-                        "requests": {"cpu": "50m", "memory": "64Mi"},
-                        "limits": {"cpu": "1", "memory": "256Mi"},
-                    },
-                    "securityContext": restricted.container(),
-                    "volumeMounts": [{"name": "model", "mountPath": ROOT, "readOnly": True}],
-                }
-            ],
-            "volumes": [{"name": "model", "persistentVolumeClaim": {"claimName": claim.name}}],
-        },
+    metadata = {
+        "name": name,
+        "namespace": claim.namespace,
+        "labels": {**claim.pod.get("labels", {}), **claim.labels, names.MANAGED_BY: "umbel"},
+        "annotations": dict(claim.pod.get("annotations", {})),
     }
+    container = {
+        "name": READER,
+        "image": claim.image,
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["python3", "-c", UNTIL_IDLE],
+        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}},
+        "volumeMounts": [{"name": "model", "mountPath": ROOT, "readOnly": True}],
+    }
+    spec = {
+        **{field: claim.pod[field] for field in INHERITED if claim.pod.get(field)},
+        "restartPolicy": "Never",
+        "containers": [container],
+        "volumes": [{"name": "model", "persistentVolumeClaim": {"claimName": claim.name}}],
+    }
+    return {"apiVersion": "v1", "kind": "Pod", **restricted.template(metadata, spec, fixed_user=fixed_user)}

@@ -48,7 +48,9 @@ def stateful_set(job: JobIdentity, spec: FederatedJob, settings: HubSettings, re
             "serviceName": names.admin(job.name),
             "podManagementPolicy": "Parallel",  # a pod that never became ready must not block its own replacement
             "selector": {"matchLabels": dict(job.pod_labels)},
-            "template": {"metadata": metadata, "spec": _pod(job, spec, settings)},
+            "template": restricted.template(
+                metadata, _pod(job, spec, settings), fixed_user=settings.servers.fixed_user
+            ),
         },
     }
 
@@ -85,10 +87,7 @@ def _pod(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) -> Obj
     server = manifest.spec.server
     pod: Object = {
         "serviceAccountName": names.server(job.name),
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
         "terminationGracePeriodSeconds": STOP_SECONDS,
-        "securityContext": restricted.pod(fixed_user=settings.servers.fixed_user),
         "tolerations": [
             {"key": f"node.kubernetes.io/{state}", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": s}
             for state, s in (("not-ready", NODE_SECONDS), ("unreachable", NODE_SECONDS))
@@ -143,7 +142,6 @@ def _container(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) 
             "failureThreshold": 6,
         },
         "resources": _resources(spec.server.resources.model_dump(mode="json", exclude_defaults=True)),
-        "securityContext": restricted.container(),
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "volumeMounts": [
             {"name": "model", "mountPath": "/state"},

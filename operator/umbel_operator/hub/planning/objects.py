@@ -16,6 +16,7 @@ from umbel_operator.hub.planning import earlier_job
 from umbel_operator.hub.planning.observed import Key, Object, key
 from umbel_operator.hub.planning.plan import Action, Apply, Delete, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
+from umbel_operator.hub.settings import ServerSettings
 from umbel_operator.hub.view import JobView
 
 
@@ -65,7 +66,10 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     runs = pod.stateful_set(identity, job, view.settings, int(view.stage.server_runs))
     if (earlier := earlier_job.recorded(view.obj)) and earlier_job.is_mounted(view.obj, observed):
         runs = pod.with_earlier_job(runs, earlier["name"], earlier["uid"])
-    notes = {**_for_readers(runs["spec"]["template"]["spec"]), names.TOTAL: str(job.spec.rounds.total)}
+    notes = {
+        **_for_readers(runs["spec"]["template"]["spec"], view.settings.servers),
+        names.TOTAL: str(job.spec.rounds.total),
+    }
     volume = server.volume(identity, job, {**notes, **_on_the_volume(view)})
     if not ended or key(volume) in observed.objects:  # a volume that was removed after the job's end is not made again
         yield volume
@@ -73,11 +77,13 @@ def _server_objects(view: JobView) -> Iterator[Object]:
     yield from server.tls_routes(identity, job, observed.route_version)
 
 
-def _for_readers(server_pod: Object) -> Mapping[str, str]:
-    """Returns the annotations from which `umbel model` makes a pod that starts where the server's does."""
-    fields = {
-        name: server_pod[name] for name in ("imagePullSecrets", "nodeSelector", "tolerations") if name in server_pod
-    }
+def _for_readers(server_pod: Object, servers: ServerSettings) -> Mapping[str, str]:
+    """Returns the annotations from which `umbel model` makes a pod that starts where the server's does, and that the
+    same policies admit. It does not get the job's own labels, by which Services select the server."""
+    inherited = ("imagePullSecrets", "nodeSelector", "tolerations", "priorityClassName")
+    fields = {name: server_pod[name] for name in inherited if name in server_pod}
+    for name, given in (("labels", servers.pod_labels), ("annotations", servers.pod_annotations)):
+        fields |= {name: dict(given)} if given else {}
     return {names.IMAGE: server_pod["containers"][0]["image"] or "", names.READER: json.dumps(fields, sort_keys=True)}
 
 

@@ -49,7 +49,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
-        ("silos", _silos(view.silos, stage, before)),
+        ("silos", _silos(view.silos, stage, before, answer)),
         ("endpoint", view.url or before.get("endpoint")),
     ):
         if value:
@@ -193,12 +193,19 @@ def _silos_ready(stage: JobStage, silos: list[SiloStatus], pool: Pool | None) ->
     return Condition(type_, "False", reasons.SOME_NOT_READY, summary(silos))
 
 
-def _silos(silos: list[SiloStatus], stage: JobStage, before: Object) -> dict[str, Any]:
-    """Counts the silos that are ready. At the end of a job the last counts stay, although its clients are removed."""
+def _silos(silos: list[SiloStatus], stage: JobStage, before: Object, answer: Mapping[str, Any]) -> dict[str, Any]:
+    """Counts the silos that are ready. At the end of a job the last counts stay, although its clients are removed.
+
+    Those counts may be too low, because agents report with a delay and a client ends before its job is Complete. So a
+    Complete job counts at least the silos that the server had at the end.
+    """
+    ready, total = sum(silo.ready for silo in silos), len(silos)
     if stage.outcome is not None and before.get("silos"):
-        return dict(before["silos"])
-    ready = sum(silo.ready for silo in silos)
-    return {"ready": ready, "total": len(silos), "summary": f"{ready}/{len(silos)}"}
+        ready, total = before["silos"]["ready"], before["silos"]["total"]
+    if stage.outcome is not None and stage.outcome.type == reasons.COMPLETE:
+        last_round = [entry["full"] + entry["partial"] for entry in answer.get("history", [])[-1:]]
+        ready = min(total, max(ready, answer.get("connected", 0), *last_round))
+    return {"ready": ready, "total": total, "summary": f"{ready}/{total}"}
 
 
 def _privacy(view: JobView, said: Mapping[str, Any]) -> dict[str, Any]:

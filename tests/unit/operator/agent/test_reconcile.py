@@ -287,6 +287,13 @@ def test_of_a_deleted_client_only_retained_state_is_left(running: World, retain:
         assert running.one("PersistentVolumeClaim")["metadata"]["labels"]["umbel.dev/retained"] == "true"
 
 
+def test_a_claim_that_never_got_a_volume_is_not_retained(running: World) -> None:
+    running.one("PersistentVolumeClaim")["status"] = {"phase": "Pending"}
+    running.gone, running.pods = True, []
+    running.settle()
+    assert running.kinds() == []
+
+
 def test_a_client_that_comes_back_finds_its_state(running: World) -> None:
     running.gone, running.pods = True, []
     running.settle()

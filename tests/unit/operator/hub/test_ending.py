@@ -357,3 +357,11 @@ def test_a_server_that_has_trained_is_given_three_starts_again() -> None:
     world.ends(2, "umbel: /state cannot be written", restarts=2)
     world.settle()
     assert not world.has("Failed"), world.condition("Failed")
+
+
+def test_a_complete_job_counts_the_silos_whose_reports_were_late() -> None:
+    world = started()
+    world.obj["status"]["silos"] = {"ready": 3, "total": 4, "summary": "3/4"}
+    world.serve("Complete", 3, reason="RoundsDone")
+    world.settle()
+    assert world.status["silos"] == {"ready": 4, "total": 4, "summary": "4/4"}

@@ -126,6 +126,7 @@ def deployment(client: FederatedClient, site: SiteFile, namespace: str, server: 
     """The Deployment runs one pod at a time, because only one may write to the state volume. The pod's template
     contains nothing of the certificate, so a renewal restarts nothing."""
     metadata = _metadata(client, client.name, namespace)
+    of_pod = {"labels": {**site.pods.labels, **client.labels}, "annotations": dict(site.pods.annotations)}
     metadata["annotations"] = {SERVER: json.dumps([server.url, server.name])}
     return stamped(
         {
@@ -137,13 +138,7 @@ def deployment(client: FederatedClient, site: SiteFile, namespace: str, server: 
                 "revisionHistoryLimit": 0,
                 "strategy": {"type": "Recreate"},
                 "selector": {"matchLabels": {CLIENT: client.name}},
-                "template": {
-                    "metadata": {
-                        "labels": {**site.pods.labels, **client.labels},
-                        "annotations": dict(site.pods.annotations),
-                    },
-                    "spec": _pod(client, site, server),
-                },
+                "template": restricted.template(of_pod, _pod(client, site, server), fixed_user=site.pods.fixed_user),
             },
         }
     )
@@ -197,11 +192,8 @@ def server_of(found: Mapping[str, Any]) -> ServerAddress | None:
 def _pod(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Object:
     pods, dataset = site.pods, site.datasets[client.dataset]
     spec: Object = {
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
         "restartPolicy": "Always",
         "terminationGracePeriodSeconds": GRACE_SECONDS,
-        "securityContext": restricted.pod(fixed_user=pods.fixed_user),
         "containers": [_container(client, site, server)],
         "volumes": _volumes(client, site),
     }
@@ -220,7 +212,7 @@ def _pod(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Obje
     if dataset.service_account_name is not None:
         spec["serviceAccountName"] = dataset.service_account_name
     if dataset.supplemental_groups:
-        spec["securityContext"]["supplementalGroups"] = list(dataset.supplemental_groups)
+        spec["securityContext"] = {"supplementalGroups": list(dataset.supplemental_groups)}
     return spec
 
 
@@ -249,7 +241,6 @@ def _container(client: FederatedClient, site: SiteFile, server: ServerAddress) -
         # The client writes there why it ended. Its log is not used, because the user's code may have written to it.
         "terminationMessagePath": "/dev/termination-log",
         "terminationMessagePolicy": "File",
-        "securityContext": restricted.container(),
         "volumeMounts": [*mounts, *datasets.mounts(dataset)],
     }
 

@@ -224,11 +224,12 @@ class PodClient:
             draft.actions.append(SetLabels("PersistentVolumeClaim", found["metadata"]["name"], labels))
 
     def _retain_or_delete(self, volume: Object, draft: Draft) -> None:
-        """Leaves a volume alone that was retained before, whatever the site file says now."""
+        """Leaves a volume alone that was retained before, whatever the site file says now. A claim that never got a
+        volume holds nothing to retain."""
         metadata = volume["metadata"]
         if "deletionTimestamp" in metadata or manifests.RETAINED in metadata.get("labels", {}):
             return
-        if not self._site.retain_state:
+        if not self._site.retain_state or (volume.get("status") or {}).get("phase") == "Pending":
             draft.actions.append(_delete("PersistentVolumeClaim", volume))
         else:
             draft.actions.append(SetLabels("PersistentVolumeClaim", metadata["name"], {manifests.RETAINED: "true"}))
