@@ -7,7 +7,7 @@ metadata:
 spec:
   app:
     client: client:app
-    config: {noise: 1.0, clip: 1.0, batchSize: 64, learningRate: 0.5}
+    config: {noise: 1, clip: 1, batchSize: 64, learningRate: 0.5}
   rounds:
     total: 15
     timeoutSeconds: 60

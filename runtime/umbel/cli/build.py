@@ -11,6 +11,7 @@ from umbel.errors import CliError
 from umbel.images import architecture, check, credentials, pinning, recipe
 from umbel.images.builder import PROGRAMS, REFERENCE, Builder, registry_of
 from umbel.job import load
+from umbel.manifest.stored import warn_of_changes
 
 
 @click.command("build")
@@ -44,6 +45,7 @@ def build_command(
     """
     manifest = path / "job.yaml" if path.is_dir() else path
     job = load(manifest)
+    warn_of_changes(manifest)
     image = push or f"localhost/{job.metadata.name}"
     if (reference := REFERENCE.fullmatch(image)) is None:
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")

@@ -1,6 +1,6 @@
-"""Reads and writes YAML as `kubectl` does, so that a manifest has the same meaning everywhere.
+"""Reads and writes YAML nearly as `kubectl` does, so that a manifest has the same meaning everywhere.
 
-1e6 is a number, 10:30 is a string, and a key that is given twice is an error.
+1e6 is a number, 10:30 is a string, and a key that is given twice is an error. `stored` finds the remaining differences.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Loader(UniqueKeyLoader):
 
 
 class Dumper(yaml.SafeDumper):
-    """Puts a string in quotes if it would be read as something else, by `Loader` or by a reader of YAML 1.1."""
+    """Puts a string in quotes if it would be read as something else, by `Loader`, kubectl or a reader of YAML 1.1."""
 
 
 def scalar(value: Any) -> str:
@@ -57,3 +57,10 @@ NUMBERS = {
 for _tag, _pattern in NUMBERS.items():
     for _class in (Loader, Dumper):
         _class.add_implicit_resolver(_tag, re.compile(f"^({_pattern})$"), list("-+0123456789."))
+# kubectl and Helm also read these as booleans or numbers.
+Dumper.add_implicit_resolver("tag:yaml.org,2002:bool", re.compile("^[yYnN]$"), list("yYnN"))
+Dumper.add_implicit_resolver(
+    "tag:yaml.org,2002:float",
+    re.compile(r"^(?=.*[0-9])[-+]?_*(0_*[xXoObB][-+0-9a-fA-F_]+|[0-9_]*\.?[0-9_]*([eE]_*[-+]?[0-9_]+)?)$"),
+    list("-+0123456789."),
+)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from pydantic import ValidationError
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.fields.whole import FederatedJob
+from umbel.manifest.stored import codes_with_leading_zeros
 from umbel.manifest.translate import faults_of
 
 MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
@@ -19,14 +21,44 @@ MAX_DEPTH = 32  # even the user's own settings nest only about a third as deep
 
 def load(path: Path) -> FederatedJob:
     """Read the manifest at ``path``. Raises JobError, also for a file that cannot be read."""
-    return parse(document(path))
+    if _is_of_an_earlier_run(path):
+        return _validated(document(path))
+    job = parse(document(path))
+    if job.spec.analysis is not None and (faults := list(codes_with_leading_zeros(path))):
+        raise JobError(faults)
+    return job
+
+
+def _is_of_an_earlier_run(path: Path) -> bool:
+    """Whether this is the copy in the folder of a run that began before `config` was sorted. It goes on as it began."""
+    try:
+        facts = json.loads(path.with_name("run.json").read_bytes())
+        return path.name == "job.yaml" and "uid" in facts and not facts.get("sorted_config")
+    except (OSError, ValueError, TypeError, AttributeError):
+        return False
 
 
 def parse(data: Mapping[str, Any]) -> FederatedJob:
     """Check a manifest that is already loaded. Raises JobError with every fault of a single field.
 
-    `resolve` checks whether the fields fit together.
+    The mappings in `config` are sorted by key, as a cluster has them. `resolve` checks whether the fields fit together.
     """
+    job = _validated(data)
+    for config in (job.spec.app.config, *(silo.config for silo in job.spec.silos)):
+        _sort_keys(config)
+    return job
+
+
+def _sort_keys(value: Any) -> None:
+    """Sorts in place. All containers of a validated job are its own copies."""
+    if isinstance(value, dict):
+        for key in sorted(value):
+            value[key] = value.pop(key)
+    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+        _sort_keys(inner)
+
+
+def _validated(data: Mapping[str, Any]) -> FederatedJob:
     if not isinstance(data, Mapping):
         raise JobError(
             [Fault("the manifest", f"is {kind(data)}", "write a mapping with apiVersion, kind, metadata, spec")]

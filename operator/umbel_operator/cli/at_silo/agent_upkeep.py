@@ -11,6 +11,7 @@ from typing import get_args
 import click
 
 from umbel.errors import CliError
+from umbel.manifest.stored import warn_of_changes
 from umbel_operator import kube
 from umbel_operator.access import AccessError
 from umbel_operator.agent import credentials
@@ -53,6 +54,8 @@ def check_command(
     site = load(site_file, backend)
     counts = f"{len(site.datasets)} data sets, {len(site.policy.images)} patterns of images"
     click.echo(f"{site_file}: silo {site.silo}, {counts}")
+    if backend in (None, "kubernetes"):
+        warn_of_changes(site_file)
     _show_open_choices(site)
     if hub is None and not hub_secret and not volumes:
         return 0

@@ -1,0 +1,140 @@
+"""What a cluster stores of a YAML file, and where that differs from what a local command reads.
+
+kubectl and Helm read YAML with a library of Go, and send JSON. On that way `Y` becomes true, `1.0` becomes 1, and the
+keys of every mapping are sorted. Local commands keep the values that they have always read, and warn of the difference.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import re
+import sys
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from umbel.manifest import document
+from umbel.manifest.errors import Fault, path_of
+from umbel.manifest.notation import Loader, UniqueKeyLoader, scalar
+
+Location = tuple[str | int, ...]
+
+PLAIN = "tag:umbel.dev,2026:plain"  # of a scalar that has neither quotes nor a tag
+WORDS: dict[str, Any] = {
+    **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON", "true", "True", "TRUE"), True),
+    **dict.fromkeys(("n", "N", "no", "No", "NO", "off", "Off", "OFF", "false", "False", "FALSE"), False),
+    **dict.fromkeys(("", "~", "null", "Null", "NULL")),
+}
+INTEGERS = {16: "0[xX]([0-9a-fA-F]+)", 8: "0[oO]?([0-7]+)", 2: "0[bB]([01]+)", 10: "([1-9][0-9]*|0)"}
+FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
+LEADING_ZERO = re.compile(r"[-+]?0[0-9][0-9_.]*")
+ADVICE = "name a YAML file"
+
+
+class ClusterLoader(UniqueKeyLoader):
+    """A loader that returns what the API server would store: values as JSON has them, and mappings sorted by key."""
+
+    def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
+        if kind is yaml.ScalarNode and implicit[0] and value != "<<":
+            return PLAIN
+        return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
+        found = super().construct_mapping(node, deep)
+        named = {key if isinstance(key, str) else scalar(key): value for key, value in found.items()}
+        return {key: named[key] for key in sorted(named)}
+
+
+ClusterLoader.add_constructor(PLAIN, lambda _, node: _plain_scalar(node.value))
+
+
+def as_stored(path: Path) -> Any:
+    """Returns what the API server would store of a manifest, or Helm of a site file. Raises JobError."""
+    return document.read(path, ADVICE, ClusterLoader)
+
+
+def changes(path: Path) -> list[Fault]:
+    """Returns the keys and values of a valid file that change on their way into a cluster. Raises JobError."""
+    return list(_changes(document.read(path, ADVICE, Loader), as_stored(path), (), set()))
+
+
+def warn_of_changes(path: Path) -> None:
+    """Prints the `changes` of a valid file to stderr."""
+    for change in changes(path):
+        print(f"umbel: warning: {change}", file=sys.stderr)
+
+
+def codes_with_leading_zeros(path: Path) -> Iterator[Fault]:
+    """Yields the levels and missing values of an analysis that are written like 010, which YAML reads as 8."""
+    spec = document.read(path, ADVICE, _CodeLoader)["spec"]
+    for name, column in (spec["analysis"].get("columns") or {}).items():
+        for field in ("levels", "missing"):
+            for number, code in enumerate((column or {}).get(field) or ()):
+                if isinstance(code, _Code):
+                    place = path_of(("spec", "analysis", "columns", name, field, number))
+                    fault = f"{code} begins with a zero, so YAML reads it as another value"
+                    yield Fault(place, fault, f"write '{code}' in quotes, or leave the zero out")
+
+
+class _Code(str):
+    """A number with a leading zero, as it is written."""
+
+    __slots__ = ()
+
+
+class _CodeLoader(Loader):
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        value = super().construct_object(node, deep)  # type: ignore[no-untyped-call]
+        return _Code(node.value) if isinstance(value, int | float) and LEADING_ZERO.fullmatch(node.value) else value
+
+
+def _plain_scalar(text: str) -> Any:
+    if text in WORDS:
+        return WORDS[text]
+    if text[0] not in "+-.0123456789":
+        return text
+    digits = text.replace("_", "")
+    for base, pattern in INTEGERS.items():
+        if match := re.fullmatch(f"[-+]?{pattern}", digits):
+            number = int(match[1], base) * (-1 if digits[0] == "-" else 1)
+            if -(2**63) <= number < 2**63:
+                return number
+    if FLOAT.fullmatch(digits):
+        with contextlib.suppress(ValueError):  # after a leading dot, an underscore has to be between two digits
+            if math.isfinite(real := float(text if text[0] == "." else digits)):
+                return int(Decimal(repr(real))) if real.is_integer() and abs(real) < 2**63 else real
+    return text
+
+
+def _changes(local: Any, stored: Any, location: Location, seen: set[int]) -> Iterator[Fault]:
+    """``seen``: the containers that were compared already, since an alias repeats one."""
+    if not isinstance(local, Mapping | list):
+        yield from _changed_scalar(local, stored, location)
+    elif id(local) not in seen:
+        seen.add(id(local))
+        for key, value in local.items() if isinstance(local, Mapping) else enumerate(local):
+            if isinstance(local, list) or key in stored:
+                yield from _changes(value, stored[key], (*location, key), seen)
+            elif isinstance(key, str):
+                fault = f"kubectl and Helm read the key {key} as {scalar(_plain_scalar(key))}"
+                yield Fault(path_of(location), fault, f"write '{key}' in quotes")
+
+
+def _changed_scalar(local: Any, stored: Any, location: Location) -> Iterator[Fault]:
+    if isinstance(local, str) and local != stored:
+        fault = f"{local} is text here, but kubectl and Helm read it as {scalar(stored)}"
+        yield Fault(path_of(location), fault, f"write '{local}' in quotes, or {scalar(stored)}")
+    elif isinstance(local, int | float) and isinstance(stored, str):
+        yield Fault(path_of(location), f"kubectl and Helm read {stored} as text", f"write {scalar(local)}")
+    elif isinstance(local, float) and isinstance(stored, int) and _is_config(location):
+        fault = f"{local!r} becomes the integer {stored}, because Kubernetes does not tell the two apart"
+        yield Fault(path_of(location), fault, f"write {stored}, and call float() in your code where the type matters")
+
+
+def _is_config(location: Location) -> bool:
+    """Whether it is in the user's own settings. Every other field has a type, which undoes the change."""
+    return location[:3] == ("spec", "app", "config") or (*location[:2], *location[3:4]) == ("spec", "silos", "config")
