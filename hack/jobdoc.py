@@ -67,7 +67,7 @@ client reads them in `ctx.config`. `silos[].config` is merged into them for one 
 key, at every depth; any other value, a list too, replaces the one of `app.config`. `kubectl apply` drops keys whose
 value is null, unless you add `--server-side`.
 
-A local command reads a manifest as a cluster does, or warns with the field and what to write:
+`umbel run`, `simulate` and `build` read a manifest as a cluster does, or warn with the field and what to write:
 
 - Every mapping in `config` reaches your code sorted by its keys. Use a list where the order matters.
 - A whole number in `config` is an integer, even if you write `1.0`. Call `float()` where the type matters.

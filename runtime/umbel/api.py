@@ -15,6 +15,7 @@ from umbel.client.loader import importing
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.built import Job
+from umbel.manifest.stored import warn_of_changes
 from umbel.report import comparison, records
 from umbel.runner import program_results, tables
 from umbel.runner.background import in_background
@@ -247,7 +248,9 @@ def _opened(job: str | Path | Job) -> tuple[FederatedJob, Path, bytes | None]:
     """Returns the job, the path of its manifest, and the manifest's text if it is not on disk."""
     if isinstance(job, Job):
         return job.manifest, _folder(job.manifest.spec.app.client) / "job.yaml", job.yaml().encode()
-    return load(Path(job)), Path(job), None
+    loaded = load(Path(job))
+    warn_of_changes(Path(job))
+    return loaded, Path(job), None
 
 
 def _folder(client: str) -> Path:

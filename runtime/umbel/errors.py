@@ -6,6 +6,7 @@ import os
 import traceback
 
 OWN = os.path.dirname(__file__)
+MOST_FRAMES = 50  # of a traceback in a log
 INSTALLED = ("site-packages", "dist-packages")  # a virtual environment has its own, apart from the standard library
 
 
@@ -31,6 +32,12 @@ def place_of(error: BaseException) -> str:
     frames = traceback.extract_tb(error.__traceback__)
     own = [frame for frame in frames if not _is_library(frame.filename)] or frames
     return f"{os.path.basename(own[-1].filename)}, line {own[-1].lineno}, in {own[-1].name}" if own else ""
+
+
+def frames_of(error: BaseException) -> list[str]:
+    """Returns the places of a traceback, the innermost last. They contain no values, so they may be logged."""
+    frames = traceback.extract_tb(error.__traceback__)[-MOST_FRAMES:]
+    return [f"{frame.filename}, line {frame.lineno}, in {frame.name}" for frame in frames]
 
 
 def _is_library(file: str) -> bool:

@@ -13,6 +13,7 @@ from umbel.cli import streams
 from umbel.cli.programs import print_result, table_options
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
+from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import in_rounds, short
 from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
 from umbel.runner import tables
@@ -86,6 +87,7 @@ def run_command(
     rules = preflight.eligibility_files(eligibility, loaded)
     preflight.check_silo(silo, loaded)
     settings = tables.from_options(loaded, table, names)
+    warn_of_changes(job)
     if dry_run:
         from umbel.cli.dry_run import render_plan  # imports numpy, which runs do not need
 

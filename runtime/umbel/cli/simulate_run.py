@@ -15,6 +15,7 @@ from umbel import exit_codes
 from umbel.cli.programs import print_result
 from umbel.errors import CliError
 from umbel.job import load, resolve
+from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import in_rounds, in_seconds, short
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
@@ -40,6 +41,7 @@ def run_simulation(
     """Returns the exit code. Raises JobError or CliError."""
     loaded = load(job)
     settings = tables.from_options(loaded, *table_options)
+    warn_of_changes(job)
     if loaded.spec.app.program:
         loaded = resolve(loaded)
         paths = table_paths(loaded, read(job.resolve().parent), given, machines)

@@ -18,7 +18,7 @@ from umbel.core.host import Host, Saved, Storage
 from umbel.core.receipts import Receipts
 from umbel.core.recorder import Recorder
 from umbel.core.round_record import RoundRecord
-from umbel.errors import described, place_of
+from umbel.errors import described, frames_of, place_of
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds import actions as do
@@ -63,6 +63,7 @@ class Coordinator:
         self._unsummed: list[Accepted] = []
         self._receipts: dict[str, int] = {}  # of the open attempt
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
+        self.failure_frames: list[str] = []  # the traceback of that, without any value
 
     def state(self, engine: Snapshot | None = None) -> Saved:
         pending = self.recorder.unreleased
@@ -188,6 +189,7 @@ class Coordinator:
 
     def _note_failure(self, error: BaseException, what: str) -> None:
         message = f"strategy {self._job.spec.strategy.name} raised {' '.join(what.split())[:300]} ({place_of(error)})"
+        self.failure_frames = self.failure_frames or frames_of(error)
         self._failure = self._failure or ev.CannotContinue(reasons.STRATEGY_FAILED, message)
 
     # ---- steps

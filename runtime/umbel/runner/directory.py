@@ -27,7 +27,8 @@ class RunFacts:
 
     ``source``: the folder of the original manifest. ``data``: path of each dataset. ``eligibility``: file of each silo.
     ``versions``: the software's versions when the run began. ``partitions``: their digests, in a simulation.
-    ``tables``: the settings for each dataset's table.
+    ``tables``: the settings for each dataset's table. ``sorted_config``: false for a run that began before the
+    mappings in `config` were sorted; `umbel.job.load` then keeps their order.
     """
 
     uid: str
@@ -39,6 +40,7 @@ class RunFacts:
     versions: dict[str, str] = field(default_factory=dict)
     partitions: list[str] = field(default_factory=list)
     tables: dict[str, dict[str, Any]] = field(default_factory=dict)
+    sorted_config: bool = False
 
 
 class RunDirectory:
@@ -81,6 +83,7 @@ class RunDirectory:
         files, rules = ({name: str(p.resolve()) for name, p in of.items()} for of in (data, eligibility or {}))
         run = cls(path.resolve(), RunFacts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
         run.facts.versions, run.facts.tables = versions.installed(), dict(tables or {})
+        run.facts.sorted_config = True
         run.save()
         return run
 

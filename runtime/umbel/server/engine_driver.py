@@ -221,6 +221,8 @@ class EngineDriver:
         return await self._worker.run(work)
 
     def finish(self, end: do.Finish) -> None:
+        for frame in self.coordinator.failure_frames:
+            self._log("traceback", frame=frame)
         self._log("finished", outcome=end.outcome, reason=end.reason, message=end.message)
         self._sessions.finish(self.farewell, has_model=end.outcome == "Complete")
         self.finished.set()

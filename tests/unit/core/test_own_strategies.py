@@ -105,6 +105,10 @@ def test_an_exception_fails_the_job_and_names_its_place(tmp_path, method, start)
     text = "" if method == "admit" else ": 'text'"  # it could quote a value of one silo
     assert run.reason == f"StrategyFailed: strategy own:Own raised KeyError{text} (own.py, line 6, in {method})"
     assert run.outcome == "Failed"
+    if start == "run":
+        frames = [line for line in (run.path / "server.log").read_text().splitlines() if '"traceback"' in line]
+        assert len(frames) > 1
+        assert frames[-1].endswith('own.py, line 6, in step"}')
     assert (run.path / "report.html").exists()
 
 

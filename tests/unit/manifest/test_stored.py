@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from umbel.cli.main import run
 from umbel.job import JobError, load
 from umbel.manifest.stored import changes
 from umbel.runner.directory import RunDirectory
@@ -29,11 +30,11 @@ def test_config_is_sorted_at_every_depth(tmp_path: Path) -> None:
 
 
 def test_a_stored_run_keeps_the_order_with_which_it_began(tmp_path: Path) -> None:
-    run = RunDirectory.create(tmp_path / "run", written(tmp_path, UNSORTED), {})
-    assert json.dumps(load(run.job).spec.app.config) == SORTED
-    (run.path / "run.json").write_text(json.dumps({"uid": "0", "source": str(tmp_path)}))  # as 0.2.0 could write it
-    RunDirectory.open(run.path).save()
-    assert list(load(run.job).spec.app.config["scale"]) == ["mass", "bill"]
+    stored = RunDirectory.create(tmp_path / "run", written(tmp_path, UNSORTED), {})
+    assert json.dumps(load(stored.job).spec.app.config) == SORTED
+    (stored.path / "run.json").write_text(json.dumps({"uid": "0", "source": str(tmp_path)}))  # as 0.2.0 could write it
+    RunDirectory.open(stored.path).save()
+    assert list(load(stored.job).spec.app.config["scale"]) == ["mass", "bill"]
 
 
 @pytest.mark.parametrize(
@@ -67,3 +68,16 @@ def test_a_code_with_a_leading_zero_needs_quotes(tmp_path: Path, field: str) -> 
     with pytest.raises(JobError, match=rf"icd\.{field}\[1\]: 010 begins with a zero, .*; write '010' in quotes"):
         load(analysis("[0, 010, 0.5]"))
     assert getattr(load(analysis("[0, '010', 0.5]")).spec.analysis.columns["icd"], field) == (0, "010", 0.5)
+
+
+def test_the_commands_warn(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["new", str(tmp_path / "job")]) == 0
+    job, site = tmp_path / "job/job.yaml", tmp_path / "site.yaml"
+    job.write_text(job.read_text().replace("config: {", "config: {positive: Y, "))
+    site.write_text("silo: a\ndatasets: {d: {table: {columns: [x, y]}}}\n")
+    for command, field in (
+        (["simulate", str(job), "--quiet", f"--out={tmp_path}/out"], "spec.app.config.positive: Y"),
+        (["agent", "check", f"--site={site}"], "datasets.d.table.columns[1]: y"),
+    ):
+        assert run(command) == 0
+        assert f"umbel: warning: {field} is text here" in capsys.readouterr().err

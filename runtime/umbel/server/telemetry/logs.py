@@ -32,6 +32,7 @@ EVENTS: dict[str, Mapping[str, type]] = {
     "output_failed": {"reason": str},
     "tracking_failed": {"reason": str},
     "edited": {"what": str},
+    "traceback": {"frame": str},  # of a strategy that has raised, one line for each frame
     "finished": {"outcome": str, "reason": str, "message": str},
     "stopping": {"signal": str},
     "library": {"level": str, "where": str, "line": int, "error": str},
