@@ -55,6 +55,18 @@ def test_a_small_silo_sits_a_model_out(rows: int, left_out: int | None, words: s
     assert f"sums of 3 of the job&#x27;s 4 silos, with {333 - rows} rows." in page("job", result)
 
 
+def test_every_kind_of_step_counts_the_rows_left_out(tmp_path) -> None:
+    table = penguins().dropna().assign(seen=1)
+    table.loc[table.index[:9], "silo"], table.loc[table.index[9:17], "silo"] = 0, 1
+    steps = (
+        {"describe": {}},
+        {"survival": {"time": "body_mass_g", "event": "seen"}},
+        {"trees": {"target": "sex", "trees": 1}},
+    )
+    result = analyse(tmp_path, table, PENGUINS | {"seen": {}}, *steps, table={"allowTrees": True})
+    assert [(it["silos"], it["rows"], it["leftOut"]) for it in result["steps"]] == [(3, 316, 17)] * 3
+
+
 def test_the_rows_left_out_do_not_give_away_a_few_dropped_ones(tmp_path) -> None:
     table = penguins()
     table.loc[table.index[4:26], "silo"] = 0

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.suppression import published
+from umbel.analytics.basis import basis
 from umbel.analytics.trees.binning import Distribution
 from umbel.analytics.trees.cells import SIZES, parts_of
 from umbel.analytics.trees.model import MOST_BINS, Feature, Setup
@@ -37,11 +37,8 @@ def prepare(
         first, second, *others = census["classes"]
         chance = float(np.float32(second / max(first + second, 1)))
         setup = Setup(features, 0.0 if others else math.log(chance / (1 - chance)))
-    return setup, {
-        "silos": census["silos"],
-        "rows": census["rows"],
+    return setup, basis(silos, ctx, index, census) | {
         "heldOutRows": census["rows"] - census["training"],
-        "dropped": published(census["dropped"], ctx.min_examples),
         "unusedFeatures": [name for name in names if name not in used],
     }
 
