@@ -153,6 +153,7 @@ def last_round(frozen: bool, rounds: int) -> Any:
     Path("job.yaml").write_text(json.dumps(job))
     Path("language_model.py").write_text((HERE / "language_model.py").read_text())
     with tempfile.TemporaryDirectory(dir=".") as run:
+        os.environ["UMBEL_FORK"] = "0"  # the memory is that of a deployed silo, whose processes are no forks
         output_of("-m", "umbel", "run", "job.yaml", "--out", f"{run}/run")
         return json.loads(Path(run, "run/server/state/history.jsonl").read_text().splitlines()[-1])
 
