@@ -76,4 +76,5 @@ def test_missing_data_leave_the_rest_of_the_lines(tmp_path):
 def test_the_plan_of_a_new_job_has_the_lines(tmp_path):
     assert run(["new", str(tmp_path / "job"), "--template", "sklearn"]) == 0
     said = render_plan(path := tmp_path / "job/job.yaml", read_job(path))
-    assert said.count("planned steps a round") == 3
+    assert said.count(": 160 examples, ") == said.count("planned steps a round") == 3
+    assert "declare federate" not in said, "the template declares"

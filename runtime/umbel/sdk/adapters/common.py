@@ -77,7 +77,7 @@ class Adapter(Client):
     """
 
     how_frozen = ""
-    how_buffers = "declared by the framework"
+    how_buffers: str
     how_stops = "the source of the loops in `train`"
 
     def __init__(self, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None) -> None:

@@ -67,7 +67,7 @@ class LightningClient(TrainerClient):
         else:
             held = self._examples.test(ctx)
             validates = _has(module, "validation_step") and _takes(module.validation_step, held)
-            validates = validates and self._held_out_count(held)
+            validates = validates and self._held_out_count(held) > 0
             trainer.fit(module, self._examples.train(ctx), (_several(held) or held) if validates else None)
         held_out = {it.meta.name for it in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
         logged = _logged(trainer).items()

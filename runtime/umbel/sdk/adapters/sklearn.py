@@ -11,7 +11,7 @@ import numpy as np
 from umbel.sdk.adapters import sklearn_state as state
 from umbel.sdk.adapters.arguments import takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
-from umbel.sdk.adapters.examples import ExamplesOf, Loader
+from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.scikit import missing_classes, scalers
 from umbel.sdk.adapters.scikit.estimators import Estimators
@@ -38,6 +38,8 @@ def federate(
     outputs: int | None = None,
     dtype: Any = np.float64,
     steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
 ) -> Client:
     """Makes a client from the functions of a training script.
 
@@ -54,8 +56,13 @@ def federate(
     starts with a new optimiser.
 
     ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+
+    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
+    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
+    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
     """
-    return SklearnClient(Estimators(model, features, classes, outputs, dtype), train, evaluate, examples, steps)
+    client = SklearnClient(Estimators(model, features, classes, outputs, dtype), train, evaluate, examples, steps)
+    return client.declare(num_examples, stops_early)
 
 
 def load(
@@ -88,6 +95,8 @@ def load(
 
 
 class SklearnClient(Adapter):
+    how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"
+
     def __init__(
         self, estimators: Estimators, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None
     ) -> None:

@@ -15,7 +15,7 @@ import gc
 import hashlib
 import io
 import pickle
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -92,6 +92,7 @@ class KeptOptimizer:
         places, optimizer = self._places, self.optimizer
         groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
         state = {places[key] if isinstance(key, torch.Tensor) else key: it for key, it in optimizer.state.items()}
+        state = _moved(state, torch.device("cpu"))
         torch.save((groups, state, [scheduler.state_dict() for scheduler in self.schedulers]), file := io.BytesIO())
         return file.getvalue()
 
@@ -178,18 +179,21 @@ def is_referred_to(module: torch.nn.Module) -> bool:
 
 
 def _with_subclasses(kind: type) -> list[type]:
-    return [kind, *(below for subclass in kind.__subclasses__() for below in _with_subclasses(subclass))]
+    subclasses: list[type] = kind.__subclasses__()
+    return [kind, *(below for subclass in subclasses for below in _with_subclasses(subclass))]
 
 
 def _held(optimizer: Optimizer) -> list[torch.Tensor]:
     return [parameter for group in getattr(optimizer, "param_groups", ()) for parameter in group["params"]]
 
 
-def _numbers(settings: dict[str, Any]) -> list[tuple[str, float]]:
+def _numbers(settings: Mapping[str, Any]) -> list[tuple[str, float]]:
     return sorted((name, value) for name, value in settings.items() if isinstance(value, int | float))
 
 
 def _moved(value: Any, device: torch.device) -> Any:
+    if isinstance(value, dict):
+        return {name: _moved(item, device) for name, item in value.items()}
     if isinstance(value, list):
         return [_moved(item, device) for item in value]
     return value.to(device) if isinstance(value, torch.Tensor) else value
