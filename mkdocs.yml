@@ -40,6 +40,7 @@ nav:
           - writing-a-client.md
           - flower.md
           - metrics.md
+          - medical-images.md
           - custom-algorithms.md
           - model.md
           - running.md

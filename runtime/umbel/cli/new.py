@@ -15,7 +15,8 @@ from umbel.images import recipe
 from umbel.manifest.fields.app import MAX_NAME
 from umbel.manifest.fields.scalars import LABEL
 
-LEARNING_RATES = {"numpy": 0.1, "torch": 0.1, "sklearn": 0.1, "transformers": 0.003, "lightning": 0.1}  # by template
+# by template
+LEARNING_RATES = {"numpy": 0.1, "torch": 0.1, "sklearn": 0.1, "transformers": 0.003, "lightning": 0.1, "monai": 0.01}
 
 
 @click.command("new")
@@ -58,7 +59,7 @@ def new_command(directory: Path, template: str | None, from_flower: bool) -> int
 
 
 def _files(template: str, name: str) -> dict[str, str]:
-    """Returns the text of each file: the manifest, and what is in the template's folder."""
+    """Returns the text of each file: the manifest, and what is in the template's folder, which may replace it."""
     templates = resources.files("umbel.cli") / "templates"
     sources = [templates / "job.yaml.template", *(templates / template).iterdir()]
     values = {"name": name, "rate": LEARNING_RATES[template]}
