@@ -13,13 +13,14 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.errors import UmbelError
 from umbel.sdk.pooled import CLASSES, Floats, totals_by_class
 from umbel.tensors.layout import Array
 
 BLOCK = 2**16  # voxels
 
 
-class NotAClass(ValueError):
+class NotAClass(UmbelError, ValueError):
     """A label or prediction is not one of the expected integers. ``finite``: false for NaN and infinity."""
 
     def __init__(self, finite: bool) -> None:
