@@ -71,6 +71,7 @@ def test_dp_sgd_runs_once_the_ledger_is_open_and_is_debited(api: Api, tmp_path: 
         until_complete(job)
         job.await_condition(careful.silo, "Finished", "ModelKept")
         _, total, *_ = careful.ask("ledger").splitlines()
+        assert "updates sent in rounds: 1-2" in careful.ask("audit")
     assert float(total.split()[-1]) == pytest.approx(1, abs=0.02), "the job's ε"
 
 

@@ -114,6 +114,8 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
         until(lambda: api.client.find(deployment), "its Deployment again")
         api.kubectl("delete", "fj", "agents", "--wait=false")
         until(lambda: not left(), "nothing left")
+        record = umbel("agent", "audit", *where)
+        assert [word in record for word in ("approved by", "denied by", "entries, intact")] == [True] * 3
         asyncio.run(_renewed(hub))
     finally:
         agent.terminate()

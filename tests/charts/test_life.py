@@ -140,6 +140,7 @@ def test_a_misconfigured_silo_fails_its_test_and_is_uninstalled(installed: Insta
     assert "the hub: good" in said
     states = {f"PersistentVolumeClaim/{pvc['metadata']['name']}" for pvc in installed.items("pvc", "-n", SILOS[2])}
     installed.helm("uninstall", "umbel-silo", "-n", SILOS[2])
+    states |= _audit_record(installed, SILOS[2])
     _left(installed, SILOS[2], {*states, "Pod/umbel-silo-agent-test"})  # for its log
     installed.kubectl("delete", "pod,job", "-n", SILOS[2], "-l", "app.kubernetes.io/instance=umbel-silo")
     _left(installed, SILOS[2], states)
@@ -167,7 +168,7 @@ def test_uninstalled_with_jobs_kept(running: Installed) -> None:
 
 
 def test_uninstalled_with_everything(running: Installed) -> None:
-    """Nothing is left but what was asked to stay: the model, and the clients' state."""
+    """Nothing is left but what was asked to stay: the model, the clients' state, and the silos' audit records."""
     running.install_hub("--set=crds.keep=false")
     running.helm("uninstall", HUB, "-n", SYSTEM)
     assert not running.names("crd", "-l", "app.kubernetes.io/part-of=umbel")
@@ -180,7 +181,9 @@ def test_uninstalled_with_everything(running: Installed) -> None:
     for silo in SILOS:
         states = running.items("pvc", "-n", silo)
         assert all(state["metadata"]["labels"]["umbel.dev/retained"] == "true" for state in states)
-        _left(running, silo, {f"PersistentVolumeClaim/{state['metadata']['name']}" for state in states})
+        record = _audit_record(running, silo)
+        assert f"Secret/umbel-audit-{silo}.1" in record
+        _left(running, silo, record | {f"PersistentVolumeClaim/{state['metadata']['name']}" for state in states})
     with pytest.raises(ClusterError, match=r"the cluster has no CustomResourceDefinition federatedjobs\.umbel\.dev"):
         running.helm("install", HUB, charts.HUB, "-n", SYSTEM, "--set=crds.enabled=false")
 
@@ -195,6 +198,11 @@ def _uid(installed: Installed, namespace: str, selector: str) -> str:
 
     (uid,) = installed.until(lambda: found if len(found := living()) == 1 else None, f"one pod of {selector}")
     return uid
+
+
+def _audit_record(installed: Installed, silo: str) -> set[str]:
+    found = installed.items("secret", "-n", silo, "-l", "umbel.dev/audit-record")
+    return {f"Secret/{secret['metadata']['name']}" for secret in found}
 
 
 def _left(installed: Installed, namespace: str, wanted: set[str]) -> None:

@@ -69,7 +69,8 @@ def test_a_server_and_three_clients(processes: Processes, tmp_path: Path, host: 
         clients.append(processes.start(arguments, environment=environment, output=tmp_path / silo / "log"))
     assert [process.wait(60) for process in [*clients, server]] == [0, 0, 0, 0]
     for silo in SILOS:
-        assert json.loads((tmp_path / silo / "report.json").read_text()) == {"outcome": "Complete", "final": 2}
+        report = json.loads((tmp_path / silo / "report.json").read_text())
+        assert report == {"outcome": "Complete", "final": 2, "sent": "1-2"}
     models = [load_file(tmp_path / silo / "state" / "model.safetensors") for silo in SILOS]
     (newest,) = (state / "checkpoints" / "checkpoint-000002").glob("model.safetensors")
     for model in models:

@@ -65,6 +65,7 @@ class Agent:
         pieces = (
             *(self._watch_hub, self._watch_silo, self._sweep_regularly, self._send_heartbeats, self._renew),
             *(self._watch_answers, self._context.approvals.write_requests, self._apply_policy_without_hub),
+            *([self._context.record.keep_saving] if self._context.record else []),
         )
         self._tasks = [asyncio.create_task(_keep_running(piece)) for piece in pieces]
         try:

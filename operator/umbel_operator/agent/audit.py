@@ -1,4 +1,4 @@
-"""The silo's own record of every decision and its reason: a growing file of JSON lines that never leaves the silo."""
+"""The audit log: every decision and its reason as JSON lines, for a log collector. What lasts is in `record`."""
 
 from __future__ import annotations
 

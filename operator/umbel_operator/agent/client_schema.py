@@ -117,6 +117,7 @@ class SpecModel(HubModel):
     privacy: PrivacyModel = Field(description="The job's privacy thresholds.")
     terms: str = Field(default="", strict=True, max_length=TERMS_CHARACTERS, description="The job's terms, in JSON.")
     continues: EarlierJobModel | None = Field(default=None, description="The job whose state it starts with.")
+    submitter: str = Field(default="", strict=True, max_length=512, description="Who has submitted the job.")
     active_deadline_seconds: Integer = Field(ge=1, le=100_000_000, description="How long the job may be active.")
     server: ServerModel | None = Field(default=None, description="Where the job's server is.")
     authorities: Pem = Field(default="", description="The certificates that the silo has to trust.")

@@ -60,6 +60,7 @@ class FederatedClient:
     algorithm: str = ""  # a user's algorithm whose client half may run here
     terms: str = ""  # the text of the job's `JobTerms`, if it has any
     continues: JobReference | None = None
+    submitter: str = ""  # who has submitted the job, if the hub checks that
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)
@@ -107,4 +108,5 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         status=client_schema.status_of(obj),
         terms=spec.terms,
         continues=JobReference(earlier.name, spec.job.namespace, earlier.uid) if earlier is not None else None,
+        submitter=spec.submitter,
     )

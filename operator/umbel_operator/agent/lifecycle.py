@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -69,6 +70,12 @@ def code_failed(message: str) -> bool:
     """Whether the same message says that the user's code has failed. Clients of earlier versions do not report that."""
     content = _content(message)
     return content.get("codeFailed") is True and content.get("final") is None
+
+
+def rounds_sent(message: str) -> str | None:
+    """Reads from the same message for which rounds the client has sent an update. Earlier versions do not say that."""
+    rounds = _content(message).get("sent")
+    return rounds if isinstance(rounds, str) and re.fullmatch(r"([0-9]{1,9} of )?[0-9,-]{0,2000}", rounds) else None
 
 
 def _content(message: str) -> dict[str, Any]:

@@ -75,7 +75,9 @@ async def _take_part(
             holder = f"{socket.gethostname()}-{os.getpid()}"
             identity = AgentIdentity(held.read().namespace, holder, version("umbel-operator"))
             approvals = ApprovalQueue(opened.approvals if site.policy.approval == "Manual" else None, audit)
-            context = AgentContext(api, opened.backend, site, approvals, endpoint.metrics, opened.privacy)
+            context = AgentContext(
+                api, opened.backend, site, approvals, endpoint.metrics, opened.privacy, opened.record
+            )
             endpoint.agent = agent = Agent(context, identity, tokens)
             try:
                 rejoined = await access.run(agent.run())

@@ -69,6 +69,11 @@ class ManagedClient(Protocol):
         ...
 
     @property
+    def rounds_sent(self) -> str | None:
+        """The rounds for which the client has sent an update, such as "1-4,6"; None until it has ended and said so."""
+        ...
+
+    @property
     def code_failed(self) -> bool:
         """Whether the client has ended without a model and reported that the user's code had failed."""
         ...

@@ -17,15 +17,18 @@ from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent import client_schema, federatedclient
 from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.backends.base import Backend, BackendError
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.metrics import AgentMetrics, client_state
 from umbel_operator.agent.plan import ClientPlan, Clocks
-from umbel_operator.agent.policy import INVALID, decide
+from umbel_operator.agent.policy import INVALID, Decision, decide
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.store import PrivacyStore
 from umbel_operator.agent.reconcile import ACCEPTED, READY, plan_error_report, plan_removal, plan_stop, reconcile
+from umbel_operator.agent.record import entries
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.time_limit import within_time_limit
 from umbel_operator.conditions import Condition, find, merge
@@ -34,6 +37,7 @@ from umbel_operator.names import AGENT_MANAGER
 RESYNC_SECONDS = 300.0
 SETTLE_SECONDS = 0.1  # one change in a cluster usually causes several events
 LONGEST_PAUSE = 20.0
+RECORD_UNUSABLE = "AuditRecordUnusable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +50,7 @@ class AgentContext:
     approvals: ApprovalQueue
     metrics: AgentMetrics
     privacy: PrivacyStore
+    record: AuditRecord | None = None
 
 
 class Worker:
@@ -170,12 +175,37 @@ class Worker:
         clocks, site = self._clocks(client, managed), context.site
         decision = decide(client, site, context.approvals.answers)
         decision = within_time_limit(client, decision, site.policy, managed.first_started, clocks.now)
-        decision, privacy = await grant(context.privacy, client, site, decision, managed)
-        context.approvals.decided(client, decision)
+        decision, privacy = await self._grant_and_record(client, decision, managed)
         plan = reconcile(client, decision, managed, clocks, privacy)
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
+
+    async def _grant_and_record(
+        self, client: FederatedClient, decision: Decision, managed: ManagedClient
+    ) -> tuple[Decision, str]:
+        """Returns what `grant` does. A client starts only after its approval and its debit are in the audit record.
+        Everything else goes on without the record, above all the stop of a client."""
+        context, record = self._context, self._context.record
+        starts = client.desired == "Running" and not managed.runs
+        if record is not None and decision.allowed and starts and not await record.saved():
+            context.approvals.decided(client, decision)
+            raise _record_error()
+        decision, privacy = await grant(context.privacy, client, context.site, decision, managed, record)
+        context.approvals.decided(client, decision)
+        if record is not None:
+            request = request_of(client)
+            record.note(entries.decided(request, decision, context.approvals.answers.get(client.name)))
+            if managed.final_round is not None or managed.rounds_sent is not None:
+                record.note(entries.ended(request, managed.final_round, managed.rounds_sent))
+            if not await record.saved() and decision.allowed and starts:
+                raise _record_error()
+        return decision, privacy
+
+    async def _note(self, entry: dict[str, Any]) -> None:
+        if (record := self._context.record) is not None:
+            record.note(entry)
+            await record.saved()
 
     async def _stop_unreadable(self, why: str) -> float | None:
         context, plan = self._context, ClientPlan()
@@ -184,6 +214,7 @@ class Worker:
             await context.backend.execute(plan)
             context.metrics.writes.labels("Silo").inc(len(plan.actions))
         context.approvals.client_unreadable(self.name, why)
+        await self._note({"audit": entries.REFUSED, "reason": INVALID, "detail": why[:1000], "name": self.name})
         return plan.again
 
     async def _remove(self) -> float | None:
@@ -195,7 +226,10 @@ class Worker:
         plan = plan_removal(await context.backend.observe(self.name, None, context.site))
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
-        self._nothing_left = not plan.actions and plan.again is None
+        nothing_left = not plan.actions and plan.again is None
+        if nothing_left:
+            await self._note({"audit": entries.GONE, "name": self.name})
+        self._nothing_left = nothing_left and self._obj is None  # it may have come back while that was stored
         if self._nothing_left:
             context.approvals.client_gone(self.name)
             logs.info("removed", client=self.name)
@@ -241,6 +275,11 @@ class Worker:
         if now - self._trouble_since < trouble.patience:
             return ClientPlan()
         return plan_error_report(client, Condition(READY, "Unknown", trouble.reason, str(trouble)), time.time())
+
+
+def _record_error() -> BackendError:
+    words = "the silo's audit record is full, damaged or out of reach, so no new client starts; see the agent's log"
+    return BackendError(RECORD_UNUSABLE, words, temporary=True)
 
 
 def _unreadable_status(obj: kube.Object) -> kube.Object:

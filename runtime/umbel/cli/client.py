@@ -219,6 +219,7 @@ async def _take_part(setup: Setup, connect: Connect, credentials: Credentials | 
             state,
             credentials,
             old_encoding=options.old_encoding,
+            notes_rounds=bool(options.reports),
         )
         if options.place.size == 1:
             code = UserCode(Process(setup), state)

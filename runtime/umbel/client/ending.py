@@ -15,6 +15,7 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
+from umbel.client import sent_rounds
 from umbel.client.notices import failing
 from umbel.files import replace
 
@@ -51,7 +52,8 @@ def _final_metadata(state: Path) -> dict[str, str]:
 def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> None:
     """Writes the message to each of ``reports``, atomically where that is possible."""
     said = {"outcome": outcome, "final": final_round(state, job)} | ({"codeFailed": True} if failing(state) else {})
-    message = json.dumps(said)
+    rounds = sent_rounds.summary(state, job)
+    message = json.dumps(said if rounds is None else {**said, "sent": rounds})
     for path in reports:
         try:
             _write(path, message)

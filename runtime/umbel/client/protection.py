@@ -9,7 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from umbel.client import messages, notices, privacy_file
+from umbel.client import messages, notices, privacy_file, sent_rounds
 from umbel.client.budget import Budget
 from umbel.client.link import Link
 from umbel.client.transfer import Transfer
@@ -28,7 +28,7 @@ log = logging.getLogger("umbel.client")
 class Protection:
     """``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
     client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the
-    silo accepts secure sums without carries."""
+    silo accepts secure sums without carries. ``notes_rounds``: see `sent_rounds`."""
 
     def __init__(
         self,
@@ -38,12 +38,14 @@ class Protection:
         credentials: Credentials | None = None,
         *,
         old_encoding: bool = False,
+        notes_rounds: bool = False,
     ) -> None:
         approved = privacy_file.read(file) if file else None
         self._terms = terms = approved.terms if approved else None
         self.silo = silo
         self._state = state
         self._old_encoding = old_encoding
+        self._notes_rounds, self._job_uid = notes_rounds, ""
         self._budget: Budget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
@@ -72,6 +74,9 @@ class Protection:
 
     def join(self, job_uid: str) -> None:
         """Raises CodeFault."""
+        if self._notes_rounds and job_uid != self._job_uid:
+            self._job_uid = job_uid
+            sent_rounds.note(self._state, job_uid, None)
         if self.noise is not None:
             self._budget = Budget(self._state, self.noise.terms.plan)
         if self.masks is not None:
@@ -110,9 +115,11 @@ class Protection:
 
     async def seal(self, work: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
-        return (
-            reply if reply.decline is not None or self.masks is None else await self.masks.seal(work, reply, transfer)
-        )
+        if reply.decline is None and self.masks is not None:
+            reply = await self.masks.seal(work, reply, transfer)
+        if self._notes_rounds and reply.decline is None and work.task.phase == pb.TRAIN:
+            sent_rounds.note(self._state, self._job_uid, work.task.round)
+        return reply
 
 
 def _kind(work: RunningTask) -> str:

@@ -27,6 +27,8 @@ FOR_MEMBERS = (
 def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> Iterator[str]:
     """Yields lines. ``known``: all requests that the silo has. The terms are the hub's text, so all but ASCII is
     escaped: it cannot control the terminal."""
+    if request.submitter:
+        yield f"The hub says that {json.dumps(request.submitter)} has submitted it."
     if request.continues:
         earlier = f"{request.namespace}/{request.continues} ({request.continues_uid[:8]})"
         yield f"It continues {earlier}, and reads the state that that job has left in this silo."
@@ -47,11 +49,7 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
 
 def warnings(text: str) -> list[str]:
     """Returns a warning for each setting in a job's terms that protects little."""
-    try:
-        noise = job_terms.read(text).noise
-    except ValueError:  # the policy refuses such a job
-        return []
-    if noise is None:
+    if (noise := job_terms.noise_in(text)) is None:
         return []
     return [*map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]
 

@@ -31,6 +31,7 @@ class ApprovalRequest:
     terms: str = ""
     continues: str = ""  # the name of an earlier job
     continues_uid: str = ""
+    submitter: str = ""  # the hub's claim
 
     def stored(self) -> dict[str, Any]:
         """Leaves out empty text, so that a request without a newer field is what earlier versions have stored."""
@@ -71,6 +72,7 @@ def request_of(client: FederatedClient) -> ApprovalRequest:
         terms=client.terms,
         continues=client.continues.name if client.continues else "",
         continues_uid=client.continues.uid if client.continues else "",
+        submitter=client.submitter,
     )
 
 
@@ -98,6 +100,7 @@ def client_of(request: ApprovalRequest, silo: str) -> FederatedClient:
         status={},
         terms=request.terms,
         continues=earlier if request.continues else None,
+        submitter=request.submitter,
     )
 
 

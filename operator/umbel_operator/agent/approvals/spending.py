@@ -14,11 +14,7 @@ def spending(request: ApprovalRequest, site: SiteFile, grants: Grants) -> str:
 
     The two differ, because a ledger counts at the budget's δ and at one Rényi order for all jobs.
     """
-    dataset = site.datasets.get(request.dataset)
-    try:
-        noise = job_terms.read(request.terms).noise
-    except ValueError:
-        return ""
+    dataset, noise = site.datasets.get(request.dataset), job_terms.noise_in(request.terms)
     if noise is None or dataset is None or (budget := dataset.budget) is None:
         return ""
     own = f"The job's own epsilon is {noise.epsilon:g}, at delta {noise.delta:g}."

@@ -21,6 +21,8 @@ from umbel_operator.agent.backends.slurm.backend import SlurmBackend
 from umbel_operator.agent.backends.slurm.relay import listener
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 from umbel_operator.agent.privacy.store import PrivacyFolder, PrivacySecret, PrivacyStore
+from umbel_operator.agent.record.store import RecordFolder, RecordSecrets
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile
 from umbel_operator.names import short_hash
 
@@ -35,6 +37,7 @@ class OpenBackend:
     privacy: PrivacyStore
     silo: kube.Kube | None = None
     namespace: str = ""
+    record: AuditRecord | None = None
 
     def belongs_to(self, reach: Access) -> None:
         """Tells the backend which hub it works for, unless the name of a Secret has told it. A hub is known by its
@@ -61,7 +64,8 @@ async def open_backend(
             here = namespace or silo.access.namespace
             approvals = ConfigMapStore(silo, here, site.silo, hub_secret)
             backend = KubernetesBackend(silo, here, site.silo, hub_secret, AgentImage.of(os.environ))
-            yield OpenBackend(backend, approvals, PrivacySecret(silo, here, site.silo), silo, here)
+            record = AuditRecord(RecordSecrets(silo, here, site.silo))
+            yield OpenBackend(backend, approvals, PrivacySecret(silo, here, site.silo), silo, here, record)
         finally:
             await silo.close()
         return
@@ -72,7 +76,8 @@ async def open_backend(
         raise CliError(str(error)) from error
     try:
         async with _local(site, directory) as local:
-            yield OpenBackend(local, FolderStore(directory.path), PrivacyFolder(directory.path))
+            record = AuditRecord(RecordFolder(directory.path))
+            yield OpenBackend(local, FolderStore(directory.path), PrivacyFolder(directory.path), record=record)
     finally:
         directory.close()
 

@@ -20,6 +20,8 @@ from umbel_operator.agent.policy import BUDGET_SPENT, CONTINUING_NOT_ALLOWED, ST
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, signing_key, update_grants
+from umbel_operator.agent.record.entries import of_ledgers
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.digest import digest
 
@@ -86,10 +88,15 @@ def job_key(client: str, uid: str) -> str:
 
 
 async def grant(
-    store: PrivacyStore, client: FederatedClient, site: SiteFile, decision: Decision, managed: ManagedClient
+    store: PrivacyStore,
+    client: FederatedClient,
+    site: SiteFile,
+    decision: Decision,
+    managed: ManagedClient,
+    record: AuditRecord | None = None,
 ) -> tuple[Decision, str]:
     """Applies the ledger to a decision of the policy. Also returns the text of the client's `PrivacyFile`, or "" while
-    it must not start. Raises BackendError."""
+    it must not start. Raises BackendError. ``record``: gets the debits, and gives back those that a ledger has lost."""
     if decision.reason not in TO_BE_ASKED:
         return decision, ""
     try:
@@ -99,7 +106,14 @@ async def grant(
             return decision, ""
         claim = Claim(client, job_terms.read(client.terms), site, managed.state_id)
         starts = decision.allowed and bool(claim.state) and (managed.runs or client.desired == "Running")
-        grants = await update_grants(store, lambda it: claim.granted(it, time.time()) if starts else it)
+
+        def change(stored: Grants) -> Grants:
+            whole = stored if record is None else record.completed(stored)
+            return claim.granted(whole, time.time()) if starts else whole
+
+        grants = await update_grants(store, change)
+        if record is not None:
+            record.note(*of_ledgers(grants))
         if (refusal := claim.refusal(grants)) is not None:
             return Decision(refusal.reason, refusal.detail, LOOK_SECONDS), ""
         return decision, await _file(store, claim, grants, managed) if starts else ""

@@ -6,7 +6,7 @@ import asyncio
 import base64
 import fcntl
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol
 
@@ -56,18 +56,18 @@ async def update_grants(store: PrivacyStore, change: Callable[[Grants], Grants])
         try:
             before = Grants.model_validate_json(text or "{}")
         except ValueError:
-            remedy = "restore it, or remove it and open the ledgers again"
+            remedy = "restore it, or remove it and open the ledgers again, by `umbel agent ledger --rebuild`"
             raise DamagedRecord(f"{GRANTS} in {store.where} is damaged; {remedy}") from None
         after = change(before)
         if after == before or await store.replace(GRANTS, text, after.model_dump_json()):
             return after
 
 
-class PrivacyFolder:
-    """``state``: the agent's state directory."""
+class DocumentFolder:
+    """Documents as private files in a ``folder`` of the agent's state directory."""
 
-    def __init__(self, state: Path) -> None:
-        self._folder = state.expanduser() / "privacy"
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
         self.where = str(self._folder)
 
     async def read(self, name: str) -> str:
@@ -96,26 +96,34 @@ class PrivacyFolder:
                 os.close(lock)
 
 
-class PrivacySecret:
-    """The agents of one silo in a namespace share it, because they share the data sets. Uninstalling leaves it."""
+class PrivacyFolder(DocumentFolder):
+    """The key and the ledgers in the agent's ``state`` directory."""
 
-    def __init__(self, api: kube.Kube, namespace: str, silo: str) -> None:
-        self._api, self._namespace, self._name = api, namespace, f"umbel-privacy-{silo}"
+    def __init__(self, state: Path) -> None:
+        super().__init__(state.expanduser() / "privacy")
+
+
+class DocumentSecret:
+    """Documents as the keys of one Secret, which is made with these ``labels`` when the first is stored."""
+
+    def __init__(self, api: kube.Kube, namespace: str, name: str, labels: Mapping[str, str]) -> None:
+        self._api, self._namespace, self._name = api, namespace, name
+        self._labels = {names.MANAGED_BY: "umbel", **labels}
         self.where = f"Secret {self._name} in namespace {namespace}"
 
     async def read(self, name: str) -> str:
-        return _text(await self._api.get(kube.SECRET, self._name, self._namespace), name)
+        return secret_text(await self._api.get(kube.SECRET, self._name, self._namespace), name)
 
     async def replace(self, name: str, before: str, text: str) -> bool:
         live = await self._api.get(kube.SECRET, self._name, self._namespace)
-        if _text(live, name) != before:
+        if secret_text(live, name) != before:
             return False
         data = {name: base64.b64encode(text.encode()).decode()}
         try:
             if live is not None:
                 change = {"metadata": {"resourceVersion": live["metadata"]["resourceVersion"]}, "data": data}
                 return await self._api.patch(kube.SECRET, self._name, self._namespace, change) is not None
-            metadata = {"name": self._name, "namespace": self._namespace, "labels": {names.MANAGED_BY: "umbel"}}
+            metadata = {"name": self._name, "namespace": self._namespace, "labels": self._labels}
             await self._api.create({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data})
         except kube.ApiError as error:
             if error.status != 409:
@@ -124,5 +132,12 @@ class PrivacySecret:
         return True
 
 
-def _text(secret: kube.Object | None, name: str) -> str:
+class PrivacySecret(DocumentSecret):
+    """The agents of one silo in a namespace share it, because they share the data sets. Uninstalling leaves it."""
+
+    def __init__(self, api: kube.Kube, namespace: str, silo: str) -> None:
+        super().__init__(api, namespace, f"umbel-privacy-{silo}", {})
+
+
+def secret_text(secret: kube.Object | None, name: str) -> str:
     return base64.b64decode(((secret or {}).get("data") or {}).get(name, "")).decode("utf-8", "replace")

@@ -9,7 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.rules import LEAST_THRESHOLD
-from umbel.privacy.terms import JobTerms
+from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.privacy.settings import Budget
 
@@ -33,6 +33,14 @@ def read(text: str) -> JobTerms:
     if terms.secure_aggregation not in LEVELS:
         raise ValueError("this level of secure aggregation is not known")
     return terms
+
+
+def noise_in(text: str) -> NoiseTerms | None:
+    """Returns None for a job without noise or without terms, and for terms that the policy refuses as invalid."""
+    try:
+        return read(text).noise
+    except ValueError:
+        return None
 
 
 def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:

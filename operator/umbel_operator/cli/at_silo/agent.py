@@ -19,6 +19,7 @@ from umbel_operator.agent.main import serve
 from umbel_operator.agent.settings import site
 from umbel_operator.cli.at_silo import (
     agent_approvals,
+    agent_audit,
     agent_join,
     agent_privacy,
     agent_results,
@@ -39,6 +40,7 @@ for command in (
     *(agent_approvals.pending, agent_approvals.approve, agent_approvals.deny),
     *(agent_join.join_command, agent_upkeep.check_command, agent_upkeep.uninstall_command),
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
+    agent_audit.audit_command,
 ):
     agent.add_command(command)
 

@@ -4,8 +4,6 @@ requests."""
 from __future__ import annotations
 
 import datetime
-import getpass
-import os
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -26,6 +24,7 @@ from umbel_operator.agent.approvals.request import ApprovalRequest, read_request
 from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.approvals.spending import spending
 from umbel_operator.agent.approvals.store import ApprovalStore, FolderStore, stores_of
+from umbel_operator.cli.at_silo.agent_audit import refuse_if_damaged, user_name
 from umbel_operator.cli.at_silo.agent_privacy import read_grants
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
@@ -68,7 +67,10 @@ def pending(everything: bool, **where: Any) -> None:
 @silo_options
 def approve(names: tuple[str, ...], **where: Any) -> None:
     """Approve requests as `pending` has shown them to you. A request that changes later has to be approved again."""
-    _answer(names, "Approved", "", AgentState.of(**where))
+    state = AgentState.of(**where)
+    if state.site.policy.approval == "Manual":
+        state.run(refuse_if_damaged)
+    _answer(names, "Approved", "", state)
 
 
 @click.command("deny")
@@ -91,16 +93,9 @@ def _spending(request: ApprovalRequest, state: AgentState) -> list[str]:
     return [line] if line else []
 
 
-def _user() -> str:
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):  # a pod's user has no name
-        return str(os.getuid())
-
-
 def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState) -> None:
     moment = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    by, seen = _user(), ShownRequests(state.folder)
+    by, seen = user_name(), ShownRequests(state.folder)
 
     async def answer(store: ApprovalStore, asked: Collection[str]) -> dict[str, ApprovalRequest]:
         for _ in range(TRIES):

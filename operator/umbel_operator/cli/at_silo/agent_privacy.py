@@ -15,8 +15,11 @@ from umbel.privacy.endorsement import fingerprint
 from umbel_operator.agent.privacy import store
 from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name, rounded_up
 from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.record import chain, entries, writer
+from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
 from umbel_operator.cli.table import show
+from umbel_operator.kube import ApiError
 
 
 @click.command("fingerprint")
@@ -33,15 +36,18 @@ def fingerprint_command(**where: Any) -> None:
 @click.command("ledger")
 @click.option("--open", "opened", metavar="DATASET", help="Open the ledger of a data set that has none.")
 @click.option("--spent", type=click.FloatRange(0, 1000), metavar="ε", help="With --open: what earlier jobs have spent.")
+@click.option("--rebuild", is_flag=True, help="Make lost ledgers again from the audit record.")
 @silo_options
-def ledger_command(opened: str | None, spent: float | None, **where: Any) -> None:
+def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **where: Any) -> None:
     """Show what jobs have spent of each data set's privacy budget.
 
     A data set with a budget and without a ledger runs no job, because its ledger may have been lost. Open a new one
-    with --open DATASET --spent 0.
+    with --open DATASET --spent 0, or get a lost one back with --rebuild.
     """
     if (opened is None) != (spent is None):
         raise CliError("--open and --spent go together; write --spent 0 for a data set that no job has used")
+    if rebuild and opened is not None:
+        raise CliError("--open and --rebuild: a ledger is either new or lost; leave one of them out")
     if spent is not None and math.isnan(spent):
         raise CliError("--spent nan: is not a number; write the ε that earlier jobs have spent, from 0 to 1000")
     state = AgentState.of(**where)
@@ -49,15 +55,11 @@ def ledger_command(opened: str | None, spent: float | None, **where: Any) -> Non
     if not budgets or (opened is not None and opened not in budgets):
         raise CliError(f"{where['site_file']}: has no datasets.{opened or 'NAME'}.budget; add one")
 
-    def change(grants: Grants) -> Grants:
-        if opened is None:
-            return grants
-        name = ledger_name(opened, budgets[opened])
-        if name in grants.ledgers:
-            raise CliError(f"--open {opened}: it has a ledger already; to allow more, raise the budget's epsilon")
-        return grants.with_ledger(name, Ledger.opened(budgets[opened], spent or 0.0, time.time()))
-
-    ledgers = state.run(lambda *place: store.update_grants(_store(*place), change)).ledgers
+    if opened is not None:
+        state.run(lambda *place: _open(*place, opened, budgets[opened], spent or 0.0))
+    elif rebuild:
+        state.run(_rebuild)
+    ledgers = read_grants(state).ledgers
     found = [(name, budget, ledgers.get(ledger_name(name, budget))) for name, budget in budgets.items()]
     show([["DATASET", "UNIT", "DELTA", "BUDGET", "SPENT"], *(_total(*each) for each in found)])
     if debits := [row for name, budget, ledger in found if ledger for row in _debits(name, budget, ledger)]:
@@ -79,8 +81,52 @@ def _debits(name: str, budget: Budget, ledger: Ledger) -> list[list[str]]:
 
 
 def read_grants(state: AgentState) -> Grants:
-    """Raises CliError."""
-    return state.run(lambda *place: store.update_grants(_store(*place), lambda unchanged: unchanged))
+    """Returns the ledgers, with the debits that only the audit record has. Raises CliError."""
+
+    async def read(silo: str, place: Path | SiloNamespace) -> Grants:
+        stored = await store.update_grants(_store(silo, place), lambda unchanged: unchanged)
+        try:
+            return entries.completed(stored, chain.read(await record_store(silo, place).parts()).entries)
+        except ApiError as error:
+            if error.status != 403:  # a role may allow the ledgers' Secret alone
+                raise
+            return stored
+
+    return state.run(read)
+
+
+async def _open(silo: str, place: Path | SiloNamespace, dataset: str, budget: Budget, spent: float) -> None:
+    """Does not replace debits that a complete audit record has. With a damaged one, ``spent`` is all that is known."""
+    record, name = record_store(silo, place), ledger_name(dataset, budget)
+    found = chain.read(await record.parts())
+    recorded = None if found.faults or found.earlier_faults else entries.recorded_ledgers(found.entries).get(name)
+
+    def change(grants: Grants) -> Grants:
+        if name in grants.ledgers:
+            raise CliError(f"--open {dataset}: it has a ledger already; to allow more, raise the budget's epsilon")
+        if recorded is not None and recorded.debits:
+            before = rounded_up(recorded.epsilon(budget.delta))
+            raise CliError(f"--open {dataset}: the audit record has its ledger, with ε {before} spent; use --rebuild")
+        return grants.with_ledger(name, Ledger.opened(budget, spent, time.time()))
+
+    grants = await store.update_grants(_store(silo, place), change)
+    if not found.faults:  # otherwise the agent records the ledger once the record is repaired
+        await writer.append(record, entries.of_ledgers(grants))
+
+
+async def _rebuild(silo: str, place: Path | SiloNamespace) -> None:
+    record = record_store(silo, place)
+    found = chain.read(await record.parts())
+    if faults := found.faults + found.earlier_faults:
+        remedy = "restore it from a backup, or open the ledger with --open and the --spent that you know"
+        raise CliError(f"--rebuild: the audit record may lack debits, because {faults[0]}; {remedy}")
+    if not (recorded := entries.recorded_ledgers(found.entries)):
+        raise CliError(f"--rebuild: there is no ledger in the audit record in {record.where}; use --open and --spent")
+
+    def change(grants: Grants) -> Grants:
+        return entries.completed(Grants(ledgers=recorded | grants.ledgers, states=grants.states), found.entries)
+
+    await store.update_grants(_store(silo, place), change)
 
 
 def _store(silo: str, place: Path | SiloNamespace) -> store.PrivacyStore:

@@ -24,6 +24,7 @@ from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.plan import ClientPlan
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.worker import AgentContext
 
@@ -126,9 +127,11 @@ class Silo:
 
 
 @asynccontextmanager
-async def at_work(hub: Hub, silo: Silo, tmp_path: Path, tokens: TokenSource | None = None) -> AsyncIterator[Agent]:
+async def at_work(
+    hub: Hub, silo: Silo, tmp_path: Path, tokens: TokenSource | None = None, record: AuditRecord | None = None
+) -> AsyncIterator[Agent]:
     approvals = ApprovalQueue(None, Audit(lambda _: None))
-    context = AgentContext(hub, silo, silo.world.site, approvals, AgentMetrics("1"), None)  # type: ignore[arg-type]
+    context = AgentContext(hub, silo, silo.world.site, approvals, AgentMetrics("1"), None, record)  # type: ignore[arg-type]
     held = HubCredentials(tmp_path / "hub.kubeconfig")
     whole = Agent(context, AgentIdentity("umbel-silo-hospital-a", "me", "1"), tokens or RenewedToken(held))
     task = asyncio.create_task(whole.run())

@@ -32,6 +32,8 @@ from umbel_operator.agent.policy import decide
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.reconcile import reconcile
+from umbel_operator.agent.record.store import RecordFolder
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteError, parse
 from umbel_operator.cli.at_silo.agent import agent
 
@@ -171,7 +173,10 @@ class Silo:
         for _ in range(4):
             asked, backend = federatedclient.read(obj), ProcessBackend(StateDirectory(self.state))
             managed, decision = await backend.observe(name, asked, self.site), decide(asked, self.site, {})
-            decision, privacy = await grant(PrivacyFolder(self.state), asked, self.site, decision, managed)
+            record = AuditRecord(RecordFolder(self.state))
+            await record.save()
+            decision, privacy = await grant(PrivacyFolder(self.state), asked, self.site, decision, managed, record)
+            await record.save()
             plan = reconcile(asked, decision, managed, Clocks(managed._now), privacy)
             for action in plan.actions:
                 if isinstance(action, StartProcess):

@@ -19,7 +19,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
 )
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, with_path_check
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
-from umbel_operator.agent.lifecycle import code_failed
+from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
 from umbel_operator.agent.plan import Clocks, Draft, Object
 from umbel_operator.agent.settings.site import SiteFile
@@ -112,6 +112,11 @@ class PodClient:
     @property
     def final_round(self) -> int | None:
         return final_round(self._seen.pods, self._client.job.uid)
+
+    @property
+    def rounds_sent(self) -> str | None:
+        said = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
+        return next((rounds for rounds in said if rounds is not None), None)
 
     @property
     def code_failed(self) -> bool:

@@ -20,7 +20,7 @@ from umbel_operator.agent.backends.local.actions import (
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.records import Owner
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.lifecycle import code_failed, final_of
+from umbel_operator.agent.lifecycle import code_failed, final_of, rounds_sent
 from umbel_operator.agent.managed_client import Diagnosis
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
@@ -81,6 +81,11 @@ class FolderClient(ABC):
     def final_round(self) -> int | None:
         own = self._own
         return final_of(own.report) if own is not None and own.report is not None else None
+
+    @property
+    def rounds_sent(self) -> str | None:
+        own = self._own
+        return rounds_sent(own.report) if own is not None and own.report is not None else None
 
     @property
     def code_failed(self) -> bool:

@@ -1,0 +1,128 @@
+"""Appends entries to the audit record. Nothing that is stored is ever changed or removed."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+from collections.abc import Iterable
+
+from umbel_operator import kube, logs
+from umbel_operator.access import AccessError
+from umbel_operator.agent.privacy.ledger import Grants
+from umbel_operator.agent.privacy.store import DamagedRecord
+from umbel_operator.agent.record import chain, entries
+from umbel_operator.agent.record.chain import Chain, Entry
+from umbel_operator.agent.record.store import RecordStore
+
+PART_CHARACTERS = 64_000  # a part is written whole for each entry, so the next part begins after so many
+RETRY_SECONDS = 10.0
+TRIES = 20  # when other writers are faster
+
+
+class AuditRecord:
+    """The audit record as one writer sees it. Entries wait in memory from `note` until `save` has stored them."""
+
+    def __init__(self, store: RecordStore) -> None:
+        self._store = store
+        self._parts: dict[int, str] | None = None  # as they were last read or written
+        self._chain = Chain()
+        self._stored: dict[entries.Subject, Entry] = {}  # the content of the last entry about each subject
+        self._noted: dict[entries.Subject, Entry] = {}
+        self._waiting: list[tuple[str, Entry]] = []  # each with its time
+        self._saving = asyncio.Lock()
+        self._fault = ""
+
+    def note(self, *contents: Entry) -> None:
+        for content in contents:
+            if self._noted.get(subject := entries.subject_of(content)) != content:
+                self._noted[subject] = content
+                self._waiting.append((_now(), content))
+
+    def completed(self, grants: Grants) -> Grants:
+        """Returns the ledgers with all debits that the record had when it was last read or written."""
+        return entries.completed(grants, self._chain.entries)
+
+    async def save(self) -> None:
+        """Stores the waiting entries. Raises DamagedRecord, OSError, ApiError or AccessError; then they go on
+        waiting."""
+        async with self._saving:
+            for _ in range(TRIES):
+                if self._parts is not None and not self._waiting and not self._chain.faults:
+                    return
+                parts = await self._read()
+                while self._waiting and await self._append(parts, *self._waiting[0]):
+                    del self._waiting[0]
+            raise OSError("somebody else keeps writing to it")
+
+    async def saved(self) -> bool:
+        """Like `save`, but returns whether it has worked, and logs each fault once."""
+        try:
+            await self.save()
+        except (DamagedRecord, OSError, kube.ApiError, AccessError) as error:
+            if self._fault != str(error):
+                words = "the audit record cannot be written, so no new client starts; those that run go on"
+                logs.error(words, name=self._store.where, error=str(error))
+            self._fault = str(error)
+            return False
+        self._fault = ""
+        return True
+
+    async def keep_saving(self) -> None:
+        """Runs for ever, so that entries are stored after a fault although no client changes."""
+        while True:
+            await asyncio.sleep(RETRY_SECONDS)
+            if self._waiting:
+                await self.saved()
+
+    async def _read(self) -> dict[int, str]:
+        """Reads all parts, because another agent or the administrator may have written, or damaged, any of them."""
+        parts = await self._store.parts()
+        if parts != self._parts:
+            self._chain = chain.read(parts)
+            self._stored = {entries.subject_of(entry): chain.content_of(entry) for entry in self._chain.entries}
+        self._parts = parts
+        require_intact(self._chain, self._store)
+        return parts
+
+    async def _append(self, parts: dict[int, str], time: str, content: Entry) -> bool:
+        """Stores an entry, unless it says nothing new. Returns False if somebody else was faster."""
+        subject = entries.subject_of(content)
+        if self._stored.get(subject) == content or (content["audit"] == entries.GONE and subject not in self._stored):
+            return True
+        entry = chain.linked(content, self._chain.next_number, time, self._chain.head)
+        part, before = max(parts.items(), default=(1, ""))
+        if len(before) >= PART_CHARACTERS:
+            part, before = part + 1, ""
+        text = before + chain.line_of(entry)
+        if not await self._store.replace(part, before, text):
+            return False
+        parts[part], self._stored[subject] = text, content
+        self._chain.entries.append(entry)
+        return True
+
+
+def require_intact(found: Chain, store: RecordStore) -> None:
+    """Raises DamagedRecord."""
+    if found.faults:
+        remedy = "restore it from a backup, or keep it as it is and continue with `umbel agent audit --resume`"
+        raise DamagedRecord(f"the audit record in {store.where} is damaged: {found.faults[0]}; {remedy}")
+
+
+async def append(store: RecordStore, contents: Iterable[Entry]) -> None:
+    """Raises as `AuditRecord.save`."""
+    record = AuditRecord(store)
+    record.note(*contents)
+    await record.save()
+
+
+async def resume(store: RecordStore, by: str) -> None:
+    """Continues a damaged record in a new part, whose first entry names the damage. Leaves an intact one alone."""
+    parts = await store.parts()
+    if (found := chain.read(parts)).faults:
+        content = {"audit": chain.RESUMED, "by": by, "faults": found.faults[:10]}
+        entry = chain.linked(content, found.next_number, _now(), chain.seal_of(parts))
+        await store.replace(max(parts) + 1, "", chain.line_of(entry))
+
+
+def _now() -> str:
+    return datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,0 +1,146 @@
+"""``umbel agent audit``: lists, checks and exports the silo's audit record."""
+
+from __future__ import annotations
+
+import getpass
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from umbel.errors import CliError
+from umbel_operator import kube
+from umbel_operator.agent.privacy import terms as job_terms
+from umbel_operator.agent.privacy.ledger import ledger_name, rounded_up
+from umbel_operator.agent.privacy.store import DamagedRecord
+from umbel_operator.agent.record import chain, entries, writer
+from umbel_operator.agent.record.chain import Chain, Entry
+from umbel_operator.agent.record.store import RecordFolder, RecordSecrets, RecordStore
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.table import show
+
+
+@click.command("audit")
+@click.option("--job", default="", metavar="NAME", help="List only the entries about jobs of this name.")
+@click.option("--export", is_flag=True, help="Print the whole record as it is stored, as JSON lines.")
+@click.option("--expect", default="", metavar="HASH", help="Fail unless an entry has this hash, noted earlier.")
+@click.option("--resume", is_flag=True, help="Continue a damaged record. The damaged parts are kept as they are.")
+@silo_options
+def audit_command(job: str, export: bool, expect: str, resume: bool, **where: Any) -> None:
+    """List and check the audit record: who asked for what, who approved it, and what it has spent.
+
+    Fails if an entry was changed or is missing. The last line has a hash that stands for the whole record: keep it
+    elsewhere, and give it to --expect later, to notice if the record was cut short or rewritten.
+    """
+    if job and export:
+        raise CliError("--job and --export: only the whole record can be checked; leave one of them out")
+    state = AgentState.of(**where)
+
+    async def work(silo: str, place: Path | SiloNamespace) -> tuple[RecordStore, dict[int, str]]:
+        store = record_store(silo, place)
+        if resume:
+            await writer.resume(store, user_name())
+        return store, await store.parts()
+
+    store, parts = state.run(work)
+    found = chain.read(parts)
+    if export:
+        click.echo("".join(parts[number] for number in sorted(parts)), nl=False)
+    else:
+        _list(found, job, state.site)
+    _check(found, store, expect)
+    intact = "intact since it was resumed" if found.earlier_faults else "intact"
+    summary = f"{len(found.entries)} entries, {intact}; the last hash is {found.head}"
+    click.echo(summary if found.entries else f"there is no entry in {store.where}", err=export)
+
+
+def record_store(silo: str, place: Path | SiloNamespace) -> RecordStore:
+    return RecordFolder(place) if isinstance(place, Path) else RecordSecrets(*place, silo)
+
+
+async def refuse_if_damaged(silo: str, place: Path | SiloNamespace) -> None:
+    """Raises DamagedRecord. Whoever approves jobs may lack permission to read the record; the agent checks it too."""
+    store = record_store(silo, place)
+    try:
+        writer.require_intact(chain.read(await store.parts()), store)
+    except kube.ApiError as error:
+        if error.status != 403:
+            raise
+
+
+def user_name() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # a pod's user has no name
+        return str(os.getuid())
+
+
+def _check(found: Chain, store: RecordStore, expect: str) -> None:
+    try:
+        writer.require_intact(found, store)
+    except DamagedRecord as error:
+        raise CliError(str(error)) from None
+    if expect and all(entry["hash"] != expect for entry in found.entries):
+        raise CliError(f"--expect {expect}: no entry has this hash, so the record was cut short or rewritten since")
+
+
+def _list(found: Chain, job: str, site: SiteFile) -> None:
+    spent, jobs, rows = _spent_after(found, site), {}, []
+    for entry in found.entries:
+        if "job" in entry:
+            jobs[entry["name"]] = f"{entry['namespace']}/{entry['job']}"
+        about = entry["debit"]["job"] if "debit" in entry else jobs.get(entry.get("name"), entry.get("name", "-"))
+        if not job or job in (about, about.rpartition("/")[2]):
+            rows.append([entry["number"], entry["time"], entry["audit"], about, _words(entry, spent)])
+    if rows:
+        show([["ENTRY", "TIME", "EVENT", "JOB", "DETAILS"], *([_printable(it) for it in row] for row in rows)])
+
+
+def _spent_after(found: Chain, site: SiteFile) -> dict[tuple[str, str], str]:
+    """Returns the ε after each debit, by its ledger and key, for the datasets that have a budget now."""
+    ledgers, spent = entries.recorded_ledgers(found.entries), {}
+    for dataset, settings in site.datasets.items():
+        if (budget := settings.budget) and (ledger := ledgers.get(name := ledger_name(dataset, budget))):
+            for key, (_, epsilon) in zip(ledger.debits, ledger.history(budget.delta), strict=True):
+                spent[name, key] = f"epsilon {rounded_up(epsilon)} of {budget.epsilon:g}"
+    return spent
+
+
+def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
+    match entry["audit"]:
+        case entries.ALLOWED | entries.REFUSED:
+            return "; ".join(_decision(entry))
+        case entries.ENDED:
+            return f"updates sent in rounds: {entry['rounds_sent']}"
+        case entries.OPENED:
+            return f"ledger {entry['ledger']}"
+        case entries.DEBITED:
+            cost = f"a cost of {entry['debit']['cost']:.4g}"
+            return f"ledger {entry['ledger']}: {spent.get((entry['ledger'], entry['key']), cost)}"
+        case chain.RESUMED:
+            return f"by {entry['by']}, after: {'; '.join(entry['faults'])}"
+    return ""
+
+
+def _decision(entry: Entry) -> list[str]:
+    words = [entry["reason"]]
+    if (answer := entry.get("answer")) and answer["fingerprint"] == entry["fingerprint"]:
+        words.append(f"{answer['verdict'].lower()} by {answer['by']} at {answer['at']}")
+    if "job" not in entry:
+        return words
+    submitter = entry["submitter_claimed_by_hub"]
+    words.append(f"submitter {submitter}" + " (the hub's claim)" * (submitter != entries.UNKNOWN))
+    words.append(f"dataset {entry['dataset']}")
+    if entry["audit"] == entries.ALLOWED:
+        if (noise := job_terms.noise_in(entry.get("terms", ""))) is not None:
+            words.append(f"epsilon {noise.epsilon:g} at delta {noise.delta:g}")
+        words.append(entry["image"])
+    return words
+
+
+def _printable(value: object) -> str:
+    """Names come from the hub, and must not control the terminal."""
+    return "".join(character if character.isprintable() else "?" for character in str(value))
