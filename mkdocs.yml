@@ -50,6 +50,7 @@ nav:
           - secure-aggregation.md
           - differential-privacy.md
           - dp-sgd.md
+          - audit.md
       - Analyse:
           - analytics.md
           - tables.md

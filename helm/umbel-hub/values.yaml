@@ -80,6 +80,10 @@ serviceAccount:
   # Its annotations.
   annotations: {}
 
+# Whether an admission policy checks a job's annotation umbel.dev/submitter, which silos then record. Required also
+# refuses jobs without it.
+submitters: "Unchecked"
+
 # What the operator may do.
 rbac:
   # Whether the chart makes the ClusterRole, the Role and their bindings.

@@ -52,6 +52,9 @@ spec:
             - --api-ca={{ . }}
             {{- end }}
             {{- end }}
+            {{- if has .Values.submitters (list "Checked" "Required") }}
+            - --submitters-checked
+            {{- end }}
             {{- with .Values.analysisImage }}
             - {{ printf "--analysis-image=%s" . | quote }}
             {{- end }}

@@ -48,6 +48,7 @@ def hub() -> None:
 )
 @click.option("--analysis-image", default="", metavar="IMAGE", help="Image for analyses that name none.")
 @click.option("--servers", default="", metavar="JSON", help="Settings for the servers of all jobs, as in the chart.")
+@click.option("--submitters-checked", is_flag=True, help="Tell silos who submitted a job. Needs the chart's policy.")
 @hub_traces_option.options
 @CHART_VERSION
 def run_command(
@@ -61,6 +62,7 @@ def run_command(
     api_ca: str,
     servers: str,
     analysis_image: str,
+    submitters_checked: bool,
     **traces: Any,
 ) -> None:
     """Run the operator of a hub until it is stopped. A hub has one operator."""
@@ -75,6 +77,7 @@ def run_command(
         tracing=hub_traces_option.read(**traces),
         servers=hub_servers_option.read(servers),
         analysis_image=analysis_image,
+        submitters_checked=submitters_checked,
     )
     try:
         kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()

@@ -46,13 +46,15 @@ class ServerSettings:
 class HubSettings:
     """``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the
     labels of the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates
-    live. ``analysis_image``: for analyses that name no image."""
+    live. ``analysis_image``: for analyses that name no image. ``submitters_checked``: whether an admission policy
+    keeps authors from forging a job's `names.SUBMITTER`."""
 
     namespace: str = "umbel-system"
     trust_domain: str = "umbel.local"
     certificate_hours: float = 24.0
     operator_labels: Mapping[str, str] = field(default_factory=lambda: {"app.kubernetes.io/name": "umbel-operator"})
     analysis_image: str = ""
+    submitters_checked: bool = False
     tracing: TracingSettings | None = None
     servers: ServerSettings = field(default_factory=ServerSettings)
 

@@ -177,6 +177,10 @@ spec:
                     analysis. Its client follows them, whatever the server says.
                   type: string
                   maxLength: 262144
+                submitter:
+                  description: The user who has submitted the job, if an admission policy of the hub checks that.
+                  type: string
+                  maxLength: 512
                 continues:
                   description: The earlier job of the same namespace whose state in the silo this one starts with.
                   type: object

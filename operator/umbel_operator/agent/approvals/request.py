@@ -44,8 +44,10 @@ class ApprovalRequest:
 
     @property
     def fingerprint(self) -> str:
-        """The SHA-256 of the whole request, so that an approval counts for no other request."""
-        return hashlib.sha256(json.dumps(self.stored(), sort_keys=True).encode()).hexdigest()
+        """The SHA-256 of the whole request, so that an approval counts for no other request. The submitter is
+        left out, because it does not decide what runs."""
+        bound = {name: value for name, value in self.stored().items() if name != "submitter"}
+        return hashlib.sha256(json.dumps(bound, sort_keys=True).encode()).hexdigest()
 
     def amounts(self) -> str:
         """Describes the requested resources for people."""

@@ -12,6 +12,8 @@ from umbel_operator import names
 from umbel_operator.hub.manifests.common import JobIdentity, Object
 from umbel_operator.hub.settings import HubSettings
 
+LONGEST_SUBMITTER = 512  # characters, as in the CustomResourceDefinition
+
 
 def federated_client(
     job: JobIdentity,
@@ -25,6 +27,7 @@ def federated_client(
     certificate: str | None,
     terms: str = "",
     continues: Mapping[str, str] | None = None,
+    submitter: str = "",
 ) -> Object:
     spec: Object = {
         "job": {"name": job.name, "namespace": job.namespace, "uid": job.uid},
@@ -48,6 +51,8 @@ def federated_client(
         spec["terms"] = terms
     if continues:
         spec["continues"] = dict(continues)
+    if submitter and settings.submitters_checked:
+        spec["submitter"] = submitter[:LONGEST_SUBMITTER]
     if url:
         spec["server"] = {"url": url, "name": server_name(job.name, job.namespace)}
     if certificate:

@@ -128,6 +128,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             certificate=view.observed.certificates.get(name),
             terms=terms,
             continues=earlier_job.recorded(view.obj),
+            submitter=(view.obj["metadata"].get("annotations") or {}).get(names.SUBMITTER, ""),
         )
 
 

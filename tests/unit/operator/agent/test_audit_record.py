@@ -22,6 +22,7 @@ from umbel.client import sent_rounds
 from umbel.errors import CliError
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.lifecycle import rounds_sent
@@ -199,3 +200,9 @@ def test_the_agent_understands_the_rounds_that_a_client_has_noted(
         sent_rounds.note(tmp_path, "uid", round_)
     assert rounds_sent(json.dumps({"sent": sent_rounds.summary(tmp_path, "uid")})) == summary
     assert rounds_sent('{"sent": "text of the user\'s code"}') is None
+
+
+def test_a_submitter_is_shown_and_binds_no_approval() -> None:
+    unnamed, named = request_of(client()), request_of(client(submitter="ada"))
+    assert list(details(named)) == ['The hub says that "ada" has submitted it.']
+    assert named.fingerprint == unnamed.fingerprint
