@@ -51,6 +51,7 @@ nav:
           - differential-privacy.md
           - dp-sgd.md
           - audit.md
+          - data-protection.md
       - Analyse:
           - analytics.md
           - tables.md

@@ -24,6 +24,7 @@ from umbel_operator.cli.at_silo import (
     agent_privacy,
     agent_results,
     agent_service,
+    agent_show,
     agent_upkeep,
 )
 from umbel_operator.cli.chart_version import CHART_VERSION
@@ -40,7 +41,7 @@ for command in (
     *(agent_approvals.pending, agent_approvals.approve, agent_approvals.deny),
     *(agent_join.join_command, agent_upkeep.check_command, agent_upkeep.uninstall_command),
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
-    agent_audit.audit_command,
+    *(agent_audit.audit_command, agent_show.show_command),
 ):
     agent.add_command(command)
 

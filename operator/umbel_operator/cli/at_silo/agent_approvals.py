@@ -39,12 +39,8 @@ Result = TypeVar("Result")
 def pending(everything: bool, **where: Any) -> None:
     """List the requests that wait for your approval."""
 
-    async def work(stores: Sequence[ApprovalStore]) -> list[tuple[ApprovalRequest, Answers]]:
-        documents = [await store.read() for store in stores]
-        return [(one, _answers(found.answers)) for found in documents for one in _requests(found.requests).values()]
-
     state = AgentState.of(**where)
-    known = _with_approvals(work, state)
+    known = stored_requests(state)
     shown = [
         (request, answers)
         for request, answers in known
@@ -53,7 +49,7 @@ def pending(everything: bool, **where: Any) -> None:
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
     show([[*head, "MINEXAMPLES", "STANDS"], *(_row(request, answers) for request, answers in shown)])
     for request, _ in shown:
-        if lines := [*_spending(request, state), *details(request, [other for other, _ in known])]:
+        if lines := [*spending_lines(request, state), *details(request, [other for other, _ in known])]:
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     try:
         ShownRequests(state.folder).show(request for request, _ in shown)
@@ -64,13 +60,14 @@ def pending(everything: bool, **where: Any) -> None:
 
 @click.command("approve")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@click.option("--digest", metavar="SHA256", help="Approve only the request with this digest, which `show` prints.")
 @silo_options
-def approve(names: tuple[str, ...], **where: Any) -> None:
+def approve(names: tuple[str, ...], digest: str | None, **where: Any) -> None:
     """Approve requests as `pending` has shown them to you. A request that changes later has to be approved again."""
     state = AgentState.of(**where)
     if state.site.policy.approval == "Manual":
         state.run(refuse_if_damaged)
-    _answer(names, "Approved", "", state)
+    _answer(names, "Approved", "", state, digest)
 
 
 @click.command("deny")
@@ -82,7 +79,17 @@ def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
     _answer(names, "Denied", note, AgentState.of(**where))
 
 
-def _spending(request: ApprovalRequest, state: AgentState) -> list[str]:
+def stored_requests(state: AgentState) -> list[tuple[ApprovalRequest, Answers]]:
+    """Returns each request with the answers of its store. Raises CliError."""
+
+    async def work(stores: Sequence[ApprovalStore]) -> list[tuple[ApprovalRequest, Answers]]:
+        documents = [await store.read() for store in stores]
+        return [(one, _answers(found.answers)) for found in documents for one in _requests(found.requests).values()]
+
+    return _with_approvals(work, state)
+
+
+def spending_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
     """The ledgers are read only for a dataset with a budget, and whoever approves jobs may lack permission for it."""
     if (dataset := state.site.datasets.get(request.dataset)) is None or dataset.budget is None:
         return []
@@ -93,7 +100,7 @@ def _spending(request: ApprovalRequest, state: AgentState) -> list[str]:
     return [line] if line else []
 
 
-def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState) -> None:
+def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None) -> None:
     moment = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     by, seen = user_name(), ShownRequests(state.folder)
 
@@ -104,7 +111,9 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentSta
             for name in asked:
                 if name not in requests:
                     raise CliError(f"{name}: no such request; `umbel agent pending --all` lists them")
-                if verdict == "Approved" and seen.changed(requests[name]):
+                if digest is not None and requests[name].fingerprint != digest:
+                    raise CliError(f"{name}: has another digest; `umbel agent show` says what it asks for now")
+                if verdict == "Approved" and digest is None and seen.changed(requests[name]):
                     words = "was changed after `umbel agent pending` had shown it; look again, and approve what you see"
                     raise CliError(f"{name}: {words}")
                 answers = answered(answers, requests, name, verdict, by, moment, note)

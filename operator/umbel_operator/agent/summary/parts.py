@@ -1,0 +1,93 @@
+"""The parts of a summary, and their form as text and as a web page. Pure."""
+
+from __future__ import annotations
+
+import html
+import textwrap
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+STYLE = """
+body { font: 16px/1.5 system-ui, sans-serif; color: #1c2526; max-width: 52rem; margin: 2rem auto; padding: 0 1rem }
+h1 { font-size: 1.6rem; margin-bottom: .3rem; overflow-wrap: anywhere }
+h2 { font-size: 1.15rem; margin: 1.8rem 0 .5rem; border-bottom: 2px solid #00796b; break-after: avoid }
+dl { margin: 0 }
+dl div { display: grid; grid-template-columns: 10rem minmax(0, 1fr); gap: 1rem; padding: .3rem 0; break-inside: avoid }
+dt { font-weight: 600 }
+dd { margin: 0; overflow-wrap: anywhere }
+code { display: block; font-size: .85rem; white-space: pre-wrap; background: #eef3f2; padding: .3rem .5rem }
+.warning { border-left: 4px solid #b3541e; background: #fdf3ea; padding: .5rem .8rem }
+footer { margin-top: 2rem; color: #526060; font-size: .9rem }
+@media (max-width: 36rem) { dl div { grid-template-columns: minmax(0, 1fr); gap: 0 } }
+"""
+FOOTER = (
+    "Umbel wrote this page from the job's request and the silo's site file. It is no statement of legal compliance."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """One row of a summary. ``words``: Umbel's own. ``given``: names and values that somebody else has chosen, which
+    are set apart, so that they cannot pass as Umbel's words."""
+
+    label: str
+    words: str
+    given: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    title: str
+    statements: Sequence[Statement]
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """``written``: the date."""
+
+    title: str
+    written: str
+    warnings: Sequence[str]
+    sections: Sequence[Section]
+
+    def text(self) -> str:
+        return "\n".join(map(_printable, self._text_lines())) + "\n"
+
+    def html(self) -> str:
+        """Returns a page that has no script and loads nothing."""
+        return "\n".join(self._html_lines()) + "\n"
+
+    def _text_lines(self) -> Iterator[str]:
+        yield self.title
+        for warning in self.warnings:
+            yield textwrap.fill(f"WARNING: {warning}", 100, subsequent_indent="  ")
+        for section in self.sections:
+            yield f"\n{section.title}"
+            for it in section.statements:
+                yield textwrap.fill(f"{it.label}: {it.words}", 100, initial_indent="  ", subsequent_indent="    ")
+                yield from (f"    | {line}" for line in it.given.splitlines())
+
+    def _html_lines(self) -> Iterator[str]:
+        yield '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">'
+        yield '<meta name="viewport" content="width=device-width, initial-scale=1">'
+        yield "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">"
+        yield f"<title>{_escaped(self.title)}</title>\n<style>{STYLE}</style>\n</head>\n<body>"
+        yield f"<h1>{_escaped(self.title)}</h1>\n<p>What it means for this silo's data, as of {self.written}.</p>"
+        yield from (f'<p class="warning"><b>Warning.</b> {_escaped(warning)}</p>' for warning in self.warnings)
+        for section in self.sections:
+            yield f"<h2>{_escaped(section.title)}</h2>\n<dl>"
+            for it in section.statements:
+                given = f"<code>{_escaped(it.given)}</code>" if it.given else ""
+                yield f"<div><dt>{_escaped(it.label)}</dt><dd>{_escaped(it.words)}{given}</dd></div>"
+            yield "</dl>"
+        yield f"<footer>{FOOTER}</footer>\n</body>\n</html>"
+
+
+def _escaped(text: str) -> str:
+    """Returns ASCII, so that the page is the same whatever the encoding of the output is."""
+    return html.escape(_printable(text)).encode("ascii", "xmlcharrefreplace").decode()
+
+
+def _printable(text: str) -> str:
+    """Spells out characters that would control a terminal, or change the direction of the text around them."""
+    return "".join(it if it.isprintable() or it == "\n" else it.encode("unicode_escape").decode() for it in text)

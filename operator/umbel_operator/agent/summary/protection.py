@@ -1,0 +1,125 @@
+"""Says what leaves a silo under a job's terms, what protects it, and what does not. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+
+from umbel.privacy.terms import JobTerms, NoiseTerms
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.summary.parts import Statement
+
+HUB_READS = "The hub gets this silo's updates without noise or masks, and may be able to reconstruct rows from them."
+# For each unit: what is protected, and what the two neighboring datasets differ in.
+UNITS = {
+    "Example": ("One row of the dataset. A person with several rows is protected less.", "one row"),
+    "Person": ("All rows of one person in this silo, as the job's code assigns rows to persons.", "one person"),
+    "Member": ("All data of this silo together.", "one silo"),
+}
+
+
+def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int]) -> Iterator[Statement]:
+    masks, noise = terms.secure_aggregation if terms else "", terms.noise if terms else None
+    seen = "The hub's server sees this silo's own values."
+    if terms is not None and masks:
+        seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
+    floor = f"at least {thresholds['minCohort']} silos and {thresholds['minExamples']} rows"
+    if terms is not None and terms.program:
+        yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {seen}")
+        promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."
+        yield Statement("Results", f"Whoever can read the job at the hub gets its results. {promise}")
+        yield Statement("Refusals", "If the silo refuses a question, the hub learns the reason and the silo's name.")
+    else:
+        noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
+        yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{seen}")
+        yield _metrics(terms, f"{noised}{seen}")
+        yield Statement(
+            "The model",
+            "All silos of the job get the combined model in each round, and so does whoever can read the job at the "
+            f"hub. The hub promises to publish only what comes from {floor}.",
+        )
+    counted = "The hub's server and the other silos learn" if masks else "The hub's server learns"
+    yield Statement("Size", f"{counted} how many rows, or persons, this silo has.")
+    yield Statement(
+        "Participation",
+        "The hub learns the names of the silo and its datasets, its network address, when it takes part, how long it "
+        "takes, and why it refuses or fails. Logs stay in the silo. All connections are encrypted.",
+    )
+    if terms is not None and masks:
+        others = ", ".join(name for name in terms.silos if name != site.silo)
+        yield Statement("Other silos", "The sums include these silos.", others)
+
+
+def _metrics(terms: JobTerms | None, seen: str) -> Statement:
+    if terms is None:
+        return Statement("Metrics", f"The loss, and any other number that the job's code reports. {seen}")
+    if terms.noise is None or terms.noise.unit == "Member":
+        return Statement("Metrics", f"Numbers that say how good the model is. {seen}", ", ".join(terms.metrics))
+    bounded = [name for name, (low, high) in terms.ranges.items() if math.isfinite(high - low)]
+    if not bounded or not terms.noise.evaluations:
+        return Statement("Metrics", "None leave this silo.")
+    return Statement("Metrics", f"Only these measures of the model's quality. {seen}", ", ".join(bounded))
+
+
+def guarantee(terms: JobTerms | None, spending: str) -> Iterator[Statement]:
+    if terms is None or (noise := terms.noise) is None:
+        yield Statement("None", "This job adds no noise. Nothing bounds what its results can tell about one person.")
+        return
+    protected, unit = UNITS[noise.unit]
+    yield Statement("Unit", protected)
+    budget = f"ε = {noise.epsilon:g} and δ = {noise.delta:g} for the whole job, with its {noise.rounds} rounds."
+    yield Statement("Budget", f"{budget} A smaller ε protects more.")
+    yield Statement(
+        "Neighboring datasets",
+        f"ε compares two datasets of the same size. In one, {unit} contributes, and in the other it contributes "
+        "nothing. If its data is replaced by other data, ε is about twice as large.",
+    )
+    yield Statement("In plain words", _meaning(noise, unit))
+    if noise.unit == "Member":
+        yield Statement("Holds against", "Other silos and readers of the model, if the hub really adds the noise.")
+    else:
+        yield Statement("Holds against", "Everybody outside this silo, including the hub: the noise is added here.")
+    if spending:
+        yield Statement("All jobs together", spending)
+
+
+def _meaning(noise: NoiseTerms, unit: str) -> str:
+    """Under (ε, δ), the two error rates of any test add up to at least 2(1 - δ) / (1 + e^ε): Kairouz et al. 2015."""
+    right = math.ceil(1000 * (1 - (1 - noise.delta) / (1 + math.exp(min(noise.epsilon, 100))))) / 10
+    attacker = f"Somebody who knows all other data, and has to guess with even odds whether {unit} has contributed,"
+    if right >= 100:
+        return (
+            f"{attacker} may be right almost always. The bound says little, although the noise still hinders attacks."
+        )
+    return f"{attacker} is right at most {right:g} % of the time. Guessing blindly gives 50 %."
+
+
+def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
+    masks, noise = terms.secure_aggregation if terms else "", terms.noise if terms else None
+    yield Statement(
+        "The code",
+        "Everything on this page assumes that the image is honest. Its code reads the data and contains Umbel's "
+        "client, so code that is meant to leak data can do so. Have it reviewed.",
+    )
+    if terms is not None and terms.program:
+        words = "Sums can reveal single rows to the hub, such as when two sums differ by one row, or in boosted trees."
+        yield Statement("Sums", words)
+    elif noise is None or noise.unit == "Member":
+        words = "Updates, and their sums, can let the hub reconstruct rows." if masks else HUB_READS
+        yield Statement("Updates", words)
+        if noise is None:
+            yield Statement("The model", "A model can memorize rows, and reveal whether somebody's data was used.")
+    else:
+        words = "Statistics that the code takes from the data itself, such as a mean or a vocabulary, get no noise."
+        yield Statement("Outside training", words)
+    if noise is not None:
+        words = "Each further job, and each other silo that has data of the same person, adds to ε."
+        yield Statement("Other jobs", f"{words} What is true of a whole group of people can be learned all the same.")
+    if masks:
+        words = "If all other silos work with the hub, it can subtract their parts from the sum."
+        if masks == "Quorum":
+            words += " The hub can also estimate this silo's part by leaving it out of one sum."
+        if site.policy.privacy.pins is None:
+            words += " This silo has not pinned the others' keys, so the hub could pose as them."
+        yield Statement("Masks", words)
+    yield Statement("Withdrawal", "What has left the silo cannot be taken back, also if a person withdraws later.")

@@ -1,0 +1,141 @@
+"""Says in plain words what a request means for a silo. Pure.
+
+Every statement follows from the request, its terms and the site file, which are what the agent and the client enforce.
+What only the hub could keep to is named as such.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from umbel.privacy.terms import JobTerms
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.summary import protection
+from umbel_operator.agent.summary.parts import Section, Statement
+
+
+@dataclass(frozen=True, slots=True)
+class JobAtSilo:
+    """A request as one silo sees it. ``terms``: None for a job without any. ``status``: where the request stands.
+    ``spending``: what it takes from the dataset's budget, if it has one. ``exists``: False if the request was made from
+    a manifest."""
+
+    request: ApprovalRequest
+    terms: JobTerms | None
+    site: SiteFile
+    status: str
+    spending: str = ""
+    exists: bool = True
+
+
+def sections(job: JobAtSilo) -> list[Section]:
+    thresholds = job.request.privacy
+    return [
+        Section("The job", [*_job(job)]),
+        Section("Which data is read", [*_data(job)]),
+        Section("What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, thresholds)]),
+        Section("Differential privacy", [*protection.guarantee(job.terms, job.spending)]),
+        Section("What is kept, and for how long", [*_kept(job)]),
+        Section("What is not protected", [*protection.limits(job.terms, job.site)]),
+        Section("What an approval binds", [*_binding(job)]),
+    ]
+
+
+def _job(job: JobAtSilo) -> Iterator[Statement]:
+    request, terms = job.request, job.terms
+    yield Statement("Status", job.status)
+    if request.submitter:
+        yield Statement("Submitted by", "The hub says so; this silo cannot check it.", request.submitter)
+    elif job.exists:
+        yield Statement("Submitted by", "Unknown. The hub does not say who has submitted it.")
+    if terms is not None and terms.analysis is not None:
+        steps = "\n".join(json.dumps(step, ensure_ascii=False) for step in terms.analysis["steps"])
+        yield Statement("Purpose", "It computes statistics over the tables of several silos, in these steps:", steps)
+    elif terms is not None and terms.program:
+        yield Statement("Purpose", "It computes results from sums over several silos, by this program:", terms.program)
+    else:
+        yield Statement("Purpose", "It trains or evaluates a model together with other silos.")
+    image = request.image or "(the hub chooses the image)"
+    yield Statement("Code", "This code runs in the silo, with access to the data.", f"{request.code}\n{image}")
+    yield Statement("Duration", f"It asks for at most {_duration(request.deadline)} of activity.")
+
+
+def _data(job: JobAtSilo) -> Iterator[Statement]:
+    request, terms = job.request, job.terms
+    if (dataset := job.site.datasets.get(request.dataset)) is None:
+        yield Statement("Dataset", "This silo has no dataset of that name.", request.dataset)
+        return
+    place = dataset.path or "/".join(filter(None, (dataset.volume_claim, dataset.sub_path)))
+    named = f"{request.dataset} ({place})" if place else request.dataset
+    yield Statement("Dataset", "The job's code can read all of this dataset.", named)
+    if terms is not None and terms.analysis is not None:
+        columns = (column.get("from", name) for name, column in terms.analysis["columns"].items())
+        yield Statement("Columns", "The analysis uses only these columns.", ", ".join(columns))
+    if more := [*(it.mount_path for it in dataset.volumes), *(it.name for it in dataset.secret_env)]:
+        yield Statement("Also readable", "The dataset comes with these volumes and credentials.", ", ".join(more))
+    if request.continues:
+        words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
+        yield Statement("Earlier job", words, request.continues)
+    if job.site.process is None and job.site.slurm is None:
+        words = "The code can reach DNS, and the port of the job's server at any address, if the cluster enforces that."
+        opened = ", ".join(it.cidr for it in (*job.site.network.egress, *dataset.egress))
+        yield Statement("Network", words + " The site file also opens:" * bool(opened), opened)
+    else:
+        words = "Umbel does not limit the code's connections. Without a container, it can read all that its account can."
+        yield Statement("Isolation", words)
+
+
+def _kept(job: JobAtSilo) -> Iterator[Statement]:
+    until = "until the silo's administrator removes it" if job.site.retain_state else "until the hub deletes the job"
+    state = f"The client's state, which can hold the final model and values computed from the data, stays {until}."
+    yield Statement("In this silo", f"{state} The audit record, and a ledger of spent privacy, stay for good.")
+    results = "sums of all silos until the job ends, and its results" if _asks(job) else "models and metrics"
+    yield Statement(
+        "At the hub",
+        f"The hub keeps {results} for as long as it chooses; this silo cannot have them deleted. Umbel's server holds "
+        "a single silo's contribution only until it is processed, but this silo cannot check what the hub runs.",
+    )
+    if not _asks(job):
+        yield Statement("In other silos", "Every silo of the job gets the models, and may keep them.")
+
+
+def _binding(job: JobAtSilo) -> Iterator[Statement]:
+    request, terms = job.request, job.terms
+    if job.exists:
+        words = (
+            "This digest covers the job's identity, image, code, dataset, resources, duration, thresholds and terms. "
+            "If any of them changes, the client stops until the job is approved again."
+        )
+        if job.site.policy.approval == "Auto":
+            words = "The site file approves jobs by itself, so nobody is asked. The audit record has this digest."
+        yield Statement("Request", words, request.fingerprint)
+    else:
+        words = "The digest of the request includes the job's identity, so it is known only once the job exists."
+        yield Statement("Request", f"{words} Compare the image, the dataset and the terms with that job's page.")
+    if terms is None:
+        yield Statement("Terms", "The job has no terms. The hub chooses its settings, such as the number of rounds.")
+        return
+    if request.image:
+        words = "The client follows the terms with this digest. They are the same in every silo of the job."
+        yield Statement("Terms", words, terms.digest.hex())
+    else:
+        yield Statement("Terms", "Their digest is known once the image is. Name it in spec.app.image.")
+    if config := terms.config_of(job.site.silo):
+        fixed = terms.secure_aggregation or terms.program
+        words = "The code gets these settings." + ("" if fixed else " The hub can change them; the budget still holds.")
+        yield Statement("Settings", words, json.dumps(config, ensure_ascii=False))
+
+
+def _asks(job: JobAtSilo) -> bool:
+    """Whether the job asks questions, in place of training a model."""
+    return job.terms is not None and bool(job.terms.program)
+
+
+def _duration(seconds: int) -> str:
+    size, unit = next(
+        it for it in ((86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")) if not seconds % it[0]
+    )
+    return f"{seconds // size:,} {unit}{'s' * (seconds != size)}"

@@ -1,0 +1,143 @@
+"""``umbel agent show``: describes a job for those who have to sign for it, from its request or from a manifest."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+from collections.abc import Sequence
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from umbel.errors import CliError
+from umbel.job import FederatedJob, load, resolve
+from umbel.privacy.terms import JobTerms, needs_terms
+from umbel_operator.agent import federatedclient
+from umbel_operator.agent.approvals.answers import Answers
+from umbel_operator.agent.approvals.details import warnings
+from umbel_operator.agent.approvals.request import ApprovalRequest, client_of, request_of
+from umbel_operator.agent.approvals.shown import ShownRequests
+from umbel_operator.agent.policy import ALLOWED, APPROVAL_OUTDATED, APPROVAL_PENDING, DENIED, decide
+from umbel_operator.agent.privacy import terms as job_terms
+from umbel_operator.agent.record import chain, entries
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.summary.parts import Summary
+from umbel_operator.agent.summary.sections import JobAtSilo, sections
+from umbel_operator.cli.at_silo.agent_approvals import spending_lines, stored_requests
+from umbel_operator.cli.at_silo.agent_audit import record_store
+from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+
+NO_IMAGE = "none"  # stands in while a manifest without an image is read as a request
+
+
+@click.command("show")
+@click.argument("job", required=False)
+@click.option("--manifest", type=click.Path(path_type=Path), help="Describe a job that does not exist yet.")
+@click.option("--html", is_flag=True, help="Print one self-contained web page.")
+@silo_options
+def show_command(job: str | None, manifest: Path | None, html: bool, **where: Any) -> None:
+    """Say in plain words what a job reads, what leaves this silo, and what protects it.
+
+    JOB is the NAME that `pending` shows, the job's name, or NAMESPACE/JOB. To get a page for the data's owner, write:
+    umbel agent show JOB --site site.yaml --html > job.html
+    """
+    if (job is None) == (manifest is None):
+        raise CliError("name either a JOB or a --manifest")
+    state = AgentState.of(**where)
+    if manifest is not None:
+        request = _from_manifest(manifest, state.site)
+        status = _status(request, state.site, None) if request.image else "This job does not exist yet."
+    else:
+        request, status = _existing(str(job), state)
+    try:
+        terms = job_terms.read(request.terms) if request.terms else None
+    except ValueError as error:
+        raise CliError(f"{job}: its terms are not understood, so the agent refuses it: {error!r}") from None
+    described = JobAtSilo(
+        request, terms, state.site, status, " ".join(spending_lines(request, state)), manifest is None
+    )
+    title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
+    today = datetime.datetime.now(datetime.UTC).date().isoformat()
+    summary = Summary(title, today, warnings(request.terms), sections(described))
+    click.echo(summary.html() if html else summary.text(), nl=False)
+
+
+def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
+    """Returns the request and its status. A job that nobody is asked about, or that is gone, is in the record."""
+    stored = stored_requests(state) if state.site.policy.approval == "Manual" else []
+    if (request := _named(name, [request for request, _ in stored])) is not None:
+        with contextlib.suppress(OSError):  # the page has the digest, which `approve --digest` checks as well
+            ShownRequests(state.folder).show([request])
+        return request, _status(request, state.site, next(answers for it, answers in stored if it is request))
+    recorded = chain.read(state.run(lambda *place: record_store(*place).parts())).entries
+    last = {entry["name"]: entry for entry in recorded if "fingerprint" in entry}
+    if (request := _named(name, [_recorded_request(entry) for entry in last.values()])) is None:
+        raise CliError(f"{name}: this silo knows no such job; `umbel agent audit` lists those that it has seen")
+    entry = last[request.name]
+    if request.fingerprint != entry["fingerprint"]:
+        raise CliError(f"{name}: its terms were too long for the audit record; use --manifest")
+    return request, f"The audit record last has it as {entry['audit']} ({entry['reason']}), at {entry['time']}."
+
+
+def _named(name: str, requests: Sequence[ApprovalRequest]) -> ApprovalRequest | None:
+    found = [it for it in requests if name in (it.name, it.job, f"{it.namespace}/{it.job}")]
+    if len(found) > 1:
+        raise CliError(f"{name}: several jobs have this name; write one of {', '.join(it.name for it in found)}")
+    return found[0] if found else None
+
+
+def _recorded_request(entry: chain.Entry) -> ApprovalRequest:
+    given = {field.name: entry[field.name] for field in fields(ApprovalRequest) if field.name in entry}
+    submitter = entry["submitter_claimed_by_hub"]
+    return ApprovalRequest(**given, submitter="" if submitter == entries.UNKNOWN else submitter)
+
+
+def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -> str:
+    """``answers``: None for a job that does not exist."""
+    decision = decide(client_of(request, site.silo), site, answers or {})
+    if decision.reason not in (ALLOWED, APPROVAL_PENDING, APPROVAL_OUTDATED, DENIED):
+        return f"The site file refuses this job: {decision.message}."
+    if answers is None:
+        return "This job does not exist yet. The site file would allow it."
+    if decision.reason in (ALLOWED, DENIED):
+        answer = answers[request.name]
+        return f"{answer.verdict} by {answer.by} at {answer.at}."
+    return f"It waits: {decision.message}."
+
+
+def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
+    """Returns the request that the hub would make, by the hub's own code. Raises CliError or JobError."""
+    from umbel_operator.hub.manifests.client import federated_client
+    from umbel_operator.hub.manifests.common import JobIdentity
+    from umbel_operator.hub.settings import HubSettings
+
+    job = resolve(load(path))
+    own = next((silo for silo in job.spec.silos if silo.name == site.silo), None)
+    if own is None:
+        remedy = "list it there; with a siloSelector, the terms are known only once the job exists"
+        raise CliError(f"{path}: spec.silos does not have this silo, {site.silo}; {remedy}")
+    identity = JobIdentity(job.metadata.name, job.metadata.namespace, "unknown")
+    obj = federated_client(
+        identity,
+        _with_image(job),
+        own,
+        HubSettings(),
+        desired="Running",
+        url=None,
+        bundle="",
+        certificate=None,
+        terms=JobTerms.of(job).text if needs_terms(job) else "",
+        continues={"name": job.spec.continue_from, "uid": "unknown"} if job.spec.continue_from else None,
+    )
+    try:
+        request = request_of(federatedclient.read(obj, site.policy.algorithms))
+    except ValueError as error:
+        raise CliError(f"{path}: an agent would refuse this job: {error}") from None
+    return replace(request, image=job.spec.app.image or "")
+
+
+def _with_image(job: FederatedJob) -> FederatedJob:
+    app = job.spec.app.model_copy(update={"image": job.spec.app.image or NO_IMAGE})
+    return job.model_copy(update={"spec": job.spec.model_copy(update={"app": app})})
