@@ -84,7 +84,7 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
         opened = ", ".join(it.cidr for it in (*job.site.network.egress, *dataset.egress))
         yield Statement("Network", words + " The site file also opens:" * bool(opened), opened)
     else:
-        words = "Umbel does not limit the code's connections. Without a container, it can read all that its account can."
+        words = "Umbel does not limit the code's connections. Outside a container, it can read what its account can."
         yield Statement("Isolation", words)
 
 

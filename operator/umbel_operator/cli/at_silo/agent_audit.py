@@ -92,7 +92,8 @@ def _list(found: Chain, job: str, site: SiteFile) -> None:
     for entry in found.entries:
         if "job" in entry:
             jobs[entry["name"]] = f"{entry['namespace']}/{entry['job']}"
-        about = entry["debit"]["job"] if "debit" in entry else jobs.get(entry.get("name"), entry.get("name", "-"))
+        name = entry.get("name", "-")
+        about = entry["debit"]["job"] if "debit" in entry else jobs.get(name, name)
         if not job or job in (about, about.rpartition("/")[2]):
             rows.append([entry["number"], entry["time"], entry["audit"], about, _words(entry, spent)])
     if rows:

@@ -56,7 +56,7 @@ def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **whe
         raise CliError(f"{where['site_file']}: has no datasets.{opened or 'NAME'}.budget; add one")
 
     if opened is not None:
-        state.run(lambda *place: _open(*place, opened, budgets[opened], spent or 0.0))
+        state.run(lambda silo, place: _open(silo, place, opened, budgets[opened], spent or 0.0))
     elif rebuild:
         state.run(_rebuild)
     ledgers = read_grants(state).ledgers
