@@ -101,7 +101,7 @@ def test_a_silo_takes_the_accounting_from_its_terms_and_keeps_the_schedule_in_it
     (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job(accounting="PLD"))).text)
     noise = Protection(tmp_path / "privacy.json", "s0", tmp_path).noise
     assert noise is not None
-    multiplier_of = dp_sgd(Noise.from_message(json.loads(json.dumps(asdict(noise))))).tight
+    multiplier_of = dp_sgd(Noise.from_message(json.loads(json.dumps(asdict(noise)))), {}).tight
     assert multiplier_of is not None
     assert multiplier_of(0.5, 2) == json.loads((tmp_path / tight.FILE).read_text())["multiplier"]
 
