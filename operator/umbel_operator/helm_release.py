@@ -18,7 +18,7 @@ async def reason_to_stay(kube: Kube, namespace: str, release: str) -> str:
         return ""
     records = await kube.list(SECRET, namespace, selector=f"owner=helm,name={release}", metadata_only=True)
     labels = (record["metadata"]["labels"] for record in records)
-    newest = max(labels, key=lambda revision: int(revision.get("version", 0)), default={})
+    newest: dict[str, str] = max(labels, key=lambda revision: int(revision.get("version", 0)), default={})
     if newest.get("status") == "uninstalling":
         return ""
     return (

@@ -88,7 +88,7 @@ class _Code(str):
 
 class _CodeLoader(Loader):
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        value = super().construct_object(node, deep)  # type: ignore[no-untyped-call]
+        value = super().construct_object(node, deep)
         return _Code(node.value) if isinstance(value, int | float) and LEADING_ZERO.fullmatch(node.value) else value
 
 

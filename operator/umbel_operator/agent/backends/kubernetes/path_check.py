@@ -69,7 +69,7 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
             "name": CONTAINER,
             "image": image.name,
             "imagePullPolicy": image.pull_policy,
-            "command": ["python", "-I", "-c", PROGRAM],
+            "command": ["python3", "-I", "-c", PROGRAM],
             "args": [word for volume, path in parts for word in (f"{VOLUMES}/{volume}", claims[volume], path)],
             # The client's own amounts satisfy every quota and LimitRange that the client does, and add nothing to it.
             "resources": {
