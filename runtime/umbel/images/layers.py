@@ -14,10 +14,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
+from umbel.errors import UmbelError
+
 BLOCK_BYTES = 64 * 1024
 
 
-class UnreadableImageError(Exception):
+class UnreadableImageError(UmbelError):
     """The builder's archive of an image is incomplete, or has a layer in an unknown format."""
 
 
