@@ -133,7 +133,7 @@ def test_a_silo_whose_uninstallation_has_failed_is_brought_back(api: _api.Api, t
 @pytest.mark.parametrize("chart", [charts.HUB, charts.SILO], ids=lambda chart: chart.name)
 def test_a_hook_that_is_only_rendered_removes_nothing(hub: _api.Api, chart: Path, tmp_path: Path) -> None:
     """Its command is played as kustomize would apply it: for a release that Helm does not know, and for one that is
-    installed. tests/charts/test_life.py applies the Jobs under a running job."""
+    installed."""
     (tmp_path / "site.yaml").write_text("silo: ward\n")
     values = ["--set=crds.keep=false"] if chart == charts.HUB else ["--set=site.silo=ward,hub.existingSecret=hub"]
     for release in ("rendered", HUB):

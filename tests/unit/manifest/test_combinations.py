@@ -20,7 +20,7 @@ from umbel.manifest.fields.scalars import Part
 
 PACKAGE = Path(checks.__file__).parent
 # These are about the file, single fields, warnings and changes of a running job.
-NO_CHECKS = ("built.py", "document.py", "read.py", "translate.py", "risks.py")
+NO_CHECKS = ("built.py", "document.py", "read.py", "stored.py", "translate.py", "risks.py")
 REMEDY = "add a manifest for each to tests/api/combinations.py, and a rule to hack/crd"
 
 
