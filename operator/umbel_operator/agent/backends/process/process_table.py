@@ -92,7 +92,7 @@ def send_signal(found: ProcessEntry, number: signal.Signals) -> None:
             handle = os.pidfd_open(found.pid)
         except ProcessLookupError:
             return
-        except OSError:  # before Linux 5.3
+        except (OSError, AttributeError):  # before Linux 5.3, or with a Python from conda, which lacks the function
             if is_alive(found):
                 os.kill(found.pid, number)
             return
