@@ -9,6 +9,7 @@ from typing import Any
 
 import psutil
 import pytest
+from safetensors.numpy import load_file
 
 from .harness import Run, manifest, wait_for
 
@@ -29,7 +30,9 @@ found = {
     "handlers": [str(signal.getsignal(number)) for number in sorted(signal.valid_signals())],
     "threads": threading.active_count(),
     "stdin": sys.stdin.read(),
+    "streams": [(repr(it), it.line_buffering, it.write_through) for it in (sys.stdin, sys.stdout, sys.stderr)],
 }
+sys.stderr.reconfigure(encoding="utf-8")  # which seeks, if the stream believes that it can
 import json, pathlib
 import numpy as np
 import umbel
@@ -107,6 +110,19 @@ def test_a_run_outlives_its_fork_servers_and_a_keeper(run: Run) -> None:
     wait_for(lambda: not run.processes.family(), "everybody to be gone")
 
 
+def test_keepers_outlast_the_signals_that_a_scheduler_sends_to_all_processes(run: Run) -> None:
+    run.control.order("fit.2", "hold")
+    run.start(manifest())
+    run.control.await_all(SILOS, "fit", 2)
+    keeper = run.client("silo-1").parent()
+    assert keeper is not None
+    for number in (signal.SIGTERM, signal.SIGUSR1, signal.SIGHUP):
+        keeper.send_signal(number)
+    run.control.end("fit.2")
+    run.complete()
+    assert "started again" not in run.said()
+
+
 LEAVING = """
 import os, pathlib, subprocess
 from controlled import Controlled
@@ -165,3 +181,35 @@ def test_silos_share_the_import_of_torch_and_train_the_same_model(run: Run, monk
     assert not set(forked["unseeded"]) & set(other["unseeded"])
     monkeypatch.setenv("UMBEL_FORK", "0")
     assert observed(run, "plain", TORCH)[1] == model
+
+
+OWN_STATISTICS = """
+import pathlib, sys
+sys.path.insert(0, str(pathlib.Path(__file__).with_name("lib")))
+import statistics
+import torch
+import numpy as np
+import umbel
+
+class App(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1, np.float32)}
+
+    def num_examples(self, ctx):
+        return 100
+
+    def fit(self, parameters, ctx):
+        return umbel.Update({"w": parameters["w"] + statistics.median([1.0, 3.0])})
+
+app = App()
+"""
+
+
+@pytest.mark.frameworks
+def test_a_shared_torch_hides_no_module_in_a_folder_that_the_user_has_added(run: Run) -> None:
+    """torch imports the standard library's `statistics`, whose median would be 2."""
+    (run.job.parent / "lib").mkdir()
+    (run.job.parent / "lib/statistics.py").write_text("median = min\n")
+    (run.job.parent / "own.py").write_text(OWN_STATISTICS)
+    run.start(manifest(app={"client": "own:app"}, **ONE_ROUND)).complete()
+    assert load_file(run.path / "model.safetensors")["w"].tolist() == [1.0]

@@ -168,7 +168,7 @@ def main(arguments: list[str] | None = None) -> int:
     if workdir.is_read_only():
         workdir.enter(str(given.out.parent))
     try:
-        with shared_imports.watched():
+        with shared_imports.watched(given.path):
             app = load(given.client, given.path)
         made = make(app, given.seed, given.config, given.local_parameters)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)

@@ -112,6 +112,7 @@ async def _fork(command: Command, server: socket.socket) -> Forked:
     streams = [own if given is None else given for own, given in enumerate(command.streams)]
     ours, theirs = socket.socketpair()
     with theirs:
+        theirs.setblocking(True)  # whatever default timeout the caller of `umbel.run` has set
         reader, writer = await asyncio.open_connection(sock=ours)
         with contextlib.ExitStack() as unless_started:
             unless_started.callback(writer.close)

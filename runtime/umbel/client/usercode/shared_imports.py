@@ -1,10 +1,10 @@
 """Lets the silos of a local run share one import of torch, if that makes no difference to the user's code.
 
 A script may set a variable such as OMP_NUM_THREADS and import torch afterwards. It may also import another compiled
-package first, which decides whose copy of a C library both use. A torch that was imported earlier would undo either.
-So the process that makes the initial model, which imports the user's module before any silo does, watches what
-happens. The fork server is told to import torch only if the module imports the installed torch before it has done any
-of that.
+package first, which decides whose copy of a C library both use, or add a folder to the import path that has its own
+``statistics.py``. A torch that was imported earlier would undo each of these. So the process that makes the initial
+model, which imports the user's module before any silo does, watches what happens. The fork server is told to import
+torch only if the module imports the installed torch before it has done any of that.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from importlib.machinery import ExtensionFileLoader, PathFinder
 from types import ModuleType
 
@@ -25,11 +25,12 @@ class _Watcher(AfterImport):
     """An import hook that reports each module of `forks.SHARED` when its import begins, so that the fork server imports
     it at the same time."""
 
-    def __init__(self, server: socket.socket) -> None:
+    def __init__(self, server: socket.socket, paths: Iterable[str]) -> None:
         super().__init__(forks.SHARED, self._imported, first=self._begins)
         self._server = server
         self._installed = PathFinder.find_spec("torch")  # before the user's code can change the import path
         self._environment = dict(os.environ)  # as it is if only the shared modules have changed it
+        self._paths = {*sys.path, *paths}  # likewise; the fork server has searched these for modules that it would hide
         self._compiled = _compiled_packages()
         self._shared: set[str] = set()
 
@@ -44,12 +45,13 @@ class _Watcher(AfterImport):
 
     def _imported(self, module: ModuleType) -> None:
         if module.__name__ in self._shared:
-            self._environment = dict(os.environ)
+            self._environment, self._paths = dict(os.environ), set(sys.path)
 
     def share(self, name: str) -> None:
-        """Reports a module, unless the user's code has changed the environment or its package is not shared."""
+        """Reports a module, unless the user's code has changed its surroundings or its package is not shared."""
         package = name.rpartition(".")[0]
-        if name not in self._shared and (not package or package in self._shared) and os.environ == self._environment:
+        unchanged = os.environ == self._environment and self._paths.issuperset(sys.path)
+        if name not in self._shared and (not package or package in self._shared) and unchanged:
             self._shared.add(name)
             forks.share(self._server, name)
 
@@ -62,13 +64,13 @@ def _compiled_packages() -> set[str]:
 
 
 @contextlib.contextmanager
-def watched() -> Iterator[None]:
-    """Import the user's module in this block. Outside of `umbel run` it does nothing."""
+def watched(paths: Iterable[str]) -> Iterator[None]:
+    """Import the user's module from ``paths`` in this block. Outside of `umbel run` it does nothing."""
     server = forks.for_user_code()
     if server is None:
         yield
         return
-    sys.meta_path.insert(0, watcher := _Watcher(server))
+    sys.meta_path.insert(0, watcher := _Watcher(server, paths))
     with server:
         try:
             yield

@@ -19,6 +19,10 @@ from umbel import lifeline
 from umbel.client.usercode import children
 from umbel.runner.forking import renewal
 
+# Slurm and systemd send these to all processes of a job. The keeper outlasts them, because its end would kill the
+# process before that has saved its work.
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+
 
 def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> renewal.Request:
     """Forks the process. Returns only in that process, once it is ready to run the request's module.
@@ -40,11 +44,14 @@ def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> rene
     with connection:
         _send(connection, pid=os.getpid())
     renewal.place(passed, request.numbers)
+    renewal.reopen_streams()
     return request
 
 
 def _keep(pid: int, connection: socket.socket) -> NoReturn:
     try:
+        for number in STOP_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
         code = _wait(pid, connection)
         with contextlib.suppress(ChildProcessError):  # usually there is no child, and then no need to search for any
             os.waitpid(-1, os.WNOHANG)

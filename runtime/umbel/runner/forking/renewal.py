@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import fcntl
+import io
 import os
 import sys
 from collections.abc import Mapping, Sequence
@@ -49,6 +50,21 @@ def place(descriptors: Sequence[int], numbers: Sequence[int]) -> None:
     for copy, number in zip(copies, numbers, strict=True):
         os.dup2(copy, number)
         os.close(copy)
+
+
+def reopen_streams() -> None:
+    """Makes the standard streams as Python does at its start. The fork server's remember that they can seek, as
+    /dev/null can, and that they are no terminal."""
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        old = getattr(sys, name)
+        raw = io.FileIO(number, old.mode, closefd=False)
+        raw.name = f"<{name}>"
+        buffer = io.BufferedReader(raw) if name == "stdin" else raw if old.write_through else io.BufferedWriter(raw)
+        by_line = not old.write_through and (name == "stderr" or raw.isatty())
+        new = io.TextIOWrapper(buffer, old.encoding, old.errors, "\n", by_line, old.write_through)
+        new.mode = old.mode  # type: ignore[misc]
+        setattr(sys, name, new)
+        setattr(sys, f"__{name}__", new)
 
 
 def _reseed() -> None:

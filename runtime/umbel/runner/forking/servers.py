@@ -114,4 +114,6 @@ def started(folder: str, scheme: str, *, trains: bool) -> Iterator[ForkServers]:
 def _above_streams(end: socket.socket) -> socket.socket:
     """If the shell has closed a standard stream, a new socket gets its number, which a child needs for the stream."""
     with end:
-        return socket.socket(fileno=fcntl.fcntl(end, fcntl.F_DUPFD_CLOEXEC, 3))
+        moved = socket.socket(fileno=fcntl.fcntl(end, fcntl.F_DUPFD_CLOEXEC, 3))
+    moved.setblocking(True)  # whatever default timeout the caller of `umbel.run` has set
+    return moved
