@@ -79,6 +79,8 @@ bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations
 	$(PY) benchmarks/analytics.py
 	$(PY) benchmarks/masks.py
 	$(PY) benchmarks/adapters.py
+	$(PY) benchmarks/segmentation.py
+	$(PY) benchmarks/dp_sgd.py
 
 bench-science: .venv/.frameworks  ## published results of federated learning, tried again in simulations
 	$(PY) benchmarks/science/run.py

@@ -44,7 +44,8 @@ def test_torch_is_not_imported() -> None:
 
 @pytest.mark.frameworks
 def test_if_torch_is_imported_it_decides() -> None:
-    torch = pytest.importorskip("torch")
+    import torch
+
     expected = "cuda:0" if torch.cuda.is_available() else "cpu"
     assert Context().device == expected
 

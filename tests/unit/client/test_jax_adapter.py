@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+import jax
 import numpy as np
 import pytest
 
+import umbel.jax
 from umbel import Buffer, Context, buffer
-
-jax = pytest.importorskip("jax")
-
-import umbel.jax  # noqa: E402
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

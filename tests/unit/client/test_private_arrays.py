@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-from tiers import linux_only
 
 from umbel.client.files import read_tensors, write_tensors
+from umbel.client.usercode import memory
 from umbel.client.usercode.private_parameters import put, take
 
 ARRAYS = {
@@ -25,9 +24,8 @@ def described(arrays: Mapping[str, Any]) -> dict[str, Any]:
     return {name: (array.dtype, array.shape, array.tolist()) for name, array in arrays.items()}
 
 
-@linux_only
 def test_they_reach_another_rank() -> None:
-    with open(os.memfd_create("private"), "rb") as shared:
+    with open(memory.create("private"), "rb") as shared:
         received = take(shared.fileno(), put(shared.fileno(), ARRAYS))
     assert described(received) == described(ARRAYS)
 

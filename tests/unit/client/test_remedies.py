@@ -53,7 +53,8 @@ def test_classes_are_the_labels_and_not_their_number():
 
 @pytest.mark.frameworks
 def test_a_module_that_the_factory_cannot_make():
-    torch = pytest.importorskip("torch")
+    import torch
+
     import umbel.torch
 
     def made(factory):

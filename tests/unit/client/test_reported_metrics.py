@@ -34,7 +34,8 @@ def test_a_number_counts_in_any_wrapping(value: Any) -> None:
 
 @pytest.mark.frameworks
 def test_a_tensor_counts_also_one_with_a_gradient() -> None:
-    torch = pytest.importorskip("torch")
+    import torch
+
     found, remarks = reported_metrics.valid_metrics({"loss": torch.tensor([0.5], requires_grad=True).mean()}, RANGES)
     assert (found, remarks) == ({"loss": 0.5}, [])
 

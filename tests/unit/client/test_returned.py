@@ -9,7 +9,9 @@ from collections import namedtuple
 from dataclasses import dataclass
 
 import numpy as np
+import pandas
 import pytest
+import torch
 from sklearn.cluster import MiniBatchKMeans
 from sklearn.linear_model import LinearRegression, PoissonRegressor, Ridge
 
@@ -24,9 +26,8 @@ from umbel.tensors.layout import Layout
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
-torch, pandas = pytest.importorskip("torch"), pytest.importorskip("pandas")
 
-import umbel.torch  # noqa: E402
+import umbel.torch
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

@@ -150,6 +150,7 @@ def test_examples_need_not_be_plain_arrays(model, inputs):
     app = federate(model, inputs=inputs)
     with warnings.catch_warnings():
         warnings.simplefilter("error")
+        warnings.filterwarnings("ignore", "'C' was deprecated")  # this test's own argument, from scikit-learn 1.10 on
         parameters = trained(app, 2)
         evaluation = app.evaluate(parameters, Context())
     assert (app.num_examples(Context()), evaluation.num_examples) == (90, 90)

@@ -8,18 +8,15 @@ from multiprocessing.reduction import ForkingPickler
 
 import numpy as np
 import pytest
+import torch
+from torch.nn.utils import prune
 
+import umbel.torch
 from umbel import Buffer, Context
 from umbel.client.initial import make
 from umbel.sdk.api import Frozen
 from umbel.sdk.seeding import seed_globals
 from umbel.sdk.steps import Progress
-
-torch = pytest.importorskip("torch")
-
-from torch.nn.utils import prune  # noqa: E402
-
-import umbel.torch  # noqa: E402
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 

@@ -5,14 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import torch
+from torch import nn
+from torch.func import functional_call, grad, vmap
+from torch.nn.functional import cross_entropy
 
-torch = pytest.importorskip("torch")
-
-from torch import nn  # noqa: E402
-from torch.func import functional_call, grad, vmap  # noqa: E402
-from torch.nn.functional import cross_entropy  # noqa: E402
-
-from umbel.sdk.adapters.torch_images import ForImages, neighbouring_channels  # noqa: E402
+from umbel.sdk.adapters.torch_images import ForImages, neighbouring_channels
 
 pytestmark = pytest.mark.frameworks
 

@@ -6,15 +6,14 @@ from typing import Any
 
 import numpy as np
 import pytest
+import torch
 
-torch = pytest.importorskip("torch")
-
-import umbel  # noqa: E402
-import umbel.torch  # noqa: E402
-from umbel.sdk.api import Unsupported  # noqa: E402
-from umbel.sdk.context import Context, Dataset  # noqa: E402
-from umbel.sdk.gradient_terms import GradientTerms  # noqa: E402
-from umbel.sdk.many import Cohort, ManyClients  # noqa: E402
+import umbel
+import umbel.torch
+from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context, Dataset
+from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.many import Cohort, ManyClients
 
 pytestmark = pytest.mark.frameworks
 SIZES = {"a": 30, "b": 7, "c": 64}

@@ -38,7 +38,6 @@ app = umbel.torch.federate(source, train, lambda module, batches: {}, examples)
 
 
 def test_each_client_trains_on_its_own_data(tmp_path: Path) -> None:
-    pytest.importorskip("torch")
     job = Job("client:app", rounds={"total": 1, "overSelection": 1}, evaluation={"everyRounds": 0}).manifest
     plan = prepare(job, {}, {"population": 6, "cohort": 6, "dataset": "part-{client}"})
     made, ended = run(tmp_path, plan, CLIENT)
