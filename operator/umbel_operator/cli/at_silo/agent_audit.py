@@ -93,7 +93,7 @@ def _list(found: Chain, job: str, site: SiteFile) -> None:
         if "job" in entry:
             jobs[entry["name"]] = f"{entry['namespace']}/{entry['job']}"
         name = entry.get("name", "-")
-        about = entry["debit"]["job"] if "debit" in entry else jobs.get(name, name)
+        about = str(entry["debit"]["job"] if "debit" in entry else jobs.get(name, name))
         if not job or job in (about, about.rpartition("/")[2]):
             rows.append([entry["number"], entry["time"], entry["audit"], about, _words(entry, spent)])
     if rows:
