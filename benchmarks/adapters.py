@@ -85,7 +85,7 @@ def hugging_face() -> Case:
 def with_lightning() -> Case:
     import lightning
 
-    class Lit(Network, lightning.LightningModule):
+    class Lit(Network, lightning.LightningModule):  # type: ignore[misc]
         def training_step(self, batch: Any) -> Any:
             return self(**batch)["loss"]
 
