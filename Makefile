@@ -95,7 +95,7 @@ charts: .venv/.test  ## write what of the charts follows from their schemas, crd
 	$(PY) hack/chartdoc.py
 
 docs: .venv/.test  ## build the manual into build/site; UMBEL_SOURCE_URL says where a forge shows the sources
-	$(PY) -m mkdocs build
+	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
 
 release: .venv/.run  ## wheels into dist/, images and charts into REGISTRY=registry.example.org/fl
 	$(PY) hack/release.py "$(REGISTRY)" $(OPTIONS)
