@@ -21,6 +21,7 @@ NOT_ENSURED = (
     f"{NOISE}.unit: Example or Person needs a client from `umbel.torch.federate` or `federate_loss`, which "
     "Umbel can train by DP-SGD; write the client with one, or use unit: Member"
 )
+OWN_ACCURACY = "The epsilon holds only if this client's accuracy is the share of its examples that are right"
 
 
 def unnoised(model: Layout) -> str:
@@ -47,11 +48,14 @@ def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
 
 def check(app: Client, noise: Noise, context: Context) -> str:
     """Returns a line for people about this silo's noise. Raises Unsupported if DP-SGD cannot be ensured."""
-    if not noise.terms.rounds:
-        return "nothing is trained"
     method = getattr(app, "check_dp_sgd", None)
     if method is None:
-        raise Unsupported(NOT_ENSURED)
+        # Any client may take part in an evaluation for examples. Only an adapter knows the persons, or runs the loop.
+        if noise.terms.rounds or noise.terms.unit == "Person" or noise.declared_loss:
+            raise Unsupported(NOT_ENSURED)
+        return f"nothing is trained. {OWN_ACCURACY}"
+    if not noise.terms.rounds:
+        return "nothing is trained"
     return str(method(changed(context, {"_dp_sgd": dp_sgd(noise, {})})))
 
 

@@ -46,21 +46,25 @@ def tight_multiplier(terms: NoiseTerms, state: str, rate: float, steps: int) -> 
     """Returns the noise multiplier of an attempt. ``state``: the silo's state folder; "" in a simulation or a dry run,
     where each schedule counts as the first. Raises DamagedSchedule or OSError."""
     path = Path(state, FILE)
-    if state and (first := _stored(path)) is not None:
+    stored = _stored(path) if state else {}
+    if (first := stored.get(terms.text)) is not None:
         return _as_private_as(terms, first, rate, steps)
-    first = _calibrated(terms, rate, steps)
+    first = stored[terms.text] = _calibrated(terms, rate, steps)
     if state:
-        files.replace(path, json.dumps(asdict(first)).encode(), durable=True)
+        files.replace(path, json.dumps({text: asdict(it) for text, it in stored.items()}).encode(), durable=True)
     return first.multiplier
 
 
-def _stored(path: Path) -> Schedule | None:
+def _stored(path: Path) -> dict[str, Schedule]:
+    """Returns the first schedule by the terms that it was made for. It says nothing of the noise for other terms."""
     try:
-        fields = json.loads(path.read_bytes())
-        return Schedule(float(fields["rate"]), int(fields["steps"]), float(fields["multiplier"]))
+        return {
+            text: Schedule(float(fields["rate"]), int(fields["steps"]), float(fields["multiplier"]))
+            for text, fields in json.loads(path.read_bytes()).items()
+        }
     except FileNotFoundError:
-        return None
-    except (ValueError, TypeError, KeyError):
+        return {}
+    except (ValueError, TypeError, KeyError, AttributeError):
         raise DamagedSchedule(f"{path} is damaged; restore it, or start a new job") from None
 
 

@@ -20,7 +20,7 @@ from umbel.client.usercode import shared_imports
 from umbel.wire import forks
 
 forks.inherit()
-with shared_imports.watched():
+with shared_imports.watched([]):
     {script}
 import torch
 """
@@ -39,6 +39,8 @@ import torch
         (f"import torch; {SET}; import torch._dynamo", ["torch"]),
         ("import safetensors, torch", []),
         ("sys.path.insert(0, 'another'); import torch", []),
+        ("sys.path.insert(0, 'lib'); import torch", []),
+        ("import torch; sys.path.insert(0, 'lib')", ["torch"]),
     ],
 )
 def test_torch_is_shared_only_if_an_earlier_import_changes_nothing(

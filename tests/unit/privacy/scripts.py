@@ -57,6 +57,7 @@ class Silo:
         self.model, self.settings = make(self.app, 0, {}, local).arrays, settings
 
     def context(self, limits=(NO_NOISE,), clip=1.0, secret=False, round_=1, cut_at=None, **demands):
+        demands.setdefault("persons", self.app._persons is not None)
         self.terms = DpSgd(clip, limits, secret, **demands)
         self.progress = progress = Progress(ask=lambda: cut_at is not None and progress.done >= cut_at)
         seed_globals(0, round_, "a")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -97,13 +97,18 @@ def test_the_first_schedule_binds_even_where_another_would_need_less_noise_by_it
         tight.tight_multiplier(TERMS, str(tmp_path), 1.0, 1)
 
 
+def test_a_schedule_for_a_larger_epsilon_does_not_lower_the_noise(tmp_path: Path) -> None:
+    loose = tight.tight_multiplier(replace(TERMS, epsilon=8 * TERMS.epsilon), str(tmp_path), 1.0, 4)
+    assert tight.tight_multiplier(TERMS, str(tmp_path), 1.0, 4) == tight.tight_multiplier(TERMS, "", 1.0, 4) > loose
+
+
 def test_a_silo_takes_the_accounting_from_its_terms_and_keeps_the_schedule_in_its_state(tmp_path: Path) -> None:
     (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job(accounting="PLD"))).text)
     noise = Protection(tmp_path / "privacy.json", "s0", tmp_path).noise
     assert noise is not None
     multiplier_of = dp_sgd(Noise.from_message(json.loads(json.dumps(asdict(noise)))), {}).tight
     assert multiplier_of is not None
-    assert multiplier_of(0.5, 2) == json.loads((tmp_path / tight.FILE).read_text())["multiplier"]
+    assert multiplier_of(0.5, 2) == json.loads((tmp_path / tight.FILE).read_text())[noise.terms.text]["multiplier"]
 
 
 @pytest.mark.parametrize("noise", [{}, {"accounting": "Renyi"}])

@@ -79,7 +79,9 @@ class Claim:
 
     def _cost(self, ledger: Ledger) -> float:
         assert self.terms.noise is not None, "the policy refuses such a job on a data set with a budget"
-        return ledger.cost_of(self.terms.noise)
+        budget = self.site.datasets[self.client.dataset].budget
+        assert budget is not None, "only a dataset with a budget has a ledger"
+        return ledger.cost_of(self.terms.noise, budget)
 
 
 def job_key(client: str, uid: str) -> str:
@@ -100,7 +102,7 @@ async def grant(
     if decision.reason not in TO_BE_ASKED:
         return decision, ""
     try:
-        if client.continues is not None and await _was_debited(store, client.continues):
+        if client.continues is not None and await _was_debited(store, record, client.continues):
             return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a data set with a budget"), ""
         if not client.terms:
             return decision, ""
@@ -123,9 +125,10 @@ async def grant(
         raise BackendError(UNREADABLE, words, temporary=True) from None
 
 
-async def _was_debited(store: PrivacyStore, job: JobReference) -> bool:
+async def _was_debited(store: PrivacyStore, record: AuditRecord | None, job: JobReference) -> bool:
     """A job that continues such a one could release its state, and no ledger would be debited for that."""
-    ledgers = (await update_grants(store, lambda unchanged: unchanged)).ledgers.values()
+    stored = await update_grants(store, lambda unchanged: unchanged)
+    ledgers = (stored if record is None else record.completed(stored)).ledgers.values()
     return any(debit.job == _title(job) for ledger in ledgers for debit in ledger.debits.values())
 
 

@@ -18,6 +18,8 @@ from umbel_operator.agent.privacy.settings import Budget
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget
 LEAST_EPSILON = 0.01  # the least that a job can have
+# One row can reverse its person's clipped gradient, and so move a sum by two clips. That costs up to 4 times as much.
+ROW_OF_A_PERSON = 4
 # The keys of the debit with which a ledger was opened. Umbel 0.2 stored too small a cost under the second.
 OPENING, OPENING_OF_0_2 = "opening", ""
 
@@ -48,9 +50,10 @@ class Ledger(Record):
             return empty
         return empty.debited(OPENING, Debit(job="(before)", cost=empty._gaussian_cost(spent, budget.delta), time=now))
 
-    def cost_of(self, noise: NoiseTerms) -> float:
+    def cost_of(self, noise: NoiseTerms, budget: Budget) -> float:
         """Returns what a job is debited. Its client adds enough noise to stay within that cost at this order."""
-        return noise.allowance.at(self.order).cost
+        cost = noise.allowance.at(self.order).cost
+        return cost if noise.unit == budget.unit else ROW_OF_A_PERSON * cost
 
     def epsilon(self, delta: float, more: float = 0.0) -> float:
         """Returns the ε that is spent, with a cost of ``more`` added."""

@@ -67,5 +67,5 @@ class Budget(Part):
     delta: Real = Field(ge=1e-15, le=0.1, description="The δ at which that ε holds.")
 
     def accepts(self, unit: str) -> bool:
-        """Whether a job for this unit can be debited here. What hides a person hides each of their rows."""
+        """Whether a job for this unit can be debited. What hides a person hides their rows, at a higher cost."""
         return unit == self.unit or (unit, self.unit) == ("Person", "Example")

@@ -112,6 +112,12 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
     else:
         words = "Statistics that the code takes from the data itself, such as a mean or a vocabulary, get no noise."
         yield Statement("Outside training", words)
+        if noise.unit == "Example" and not site.policy.privacy.declared_loss:
+            words = (
+                "If the code has a training loop of its own, ε holds only if its loss treats each row by itself. Umbel "
+                "tests that, but cannot prove it. With policy.privacy.declaredLoss, this silo would refuse such code."
+            )
+            yield Statement("The training loop", words)
     if noise is not None:
         words = "Each further job, and each other silo that has data of the same person, adds to ε."
         yield Statement("Other jobs", f"{words} What is true of a whole group of people can be learned all the same.")

@@ -215,11 +215,15 @@ def test_a_budget_for_persons_refuses_a_job_that_protects_only_rows(unit: str, r
 
 
 def test_a_job_for_persons_is_debited_from_the_existing_budget_for_examples(tmp_path: Path) -> None:
-    silo = Silo(tmp_path)
-    silo.open()
-    for name in ("first", "second", "third"):
-        assert silo.run(name, noisy(4, "Example" if name == "first" else "Person")) == "PolicyAllows"
-    assert silo.run("fourth", noisy(4, "Person")) == "BudgetSpent"
+    """Gaussian noise against twice the sensitivity costs as much as four jobs do."""
+    (tmp_path / "other").mkdir()
+    for_persons, for_examples = Silo(tmp_path), Silo(tmp_path / "other")
+    for silo, unit, jobs in ((for_persons, "Person", 1), (for_examples, "Example", 4)):
+        silo.open()
+        for number in range(jobs):
+            assert silo.run(f"job-{number}", noisy(2, unit)) == "PolicyAllows"
+    assert for_persons.spent() == for_examples.spent()
+    assert for_persons.run("another", noisy(4, "Person")) == "BudgetSpent"
 
 
 @pytest.mark.parametrize("demanded", [False, True])

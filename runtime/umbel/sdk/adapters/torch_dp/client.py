@@ -40,7 +40,7 @@ def federate_loss(
     and ``steps`` are those of `federate`; the training data must be a DataLoader with a ``batch_size``.
 
     ``persons(dataset)`` returns an integer or a text for each row of a loader's dataset, which is the same for all rows
-    of one person. With it, a person is sampled, clipped and counted as one example. ``unit: Person`` needs it.
+    of one person. With it, a person is sampled, clipped and counted as one example. It goes with ``unit: Person``.
 
     In a job without DP-SGD the same loop runs without clipping and noise. The client needs Opacus.
     """
@@ -83,8 +83,8 @@ class LossClient(TorchClient):
         return str(training.noise)
 
     def _check_terms(self, ctx: Context) -> None:
-        if ctx._dp_sgd is not None and ctx._dp_sgd.persons and self._persons is None:
-            raise refusals.refusal(refusals.NO_PERSONS)
+        if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):
+            raise refusals.refusal(refusals.NO_PERSONS if ctx._dp_sgd.persons else refusals.ONLY_EXAMPLES)
 
     def _new_training(self, ctx: Context) -> DeclaredTraining:
         self._check_terms(ctx)

@@ -118,7 +118,7 @@ def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:
         without = _accuracy(_metrics(evaluate, []))
     except Exception:  # a script that reads its batches may fail in any way without one
         return
-    if without == share:
+    if without in (share, more):  # the second, if it keeps counting from call to call
         raise refusal(refusals.NO_SHARE, "does not come from these examples")
 
 

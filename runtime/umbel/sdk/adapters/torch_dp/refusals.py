@@ -61,6 +61,10 @@ NO_PROBABILITY = (
 )
 OWN_LOOP = f"this site's policy.privacy.declaredLoss does not allow a training loop of the script's own; {DECLARE}"
 NO_PERSONS = "unit: Person needs each row's person; write the client with `umbel.torch.federate_loss(…, persons=…)`"
+ONLY_EXAMPLES = (
+    "the client groups rows by `persons`, so one row could move a step twice as far as unit: Example allows; set "
+    "spec.privacy.differentialPrivacy.unit: Person, or leave `persons` out"
+)
 HELD_OUT = (
     "it calls `evaluate` on one example at a time, and cannot take {found} apart; let `examples` return the held-out "
     "data as `DataLoader(dataset, batch_size=…)`"
