@@ -39,7 +39,7 @@ uninstall:
   # How long it waits for jobs, servers and silos to be gone before it goes on without.
   timeoutSeconds: 240
   # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
-  # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
+  # with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never with kustomize.
   checkRelease: true
 
 # The resources of the operator's container. A CPU limit below the request is raised to it.

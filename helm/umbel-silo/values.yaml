@@ -118,7 +118,7 @@ uninstall:
   # How long it waits for the clients' pods to be gone.
   timeoutSeconds: 240
   # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
-  # with Argo CD's PreDelete hooks or another HELM_DRIVER, and never with kustomize.
+  # with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never with kustomize.
   checkRelease: true
 
 # The resources of the agent's container. A CPU limit below the request is raised to it.

@@ -30,7 +30,9 @@ OBJECTS = {
     "a kubeconfig": (b"Config", b"client-key-data|token|password"),
 }
 MANIFESTS = (".yaml", ".yml", ".json")  # only there is a Secret more than an example, and only outside templates
-TABLES = (".csv", ".tsv", ".csv.gz", ".tsv.gz", ".parquet", ".xlsx", ".xls", ".feather", ".sas7bdat", ".sav", ".dta")
+TEXT_TABLES = (".csv", ".tsv", ".csv.gz", ".tsv.gz", ".csv.zip", ".tsv.zip", ".data")
+TABLES = (*TEXT_TABLES, ".parquet", ".xlsx", ".xls", ".ods", ".feather", ".sas7bdat", ".sav", ".dta")
+WEIGHTS = ".onnx.data"  # no table, although it ends like one
 DATA_FOLDER = "data"
 TABLE, DATA = "a table", "data"
 INSTALLED = ("site-packages", "dist-packages")  # of a virtual environment in the folder; the image may have them too
@@ -107,7 +109,7 @@ def _kind_by_name(path: Path) -> str:
     name = path.name.lower()
     if name == ".env" or (name.startswith(".env.") and path.suffix not in (".example", ".sample", ".template")):
         return "a file for passwords"
-    if name.endswith(TABLES):
+    if name.endswith(TABLES) and not name.endswith(WEIGHTS):
         return TABLE
     is_code = path.suffix in (".py", ".pyc")
     return DATA if path.parts[:-1][:1] == (DATA_FOLDER,) and not is_code else ""

@@ -35,7 +35,7 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
             named = " and ".join(f"steps[{index}]" for index in list(sets)[:-1])
             fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
             remedy = "give these steps the same rows by `where`, which also drops missing values, or leave one out"
-            raise ProgramError(f"{fault}; {remedy}")
+            raise ProgramError(f"{fault}; {remedy}. If a silo has very few values of {subject[0]}, leave that out")
 
 
 def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least: int) -> bool:

@@ -106,7 +106,7 @@ class Body:
 
 def _totals(number: int, row: Sequence[Any]) -> TableError:
     text = f"row {number} starts with {quoted(row[_start_of(row)])}, and seems to sum up others; remove all such rows"
-    return TableError("TableAmbiguous", text)
+    return TableError("TableAmbiguous", f"{text}, or move another column to the front if this is a record")
 
 
 def _start_of(row: Sequence[Any]) -> int:

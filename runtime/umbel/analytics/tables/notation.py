@@ -72,6 +72,12 @@ class Notation:
         return found["."] if len(found) == 2 and found["."] == found[","] else TRUTH.get(text.casefold())
 
 
+def has_decimal_comma(blocks: Iterable[Block]) -> bool:
+    """Whether any cell is a number that only a decimal comma explains."""
+    texts = (text for block in blocks for cells in block.cells.values() for text in _with_marks(cells))
+    return any(readings(tidy(text)).keys() == {","} for text in texts)
+
+
 def is_text(cells: pa.Array) -> bool:
     return bool(pa.types.is_string(cells.type) or pa.types.is_large_string(cells.type))
 

@@ -20,7 +20,7 @@ from python_calamine import CalamineError
 from umbel.analytics.tables.archives import is_archive
 from umbel.analytics.tables.columns import Column, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
-from umbel.analytics.tables.notation import Notation
+from umbel.analytics.tables.notation import Notation, has_decimal_comma
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import Source
 from umbel.analytics.tables.store import Batch, Store
@@ -161,11 +161,10 @@ def notation_of(source: Source, numeric: Sequence[str], settings: TableSettings)
     if settings.decimal:
         return Notation(settings.decimal, "as `decimal` says")
     found = Notation.found_in(source.blocks() if numeric else (), numeric, points=source.delimiter == ",")
-    if found.points and found.doubtful and isinstance(source, TextFile):
-        # A decimal comma in a column that the job does not use is no proof, but it forbids to assume a point.
-        others = [name for name in dict.fromkeys(source.header) if name]
-        if Notation.found_in(source.with_all_columns().blocks(), others, points=True).mark == ",":
-            return Notation(None)
+    # A decimal comma in a column that the job does not use is no proof, but it forbids to assume a point.
+    assumes_points = found.points and found.doubtful
+    if assumes_points and isinstance(source, TextFile) and has_decimal_comma(source.with_all_columns().blocks()):
+        return Notation(None)
     return found
 
 

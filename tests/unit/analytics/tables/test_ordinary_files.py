@@ -43,6 +43,11 @@ def test_a_decimal_comma_in_an_unused_column_forbids_to_assume_a_point(tmp_path)
     assert costs(path, decimal=",") == [900, 2150, 3200]
 
 
+def test_a_code_with_a_point_does_not_hide_a_decimal_comma_in_a_later_column(tmp_path):
+    path = written(tmp_path, 'diagnosis,temperature,cost\n250.01,"37,1",2.150\n')
+    assert "'2.150' is 2.15 or 2150; set `decimal`" in refusal(path)
+
+
 @pytest.mark.parametrize(
     ("text", "wanted"),
     [

@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from unit.operator.agent.silo import NOW, client, pod, site_file
+from unit.operator.agent.silo import NAMESPACE, NOW, World, client, pod, site_file
 
 from umbel_operator.agent.backends.kubernetes import manifests, path_check
 from umbel_operator.agent.backends.kubernetes.diagnosis import diagnose
-from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.backends.kubernetes.pod_client import PodClient
+from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.settings.site import SiteError
 
 SERVER = ServerAddress("grpcs://127.0.0.1:8443", "server")
@@ -78,3 +79,22 @@ def test_the_hub_learns_why_the_client_waits(state: dict[str, Any], reason: str)
     ready = diagnose([waiting], now=NOW).ready
     assert ready.reason == reason
     assert "scans" not in ready.message
+
+
+@pytest.mark.parametrize(("reason", "image"), [("ImagePullBackOff", "mirror/agent"), ("PodInitializing", "far/agent")])
+def test_only_a_check_that_cannot_be_pulled_gets_the_agents_new_image(reason: str, image: str, tmp_path: Path) -> None:
+    class WithImage(World):
+        image = path_check.AgentImage("far/agent")
+
+        def managed(self, asked: FederatedClient) -> PodClient:
+            return PodClient(asked, self.site, self.seen(), NAMESPACE, self.image)
+
+    world = WithImage(tmp_path, dataset="chest-ct")
+    world.settle()
+    world.sign()
+    world.settle()
+    waiting = {"name": path_check.CONTAINER, "state": {"waiting": {"reason": reason}}}
+    world.pods = [{**pod(), "status": {"phase": "Pending", "initContainerStatuses": [waiting]}}]
+    world.image = path_check.AgentImage("mirror/agent")
+    world.settle()
+    assert world.one("Deployment")["spec"]["template"]["spec"]["initContainers"][0]["image"] == image

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import copy
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,6 +20,7 @@ VARIABLE = "UMBEL_AGENT_IMAGE"  # set by the chart, as JSON
 CONTAINER = "check-paths"
 MISSING = 3  # its exit code
 VOLUMES = "/volumes"
+PULL_ERRORS = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 # Other errors pass: the pod's user may be allowed to read a folder, but not the folders above it.
 PROGRAM = f"""
 import os, sys
@@ -87,3 +88,16 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
     if secrets:
         pod["imagePullSecrets"] = [{"name": name} for name in dict.fromkeys(secrets)]
     return deployment
+
+
+def needs_other_image(wanted: Object, found: Object, pods: Iterable[Object]) -> bool:
+    """Whether a pod of the Deployment ``found`` cannot pull the check's image, and ``wanted`` pulls it another way."""
+    checks = (it for pod in pods for it in pod.get("status", {}).get("initContainerStatuses", ()))
+    reasons = (it.get("state", {}).get("waiting", {}).get("reason") for it in checks if it["name"] == CONTAINER)
+    return any(reason in PULL_ERRORS for reason in reasons) and _how_pulled(wanted) != _how_pulled(found)
+
+
+def _how_pulled(deployment: Object) -> tuple[object, ...]:
+    pod = deployment["spec"]["template"]["spec"]
+    images = [(it["image"], it["imagePullPolicy"]) for it in pod.get("initContainers", ()) if it["name"] == CONTAINER]
+    return images, pod.get("imagePullSecrets") or []

@@ -17,7 +17,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
     queued,
     running,
 )
-from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, with_path_check
+from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, needs_other_image, with_path_check
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
@@ -174,8 +174,13 @@ class PodClient:
             deployment = manifests.deployment(client, site, self._namespace, server, replicas)
             if seen.earlier_volume:
                 deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
-            if found is None or _needs_restart(deployment, found) or found["spec"].get("replicas") != replicas:
-                checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
+            checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
+            if (
+                found is None
+                or _needs_restart(deployment, found)
+                or found["spec"].get("replicas") != replicas
+                or needs_other_image(checked, found, seen.pods)
+            ):
                 draft.actions.append(ApplyObject(checked))
 
     def stop(self, draft: Draft) -> None:
