@@ -203,3 +203,50 @@ def test_scaffold_trains_a_head_that_one_silo_does_not_use(tmp_path: Path, unuse
     silos = [{"unused": unused}] * 3
     model = simulate(tmp_path, silos, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=40).model
     assert (model["shared.weight"][0, 0], model["head.weight"][0, 0]) == pytest.approx((2, 5), abs=0.01)
+
+
+KEPT_MOMENTUM = """
+import torch, umbel
+
+model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+optimizer = torch.optim.SGD(model.parameters(), lr=0.1, momentum=0.5)
+
+def train(model, batches, ctx):
+    model["w"].requires_grad_(ctx.round <= ctx.config["frozenAfter"])
+    optimizer.param_groups[0]["momentum"] = ctx.config["momentum"]
+    for _ in batches:
+        optimizer.zero_grad()
+        if model["w"].requires_grad:
+            ((model["w"] - ctx.config["target"]).square().sum() / 2).backward()
+        optimizer.step()
+
+def examples(ctx):
+    return [torch.zeros(16, 1)] * ctx.config["batches"], [torch.zeros(16, 1)]
+
+app = umbel.torch.federate(model, train, lambda model, batches: {"loss": 0.0}, examples)
+"""
+
+
+@pytest.mark.frameworks
+def test_scaffold_moves_no_parameter_that_all_silos_have_frozen(tmp_path: Path) -> None:
+    silos = [{"target": 3 * n, "batches": 1 + 2 * n, "momentum": 0, "frozenAfter": 2} for n in range(3)]
+    found = []
+    for rounds in (2, 5):
+        (folder := tmp_path / str(rounds)).mkdir()
+        (folder / "client.py").write_text(KEPT_MOMENTUM)
+        found.append(simulate(folder, silos, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=rounds).model["w"][0])
+    assert found[0] == found[1] > 0
+
+
+@pytest.mark.frameworks
+def test_a_personal_model_has_a_momentum_of_its_own(tmp_path: Path) -> None:
+    """With lambda 0, Ditto's personal model is what the silo would get by training alone."""
+    (tmp_path / "client.py").write_text(KEPT_MOMENTUM)
+    (tmp_path / "simulation.yaml").write_text("clientState: {write: [s0]}")
+    silos = [{"target": target, "batches": 1, "momentum": 0.5, "frozenAfter": 9} for target in (1, 5, -20)]
+    run = simulate(tmp_path, silos, "Ditto", {"lambda": 0}, rounds=4)
+    weight = velocity = 0.0
+    for _ in range(4):
+        velocity = 0.5 * velocity + weight - 1
+        weight -= 0.1 * velocity
+    assert load_file(run.path / "silos/s0/state/model.safetensors")["w"][0] == pytest.approx(weight, rel=1e-5)

@@ -14,7 +14,7 @@ from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
 from umbel.core import residual
 from umbel.core.between_steps import Recorder, Steering
 from umbel.core.caller import MODEL, Caller, Unsuitable
-from umbel.core.silo_state import ALGORITHM, PERSONAL
+from umbel.core.silo_state import ADAPTER, ALGORITHM, PERSONAL, PERSONAL_ADAPTER, State, part, with_part
 from umbel.core.work import Bytes, Trained, Work, copies
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
@@ -33,6 +33,7 @@ class SiloHalf:
         self._untrained = [t.name for t in self._down.tensors if t.buffer or t.dtype not in FLOATS]
         self._errors = np.geterr()  # the user's code may have set that NumPy raises, but only for itself
         self._kept: dict[str, Any] = {}  # new parts of the state, each with one row for each client
+        self._personal_adapters: dict[int, State] = {}  # by the client's place
         self._fits = 0
         self._failed: dict[int, str] = {}
         self._replies: Bytes | None = None
@@ -53,6 +54,8 @@ class SiloHalf:
             self._add_scalar(self._trained, key, returned[key])
         kept = self._kept.items()
         states = [{**it, **{key: rows[n, ...] for key, rows in kept}} for n, it in enumerate(self._trained.states)]
+        for place, arrays in self._personal_adapters.items():
+            states[place] = dict(with_part(states[place], PERSONAL_ADAPTER, arrays))
         return replace(self._trained, models=replies[:0], replies=replies, states=[*states], failed=self._failed)
 
     def _add_scalar(self, trained: Trained, name: str, value: Floats) -> None:
@@ -141,7 +144,10 @@ class SiloHalf:
         parameters, anchor = {**work.parameters, "mu": mu}, work.model if mu else None
         steering = Steering(self._query, starts, self._count, after_step) if after_step else None
         work = replace(work, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
-        trained = self._call(work)
+        # The personal model has an optimizer and a schedule of its own, although the script has one object for both.
+        states = [with_part(it, ADAPTER, part(it, PERSONAL_ADAPTER)) for it in work.states]
+        trained = self._call(replace(work, states=states))
+        self._personal_adapters = {place: part(it, ADAPTER) for place, it in enumerate(trained.states)}
         tensors = tensors_of(self._down, trained.models)
         self._kept |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
         ends, gradients = vector_of(self._down, trained.models), np.array(trained.gradients)[:, np.newaxis]

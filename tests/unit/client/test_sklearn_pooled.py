@@ -124,6 +124,15 @@ def test_a_private_scale_sends_no_statistics():
     assert not notices
 
 
+def test_a_job_keeps_the_scale_of_the_model_that_it_starts_from():
+    model = make_pipeline(StandardScaler(), SGDClassifier())
+    given = arrays = fedavg(model, WARDS, 3)[0]
+    app = federate(model, WARDS[0])
+    for number in range(1, 6):
+        arrays = app.fit(dict(arrays), Context(round=number)).parameters
+    np.testing.assert_allclose(arrays["standardscaler.mean_"], given["standardscaler.mean_"])
+
+
 def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
     model = make_pipeline(StandardScaler(), SGDClassifier())
     earlier = {name: it for name, it in fedavg(model, WARDS, 1)[0].items() if "pooled" not in name}

@@ -57,3 +57,34 @@ def test_plain_sgd_stores_nothing():
 def test_an_optimizer_that_train_makes_and_keeps_goes_on_with_a_notice():
     silo = Silo(script(lazy=True), state={})
     assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (2.5, ["optimizer in process"])]
+
+
+def test_a_scheduler_that_train_makes_for_a_kept_optimizer_gets_a_notice():
+    model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+    optimizer, made = torch.optim.SGD(model.parameters(), lr=1), []
+
+    def train(model, batches):
+        made[:] = made or [torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)]
+        for _ in batches:
+            (-model["w"].sum()).backward()
+            optimizer.step()
+        made[0].step()
+
+    silo = Silo(umbel.torch.federate(model, train, lambda *_: {}, lambda: ([torch.zeros(2)], None)), state={})
+    assert (trained(silo), silo.notices) == (1, ["optimizer in process"])
+
+
+def test_a_scheduler_that_is_stepped_between_trainings_gets_a_notice():
+    model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+    optimizer = torch.optim.SGD(model.parameters(), lr=1)
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+
+    def train(model, batches):
+        for _ in batches:
+            (-model["w"].sum()).backward()
+            optimizer.step()
+
+    silo = Silo(umbel.torch.federate(model, train, lambda *_: {}, lambda: ([torch.zeros(2)], None)), state={})
+    assert (trained(silo), silo.notices) == (1, [])
+    scheduler.step()
+    assert (trained(silo), silo.notices) == (1.5, ["scheduler outside train"])

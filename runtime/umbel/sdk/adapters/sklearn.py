@@ -123,7 +123,7 @@ class SklearnClient(Adapter):
         refuse_proximal(ctx)
         model = self._loaded(parameters, ctx)
         last = state.parts(model)[-1][1]
-        scalers.prepare(model, parameters, ctx._local_parameters)
+        scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
         missing_classes.tolerate(last)
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
@@ -141,7 +141,7 @@ class SklearnClient(Adapter):
         if missing_classes.had_one_class(last):
             ctx._progress.remarks += (ONE_CLASS,)
         arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
-        arrays |= scalers.contributions(model, parameters)
+        arrays |= scalers.contributions(model, parameters, ctx.round)
         return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:

@@ -85,6 +85,7 @@ class OptimizerSteps:
         self.done = 0
         self._by_first: Counter[int] = Counter()
         self.foreign: set[torch.Tensor] = set()
+        self.skipped_frozen = False  # whether a frozen parameter had a correction
         self._mu = mu
         self._parameters = set(module.parameters())
         trained = [p for p in self._parameters if p.requires_grad]
@@ -116,14 +117,20 @@ class OptimizerSteps:
             self._after_step(False)
 
     def _correct_unused(self) -> None:
-        """Applies the correction to parameters that this silo has frozen or left out of its optimizer. Their gradient
-        counts as zero, so each step of plain SGD moves them by the correction alone."""
+        """Applies the correction to parameters that this silo has left out of its optimizer. Their gradient counts
+        as zero, so each step of plain SGD moves them by the correction alone.
+
+        Frozen parameters stay as they are: if all silos have frozen one, it must not move.
+        """
         if self._plain_rate is None or not self.deepest:
             return
         for parameter in self._parameters - self._stepped_parameters:
             if parameter in self._correction and parameter.is_floating_point():
                 correction = _on_device(self._correction, parameter)
-                parameter.detach().sub_(correction, alpha=self._plain_rate * self.deepest)
+                if parameter.requires_grad:
+                    parameter.detach().sub_(correction, alpha=self._plain_rate * self.deepest)
+                else:
+                    self.skipped_frozen |= bool(correction.any())
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""

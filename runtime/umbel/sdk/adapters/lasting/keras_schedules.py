@@ -16,6 +16,7 @@ import keras
 import numpy as np
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
@@ -24,6 +25,11 @@ OWN_EPOCHS = Remark(
     "own epochs",
     "`train` takes ctx, so the epochs that a LearningRateScheduler sees are left to it, and they begin at 0 in each "
     "`fit`; for one epoch a round, write fit(…, initial_epoch=ctx.round - 1, epochs=ctx.round)",
+)
+CONTINUED = Remark(
+    "continued epochs",
+    "the epochs that a LearningRateScheduler sees go on from round to round, as in one long `fit`; if its schedule is "
+    "meant to begin again in each round, write fit(…, initial_epoch=0)",
 )
 WITHIN_A_ROUND = (keras.callbacks.ReduceLROnPlateau, keras.callbacks.EarlyStopping, keras.callbacks.SwapEMAWeights)
 
@@ -72,14 +78,19 @@ def _continued_fit(model: Any, state: dict[str, Any], ctx: Context, knows_round:
                 ctx._progress.remarks += (OWN_EPOCHS,)
                 return original(*arguments, **named)
             first = int(state.get(EPOCHS, 0))
+            if first and call.arguments.get("epochs", 1) > 1:
+                ctx._progress.remarks += (CONTINUED,)
             state[EPOCHS] = first + call.arguments.get("epochs", 1)
             call.arguments.update(initial_epoch=first, epochs=state[EPOCHS])
-        if RATE in state:
+        if RATE in state and call.arguments["initial_epoch"]:
             model.optimizer.learning_rate = float(state[RATE])
         try:
-            return original(*call.args, **call.kwargs)
+            history = original(*call.args, **call.kwargs)
         finally:
             state[RATE] = float(keras.ops.convert_to_numpy(model.optimizer.learning_rate))
+        if state[RATE] < 0:
+            raise Unsupported(f"the learning rate has become {state[RATE]:g}, because {CONTINUED.text}")
+        return history
 
     vars(model)["fit"] = fit
     try:

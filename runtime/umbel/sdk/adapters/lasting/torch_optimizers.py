@@ -33,6 +33,11 @@ IN_PROCESS = Remark(
     "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; make it and its "
     "scheduler at the top of the file or in the module's __init__, or make new ones in each call",
 )
+STEPPED_OUTSIDE = Remark(
+    "scheduler outside train",
+    "a scheduler is stepped outside `train`, as in `evaluate`. Such steps are lost in a simulation and at a restart; "
+    "step it in `train`",
+)
 UNSTORABLE = (pickle.PicklingError, AttributeError, TypeError, KeyError)  # KeyError: an unknown parameter was added
 
 # Several silos of a simulation may use one optimizer. The first one to find it sees its initial state.
@@ -46,6 +51,7 @@ class Record:
     def __init__(self, initial: bytes) -> None:
         self.initial = initial
         self.holds: bytes | None = None
+        self.positions: list[int] = []  # of its schedulers, when it was last saved
 
 
 class KeptOptimizer:
@@ -76,8 +82,19 @@ class KeptOptimizer:
     def save(self) -> Any | None:
         """Returns the state as an array of bytes, or None if it is still the initial one, as with plain SGD."""
         data = self._serialized()
-        self._record.holds = hashlib.sha256(data).digest()
+        self._record.holds, self._record.positions = hashlib.sha256(data).digest(), self._positions()
         return None if data == self._record.initial else np.frombuffer(data, np.uint8)
+
+    def was_scheduled_outside(self) -> bool:
+        """Whether a scheduler has been stepped since the last training ended."""
+        return self._record.holds is not None and self._record.positions != self._positions()
+
+    def has_unknown_scheduler(self) -> bool:
+        """Whether a scheduler that was made during a training, and so is not stored, has set the learning rate."""
+        return not self.schedulers and any("initial_lr" in group for group in self.optimizer.param_groups)
+
+    def _positions(self) -> list[int]:
+        return [getattr(scheduler, "last_epoch", 0) for scheduler in self.schedulers]
 
     def follow_parameters(self) -> None:
         """Moves restored state to its parameter's device. `train` may move the module after the state was restored."""
@@ -136,6 +153,8 @@ class KeptOptimizers:
         """
         named = {f"optimizer/{n}": it for n, it in enumerate(self._kept) if it.is_stored and ctx.world_size == 1}
         for name, kept in named.items():
+            if ctx._dp_sgd is None and kept.was_scheduled_outside():
+                ctx._progress.remarks += (STEPPED_OUTSIDE,)
             kept.restore(state.get(name), always=ctx._dp_sgd is not None)  # DP-SGD has tried `train` without noise
         waiting = {kept.optimizer: kept for kept in named.values()}
 
@@ -155,6 +174,8 @@ class KeptOptimizers:
 
     def _store(self, kept: KeptOptimizer, name: str, state: dict[str, Any], ctx: Context) -> None:
         state.pop(name, None)
+        if kept.has_unknown_scheduler():
+            ctx._progress.remarks += (IN_PROCESS,)
         try:
             if (saved := kept.save()) is not None:
                 state[name] = saved

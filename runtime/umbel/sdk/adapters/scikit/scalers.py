@@ -40,7 +40,7 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
             _set_scale(step, statistics, parameters[prefix + BUFFER][1:])
 
 
-def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str]) -> None:
+def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
     """Makes the scalers of a loaded model collect statistics. ``private``: patterns of names that stay in the silo.
 
     A scale that has no statistics is left alone: it is private, or was given with the initial model.
@@ -53,14 +53,17 @@ def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str]) -
             _set_scale(step, statistics, received[1:])
         elif any(np.any(array) for array in arrays.values()):
             continue
+        if _is_inherited(received, round_):
+            continue
         setattr(step, COLLECTED, statistics)
         step.fit = step.partial_fit = partial(_collect, step, bool(_rounds(received)))
         step.fit_transform = partial(_collect_and_transform, step)
 
 
-def contributions(model: Any, parameters: Mapping[str, Any]) -> dict[str, Floats]:
+def contributions(model: Any, parameters: Mapping[str, Any], round_: int) -> dict[str, Floats]:
     """Returns the statistics that a silo sends after its training, by their names in the model."""
     found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
+    found |= {name: np.zeros_like(array) for name, array in found.items() if _is_inherited(array, round_)}
     for position, (prefix, step, _) in enumerate(_poolable(model)):
         statistics: Statistics | None = getattr(step, COLLECTED, None)
         if statistics is not None and statistics.examples:
@@ -92,6 +95,12 @@ def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
 
 def _rounds(buffer: Floats) -> int:
     return round(float(buffer[0, 0]))
+
+
+def _is_inherited(buffer: Floats, round_: int) -> bool:
+    """Whether the statistics are from more rounds than this job has had, and so came with its initial model. The silos
+    then keep that model's scale, and clear the statistics, so that it is left alone in later rounds too."""
+    return 0 < round_ <= _rounds(buffer)
 
 
 def _set_scale(step: Any, statistics: Statistics, rows: Floats) -> None:
