@@ -40,6 +40,7 @@ import torch
         ("import safetensors, torch", []),
         ("sys.path.insert(0, 'another'); import torch", []),
         ("sys.path.insert(0, 'lib'); import torch", []),
+        ("sys.path.insert(0, 'lib'); import statistics; sys.path.pop(0); import torch", []),
         ("import torch; sys.path.insert(0, 'lib')", ["torch"]),
     ],
 )

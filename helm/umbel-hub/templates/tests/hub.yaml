@@ -67,22 +67,14 @@ spec:
   {{- include "umbel-hub.podSecurity" . | nindent 2 }}
   {{- include "umbel-hub.placement" . | nindent 2 }}
   containers:
-    - name: api
-      image: {{ include "umbel-hub.image" . | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
-      command: [umbel, hub, check, --namespace={{ .Release.Namespace }}]
-      resources:
-        {{- include "umbel-hub.resources" . | nindent 8 }}
-      securityContext:
-        {{- include "umbel-hub.containerSecurity" . | nindent 8 }}
-      volumeMounts:
-        - {name: tmp, mountPath: /tmp}
-    - name: training
+    # One container, because `helm test --logs` fails for a pod with several before Helm 4.3.
+    - name: test
       image: {{ include "umbel-hub.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       command: [sh, -ec]
       args:
         - |
+          umbel hub check --namespace={{ .Release.Namespace }}
           umbel new /tmp/test
           cp /etc/umbel/job.yaml /tmp/test/job.yaml
           umbel run /tmp/test/job.yaml --out /tmp/run --quiet

@@ -13,8 +13,8 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import Iterable, Iterator
-from importlib.machinery import ExtensionFileLoader, PathFinder
+from collections.abc import Iterable, Iterator, Sequence
+from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder
 from types import ModuleType
 
 from umbel.imports import AfterImport
@@ -33,6 +33,11 @@ class _Watcher(AfterImport):
         self._paths = {*sys.path, *paths}  # likewise; the fork server has searched these for modules that it would hide
         self._compiled = _compiled_packages()
         self._shared: set[str] = set()
+        self._used_other_path = False  # even if the folder has been taken off the import path again
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        self._used_other_path |= not self._paths.issuperset(sys.path)
+        return super().find_spec(name, path, target)
 
     def _begins(self, module: ModuleType) -> None:
         if module.__name__ != "torch" or self._is_first(module):
@@ -50,7 +55,7 @@ class _Watcher(AfterImport):
     def share(self, name: str) -> None:
         """Reports a module, unless the user's code has changed its surroundings or its package is not shared."""
         package = name.rpartition(".")[0]
-        unchanged = os.environ == self._environment and self._paths.issuperset(sys.path)
+        unchanged = os.environ == self._environment and self._paths.issuperset(sys.path) and not self._used_other_path
         if name not in self._shared and (not package or package in self._shared) and unchanged:
             self._shared.add(name)
             forks.share(self._server, name)

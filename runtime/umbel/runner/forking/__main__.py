@@ -43,12 +43,23 @@ def serve(requests: socket.socket, modules: Iterable[str], folder: str) -> renew
         _reap(os.WNOHANG)
 
 
+class _NoUserCode:
+    """An import hook that ends the fork server before it would run a module of the working directory, such as a
+    ``profile.py`` of the user's."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
+        if path is None and _is_in(name, os.getcwd()):
+            os._exit(1)
+
+
 def _import(modules: Iterable[str], folder: str) -> None:
     """Imports the modules, and ends this process if forks would then differ from new Pythons."""
     descriptors = len(os.listdir("/proc/self/fd"))
+    sys.meta_path.insert(0, guard := _NoUserCode())
     with without_collection():
         for name in modules:
             importlib.import_module(name)
+    sys.meta_path.remove(guard)
     # A fork has none of the threads, and would share open files with all others. A started CUDA has both.
     if len(os.listdir("/proc/self/task")) > 1 or len(os.listdir("/proc/self/fd")) > descriptors:
         os._exit(1)
@@ -58,9 +69,13 @@ def _import(modules: Iterable[str], folder: str) -> None:
 
 def _hides_a_module(folder: str) -> bool:
     """Whether the user has a module with the name of an imported one, such as ``profile.py``, which a fork would not
-    find. A folder without ``__init__.py`` has no loader, and never takes the place of an installed package."""
-    names = (name for name in list(sys.modules) if "." not in name and name != "__main__")
-    return any((spec := PathFinder.find_spec(name, [folder])) is not None and spec.loader is not None for name in names)
+    find."""
+    return any(_is_in(name, folder) for name in list(sys.modules) if "." not in name and name != "__main__")
+
+
+def _is_in(name: str, folder: str) -> bool:
+    """A folder without ``__init__.py`` has no loader, and never takes the place of an installed package."""
+    return (spec := PathFinder.find_spec(name, [folder])) is not None and spec.loader is not None
 
 
 def _reap(options: int) -> None:
