@@ -173,7 +173,8 @@ class Supervisor:
         )
         if not isinstance(ended, GaveUp):
             return
-        said = processes.last_line(log).removeprefix("umbel: ") if ended.misconfigured and log else ""
+        line = processes.last_line(log) if ended.misconfigured and log else ""
+        said = line.partition("umbel: ")[2] or line  # a library may have left an unfinished line in front of it
         self._failed[name] = f"{ended.reason}: {said}" if said else ended.reason
         self._presenter.note(f"{name} is Failed: it {self._failed[name]}{processes.see(log)}")
         over = self._status is not None and self._status.phase in TERMINAL  # then the server has decided the outcome
