@@ -32,13 +32,16 @@ class Figures:
     model: bytes
 
 
-def write_job(case: str, folder: Path) -> Path:
-    """The example `digits` with its ten silos, or the template of `umbel new` for torch with three."""
+def write_job(case: str, folder: Path, earlier: Path) -> Path:
+    """The example `digits` with its ten silos, or the template of `umbel new` for torch with three.
+
+    The template is that of the ``earlier`` runtime, which could not run today's.
+    """
     if case == "digits":
         shutil.copytree(ROOT / "examples" / "digits", folder)
     else:
         command = [sys.executable, "-m", "umbel", "new", str(folder), "--template", "torch"]
-        subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(command, env={**os.environ, "PYTHONPATH": str(earlier)}, stdout=subprocess.DEVNULL, check=True)
     return folder / "job.yaml"
 
 
@@ -82,7 +85,7 @@ def main() -> None:
         for runtime in runtimes:
             subprocess.run([sys.executable, "-m", "compileall", "-q", runtime], check=True)
         for case in options.only or CASES:
-            job = write_job(case, Path(folder) / case)
+            job = write_job(case, Path(folder) / case, runtimes[0])
             turns = [[measure(job, runtime) for runtime in runtimes] for _ in range(options.repeat)]
             old, new = zip(*turns, strict=True)
             waits = compared([it.wait for it in old], [it.wait for it in new])
