@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from umbel_cluster.api import Api
 
-from .hub import Operator, clients, condition, install, manifest, until
+from .hub import Operator, clients, condition, install, made, manifest, until
 from .played import playing
 
 pytestmark = pytest.mark.api
@@ -89,6 +89,36 @@ def test_a_silo_without_its_namespace_and_a_volume_that_was_enlarged(api: Api, o
         server.ends()
     api.kubectl("delete", "fj", "enlarged", "--timeout=60s")
     api.client.status("DELETE", path)
+
+
+def test_a_job_takes_over_what_the_garbage_collector_left_of_its_namesake(api: Api, operator: Operator) -> None:
+    """A collector that does not run stands in for one that has missed the deletion of the first job."""
+    silos = ["again-1", "again-2", "again-3"]
+    install(api, silos)
+    operator.start()
+
+    def applied() -> str:
+        job = api.kubectl("apply", "-o", "json", "-f", "-", input=json.dumps(manifest("again", silos)))
+        uid = str(json.loads(job)["metadata"]["uid"])
+        server = "/apis/apps/v1/namespaces/default/statefulsets/again-server"
+        until(lambda: _owners(_found(api, server)) == [uid], "the job's own server", told=operator.log)
+        return uid
+
+    applied()
+    api.kill("controller-manager")
+    try:
+        api.kubectl("delete", "fj", "again", "--timeout=60s")
+        second = applied()
+    finally:
+        api.start("controller-manager")
+    owners = [_owners(item) for item in made(api, "again").values() if _owners(item)]
+    assert len(owners) >= 6
+    assert all(owner == [second] for owner in owners)
+    api.kubectl("delete", "fj", "again", "--timeout=60s")
+
+
+def _owners(item: dict[str, Any]) -> list[str]:
+    return [owner["uid"] for owner in item.get("metadata", {}).get("ownerReferences", ())]
 
 
 def _found(api: Api, path: str) -> dict[str, Any]:

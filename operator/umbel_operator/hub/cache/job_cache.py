@@ -65,7 +65,7 @@ class JobCache:
         self.store(observed)
         if stale.pod:
             self.config_failures = count_config_failures(self.config_failures, observed.pod)
-        if any(occupant.owner == "Terminating" for occupant in observed.occupants.values()):
+        if any(occupant.is_leaving for occupant in observed.occupants.values()):
             self.staleness.objects_changed()
         self.staleness.mark_read(stale, now)
         for namespace, name in known if stale.clients is None else stale.clients:

@@ -21,7 +21,7 @@ from umbel_operator.hub.admin import Admin
 from umbel_operator.hub.planning.created_fields import count_as_applied
 from umbel_operator.hub.planning.observed import Key, Object, ServerTerms, WriteFailure, key
 from umbel_operator.hub.planning.ownership import belongs, occupant
-from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, RecordEvent, SendTerms, SetStatus
+from umbel_operator.hub.planning.plan import Apply, Delete, JobPlan, Orphan, RecordEvent, SendTerms, SetStatus
 from umbel_operator.kube import FEDERATED_CLIENT, KINDS, PVC, SERVICE, ApiError, Kube
 
 LAST = ("StatefulSet", "FederatedClient")  # written after the objects that their pods need
@@ -77,6 +77,9 @@ class PlanExecutor:
             match action:
                 case Delete():
                     await self._delete(action, writes)
+                case Orphan(kind, namespace, name, uid):
+                    unowned = {"metadata": {"uid": uid, "ownerReferences": None}}
+                    await self._kube.patch(BY_NAME[kind], name, namespace, unowned)
                 case SendTerms(terms):
                     if address is not None:
                         await self._admin.send(address, meta["name"], meta["namespace"], terms)

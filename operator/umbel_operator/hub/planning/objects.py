@@ -7,17 +7,19 @@ from collections.abc import Iterator, Mapping
 
 from umbel.privacy.terms import JobTerms, needs_terms
 from umbel_operator import names
-from umbel_operator.conditions import timestamp
+from umbel_operator.conditions import seconds, timestamp
 from umbel_operator.digest import same, stamped, unless_made_earlier
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.planning import earlier_job
 from umbel_operator.hub.planning.observed import Key, Object, key
-from umbel_operator.hub.planning.plan import Action, Apply, Delete, RecordEvent
+from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
 from umbel_operator.hub.settings import ServerSettings
 from umbel_operator.hub.view import JobView
+
+COLLECTION_SECONDS = 20.0  # how long a new job waits for the garbage collector to delete the objects of an earlier one
 
 
 def wanted_objects(view: JobView) -> list[Object]:
@@ -33,6 +35,7 @@ def settled_objects(view: JobView, objects: list[Object]) -> tuple[Key, ...]:
 def writes(view: JobView, objects: list[Object]) -> Iterator[Action]:
     """``objects``: those that are not as they should be. Objects of others are left alone, and a write that failed is
     not repeated before its time."""
+    yield from _uncollected(view)
     for each in objects:
         index, live = key(each), _live(view, each)
         occupant, failure = view.observed.occupants.get(index), view.observed.write_failures.get(index)
@@ -46,6 +49,19 @@ def writes(view: JobView, objects: list[Object]) -> Iterator[Action]:
         if occupant is None or occupant.owner == "Job":
             uid = live["metadata"]["uid"] if live is not None else occupant.uid if occupant is not None else None
             yield Apply(stamped(each), uid)
+
+
+def _uncollected(view: JobView) -> Iterator[Orphan]:
+    """Takes over what the garbage collector has left of an earlier job of this name.
+
+    The collector misses a deletion for good if the job is deleted and applied again while its watch is down, as it is
+    for a while after the API server or the CRD has changed. It then sees one job that was updated.
+    """
+    for (kind, namespace, name), occupant in view.observed.occupants.items():
+        if occupant.owner != "Garbage":
+            continue
+        if view.now > seconds(view.obj["metadata"]["creationTimestamp"]) + COLLECTION_SECONDS:
+            yield Orphan(kind, namespace, name, occupant.uid)
 
 
 def _server_objects(view: JobView) -> Iterator[Object]:

@@ -17,13 +17,18 @@ class Occupant:
     """An object that has a name which the job needs, but not the job's label.
 
     ``owner`` is "Job" if the object may be applied over: it is this job's own without its label, or was left by an
-    earlier job. "Terminating" means that it belongs to an earlier job and is about to be deleted. "Foreign" means that
-    somebody else owns it; it is never written to. ``job_uid``: the label that it has instead of this job's.
+    earlier job. "Garbage" means that its owner is an earlier job of this name, so Kubernetes' garbage collector should
+    delete it. "Terminating" means that it is about to be deleted. "Foreign" means that somebody else owns it; it is
+    never written to. ``job_uid``: the label that it has instead of this job's.
     """
 
-    owner: Literal["Job", "Terminating", "Foreign"]
+    owner: Literal["Job", "Garbage", "Terminating", "Foreign"]
     uid: str
     job_uid: str = ""
+
+    @property
+    def is_leaving(self) -> bool:
+        return self.owner in ("Garbage", "Terminating")
 
 
 def belongs(live: Mapping[str, Any], job_uid: str) -> bool:
@@ -47,4 +52,6 @@ def occupant(live: Mapping[str, Any], obj: Mapping[str, Any]) -> Occupant:
     # A model volume has the uid of its job in its name, so another job's volume is never this job's to write to.
     if live["kind"] == "PersistentVolumeClaim":
         return Occupant("Foreign", meta["uid"], said)
-    return Occupant("Terminating" if owners or "deletionTimestamp" in meta else "Job", meta["uid"], said)
+    if "deletionTimestamp" in meta:
+        return Occupant("Terminating", meta["uid"], said)
+    return Occupant("Garbage" if owners else "Job", meta["uid"], said)

@@ -33,6 +33,16 @@ class Delete:
 
 
 @dataclass(frozen=True, slots=True)
+class Orphan:
+    """An action that removes the owners of the object with this uid, so that the job can adopt it."""
+
+    kind: str
+    namespace: str
+    name: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True)
 class SendTerms:
     """Tells the job's server which silos are members, and the settings that may change while the job runs."""
 
@@ -53,7 +63,7 @@ class SetStatus:
     status: Object
 
 
-Action = Apply | Delete | SendTerms | RecordEvent | SetStatus
+Action = Apply | Delete | Orphan | SendTerms | RecordEvent | SetStatus
 
 
 @dataclass(frozen=True, slots=True)

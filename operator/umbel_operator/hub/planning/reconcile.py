@@ -304,7 +304,7 @@ def _again(view: JobView) -> float:
     if stage.again is not None:
         moments.append(stage.again)
     moments += [trouble.until - now for trouble in view.observed.write_failures.values() if trouble.until > now]
-    if any(occupant.owner == "Terminating" for occupant in view.observed.occupants.values()):
+    if any(occupant.is_leaving for occupant in view.observed.occupants.values()):
         moments.append(GOING_SECONDS)
     if view.observed.pod_node_lost is not None:
         moments.append(view.observed.pod_node_lost + NODE_LOST_SECONDS - now)

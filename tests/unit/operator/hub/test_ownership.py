@@ -8,9 +8,10 @@ import pytest
 from unit.operator.hub.world import UID, World, started
 
 from umbel_operator import names
+from umbel_operator.conditions import timestamp
 from umbel_operator.hub.planning.observed import WriteFailure
 from umbel_operator.hub.planning.ownership import Occupant, belongs, occupant
-from umbel_operator.hub.planning.plan import Apply, Delete
+from umbel_operator.hub.planning.plan import Apply, Delete, Orphan
 
 JOB = {"name": "digits", "namespace": "default", "uid": UID}
 HUBS = {names.MANAGED_BY: "umbel", names.JOB: "digits", names.JOB_NAMESPACE: "default"}
@@ -33,7 +34,7 @@ def found(labels: dict[str, str], kind: str = "Service", **meta: Any) -> dict[st
         (found({**EARLIER, names.JOB: "another"}), "Foreign"),
         (found(EARLIER, "PersistentVolumeClaim"), "Foreign"),
         (found({}, ownerReferences=[{"uid": UID}]), "Job"),
-        (found(EARLIER, ownerReferences=[{"uid": "earlier"}]), "Terminating"),
+        (found(EARLIER, ownerReferences=[{"uid": "earlier"}]), "Garbage"),
         (found(EARLIER, deletionTimestamp="2027-01-15T08:00:00Z"), "Terminating"),
         (found(EARLIER), "Job"),
         (found({}, "PersistentVolumeClaim") | {"metadata": {"name": VOLUME, "uid": "it"}}, "Job"),
@@ -99,6 +100,16 @@ def test_a_job_waits_until_objects_of_an_earlier_job_are_gone() -> None:
     world.occupants = {}
     world.settle()
     assert world.replicas == 1
+
+
+def test_objects_that_the_garbage_collector_leaves_are_orphaned_after_a_while() -> None:
+    world = World()
+    world.occupants = {SERVICE: Occupant("Garbage", "it", "earlier")}
+    world.obj["metadata"]["creationTimestamp"] = timestamp(world.now - 1)
+    assert Orphan(*SERVICE, "it") not in world.plan().actions
+    assert world.plan().again <= 2
+    world.now += 60
+    assert Orphan(*SERVICE, "it") in world.plan().actions
 
 
 def test_orphaned_objects_are_adopted_except_a_stateful_set() -> None:
