@@ -14,6 +14,7 @@ from rich.text import Text
 
 from umbel import exit_codes
 from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
+from umbel.manifest.stored import warn_of_changes
 from umbel.report.comparison import caveats, failures, table
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
@@ -42,6 +43,8 @@ def run_comparison(
     """Returns the exit code. Raises JobError or CliError."""
     others, each = read_baselines(baselines or ""), range(1, seeds + 1) if seeds > 1 else ()
     jobs = read_jobs([Source(path) for path in paths], given, each, others, points(read_sweep(sweep)))
+    for path in paths:
+        warn_of_changes(path)
     goal = None if target is None else read_target(target, [it.job for it in jobs.values()])
     told: set[str] = set()  # faults in the clients' code that were reported already
 

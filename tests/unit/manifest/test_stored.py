@@ -77,6 +77,7 @@ def test_the_commands_warn(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
     site.write_text("silo: a\ndatasets: {d: {table: {columns: [x, y]}}}\n")
     for command, field in (
         (["simulate", str(job), "--quiet", f"--out={tmp_path}/out"], "spec.app.config.positive: Y"),
+        (["compare", str(job), "--quiet", f"--out={tmp_path}/compared"], "spec.app.config.positive: Y"),
         (["agent", "check", f"--site={site}"], "datasets.d.table.columns[1]: y"),
     ):
         assert run(command) == 0

@@ -27,6 +27,14 @@ from umbel_operator.agent.settings.site_values import (
 # What every client's pod mounts. The first three must not have other volumes below them.
 TLS, STATE, DATA, TMP, SHARED = "/run/umbel/tls", "/state", "/data", "/tmp", "/dev/shm"
 EARLIER = "/run/umbel/earlier"  # the state of the job that this one continues
+NAMED_DATA = "/run/umbel/data"  # the folder in which a single file has its own name
+
+
+def path_in_container(source: str) -> str:
+    """Returns `ctx.dataset.path` for the data at ``source``. A name with a suffix is kept, because libraries choose the
+    format by it."""
+    path = PurePosixPath(source)
+    return f"{NAMED_DATA}/{path.name}" if path.suffix else DATA
 
 
 class Egress(Part):

@@ -29,8 +29,8 @@ def queue(tmp_path: Path) -> Queue:
     return queue
 
 
-def request(resources: dict[str, Any] | None = None, **slurm: Any) -> SlurmJob:
-    site = site_file(datasets={"named": {"path": "/shared/it's data"}}, slurm={**SLURM, **slurm})
+def request(resources: dict[str, Any] | None = None, data: str = "/shared/it's data", **slurm: Any) -> SlurmJob:
+    site = site_file(datasets={"named": {"path": data}}, slurm={**SLURM, **slurm})
     asked = client(resources=resources or {})
     assert site.slurm is not None
     server = ServerAddress("grpcs://203.0.113.9:30443", "digits.default.umbel.internal")
@@ -88,6 +88,13 @@ def test_a_container_sees_only_its_folder_and_its_data() -> None:
     assert words[image + 1 : image + 3] == ["umbel", "client"]
     other = request(python=None, container={})
     assert f"docker://{client().image}" in last_line(other.script("t-1"))
+
+
+def test_a_single_file_keeps_its_name_in_a_container() -> None:
+    words = last_line(request(data="/shared/ward.csv.gz", python=None, container={}).script("t-1"))
+    assert "--data=/run/umbel/data/ward.csv.gz" in words
+    assert "--bind=/shared/ward.csv.gz:/run/umbel/data/ward.csv.gz:ro" in words
+    assert "--bind=/shared/ward.csv.gz:/data:ro" in words
 
 
 def test_the_code_in_a_container_cannot_write_what_the_agent_relies_on() -> None:

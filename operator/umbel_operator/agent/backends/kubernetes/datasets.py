@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from pathlib import PurePosixPath
 from typing import Any
 
-from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset
+from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_in_container
 
 Object = dict[str, Any]
-
-NAMED_DATA = "/run/umbel/data"  # the folder in which a single file has its own name
 
 
 def volumes(dataset: SiteDataset) -> Iterator[Object]:
@@ -24,11 +21,8 @@ def volumes(dataset: SiteDataset) -> Iterator[Object]:
 
 
 def data_path(dataset: SiteDataset) -> str | None:
-    """Returns `ctx.dataset.path`. A name with a suffix is kept, because libraries choose the format by it."""
-    if dataset.volume_claim is None:
-        return None
-    part = PurePosixPath(dataset.sub_path or "")
-    return f"{NAMED_DATA}/{part.name}" if part.suffix else DATA
+    """Returns `ctx.dataset.path`."""
+    return None if dataset.volume_claim is None else path_in_container(dataset.sub_path or "")
 
 
 def mounts(dataset: SiteDataset) -> Iterator[Object]:

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from umbel_operator.agent.backends.local.directory import STATE, TLS, TMP
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
-from umbel_operator.agent.settings.site_datasets import SiteDataset
+from umbel_operator.agent.settings.site_datasets import DATA, SiteDataset, path_in_container
 
-DATA, APP = "/data", "/app"
+APP = "/app"
 INSIDE = ("APPTAINERENV_", "SINGULARITYENV_")
 RANK = (
     *("SLURM_PROCID", "SLURM_STEP_NUM_TASKS", "SLURM_LOCALID", "SLURM_JOB_ID", "SLURM_STEP_ID"),
@@ -78,6 +78,11 @@ def workdir_source(slurm: SlurmSettings) -> dict[str, str]:
     return {"UMBEL_WORKDIR_SOURCE": APP}
 
 
+def data_path(source: str, *, first: bool = False) -> str:
+    """Returns `ctx.dataset.path`. ``first``: as the first version had it."""
+    return DATA if first else path_in_container(source)
+
+
 def binds(slurm: SlurmSettings, folder: Path, dataset: SiteDataset, *, first: bool = False) -> Iterator[str]:
     """Yields the client's folder, the jobs' modules and the data. The job's code can write only to its state, because
     the agent trusts its own records beside it. ``first``: yields the binds that the first version used."""
@@ -88,7 +93,8 @@ def binds(slurm: SlurmSettings, folder: Path, dataset: SiteDataset, *, first: bo
         yield f"{folder}:{folder}:ro"
         yield f"{folder / STATE}:{folder / STATE}"
     if dataset.path is not None:
-        yield f"{dataset.path}:{DATA}:ro"
+        for place in dict.fromkeys((DATA, data_path(dataset.path, first=first))):
+            yield f"{dataset.path}:{place}:ro"
     for volume in dataset.volumes:
         yield f"{volume.path}:{volume.mount_path}:{'ro' if volume.read_only else 'rw'}"
     for variable in dataset.secret_env:

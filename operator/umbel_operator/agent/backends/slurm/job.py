@@ -125,7 +125,7 @@ class SlurmJob:
 
     def _command(self, token: str) -> list[str]:
         slurm, path = self.slurm, self.site.datasets[self.client.dataset].path
-        data = path if slurm.container is None or path is None else container.DATA
+        data = path if slurm.container is None or path is None else container.data_path(path, first=self.first)
         grace = slurm.term_seconds
         server = relayed(self.server, self.relay) if self.relay else self.server
         report = REPORT if slurm.container is None or self.first else STATE_REPORT
