@@ -21,7 +21,10 @@ NOT_ENSURED = (
     f"{NOISE}.unit: Example or Person needs a client from `umbel.torch.federate` or `federate_loss`, which "
     "Umbel can train by DP-SGD; write the client with one, or use unit: Member"
 )
-OWN_ACCURACY = "The epsilon holds only if this client's accuracy is the share of its examples that are right"
+NOT_COUNTED = (
+    f"{NOISE}.unit: Example cannot bound what one example does to the metrics of an `umbel.Client`; write the client "
+    "with the `federate` of umbel.torch, umbel.sklearn, umbel.keras or umbel.jax, which evaluates one example at a time"
+)
 
 
 def unnoised(model: Layout) -> str:
@@ -50,11 +53,12 @@ def check(app: Client, noise: Noise, context: Context) -> str:
     """Returns a line for people about this silo's noise. Raises Unsupported if DP-SGD cannot be ensured."""
     method = getattr(app, "check_dp_sgd", None)
     if method is None:
-        # Any client may take part in an evaluation for examples. Only an adapter knows the persons, or runs the loop.
+        # Every adapter can evaluate for examples. Only that of torch knows the persons, or runs the loop.
         if noise.terms.rounds or noise.terms.unit == "Person" or noise.declared_loss:
             raise Unsupported(NOT_ENSURED)
-        return f"nothing is trained. {OWN_ACCURACY}"
-    if not noise.terms.rounds:
+        if noise.terms.evaluations and not getattr(app, "evaluates_by_example", False):
+            raise Unsupported(NOT_COUNTED)
+    if method is None or not noise.terms.rounds:
         return "nothing is trained"
     return str(method(changed(context, {"_dp_sgd": dp_sgd(noise, {})})))
 

@@ -98,7 +98,8 @@ def test_a_privacy_file_has_the_field_that_stops_an_older_client_only_where_need
 
 def test_without_training_only_an_adapter_may_promise_to_protect_persons():
     rows = replace(NOISE, terms=replace(NOISE.terms, unit="Example", rounds=0))
-    assert "holds only if" in example_privacy.check(object(), rows, umbel.Context())
+    with pytest.raises(umbel.Unsupported, match="cannot bound what one example does"):
+        example_privacy.check(object(), rows, umbel.Context())
     for more in (replace(rows, terms=replace(rows.terms, unit="Person")), replace(rows, declared_loss=True)):
         with pytest.raises(umbel.Unsupported, match="federate_loss"):
             example_privacy.check(object(), more, umbel.Context())

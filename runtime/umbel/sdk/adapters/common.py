@@ -6,10 +6,12 @@ import contextlib
 from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, Self
 
 from umbel.sdk.adapters import remedies
 from umbel.sdk.adapters.arguments import with_context
+from umbel.sdk.adapters.by_example.counting import Means, by_example
 from umbel.sdk.adapters.examples import Count, Examples, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting.state import adapter_state
 from umbel.sdk.adapters.returned import by_name
@@ -76,6 +78,7 @@ class Adapter(Client):
     tensors, and from what it is inferred whether a training can stop early.
     """
 
+    evaluates_by_example = True  # so it may release metrics under differential privacy
     how_frozen = ""
     how_buffers: str
     how_stops = "the source of the loops in `train`"
@@ -154,7 +157,14 @@ class Adapter(Client):
         if not (count := self._held_out_count(test)):
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
         with remedies.added():
-            return Evaluation(count, by_name(self._measure(parameters, test, ctx)))
+            measured = by_name(self._measure_held_out(parameters, test, ctx))
+        return Evaluation(measured.examples if isinstance(measured, Means) else count, measured)
+
+    def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """Under differential privacy, one example must have a bounded effect on the metrics."""
+        if ctx._dp_sgd is None:
+            return self._measure(parameters, batches, ctx)
+        return by_example(partial(self._measure, parameters, ctx=ctx), batches, ctx._dp_sgd.metrics)
 
     def _held_out_count(self, batches: Loader) -> int:
         return self._examples.count(batches)

@@ -18,11 +18,12 @@ from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.adapters import lightning_hooks
 from umbel.sdk.adapters.arguments import build, takes_context
+from umbel.sdk.adapters.by_example.counting import by_example
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import torch_optimizers
 from umbel.sdk.adapters.returned import split
-from umbel.sdk.adapters.torch_dp import evaluation, refusals
+from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_module import Module, refuse_sharded
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
@@ -154,9 +155,11 @@ class TorchClient(Adapter):
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         self._check_terms(ctx)
-        found = super().evaluate(parameters, ctx)
-        means = found.metrics
-        return Evaluation(means.examples, means) if isinstance(means, evaluation.Means) else found
+        return super().evaluate(parameters, ctx)
+
+    def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """`_measure` takes the examples apart itself, so that the module is loaded only once."""
+        return self._measure(parameters, batches, ctx)
 
     def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> PrivateTraining | None:
         if ctx._dp_sgd is None:
@@ -284,7 +287,7 @@ class TorchClient(Adapter):
             try:
                 if ctx._dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)
-                    return evaluation.by_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
+                    return by_example(evaluate, batches, ctx._dp_sgd.metrics, self._persons)
                 return self._call_evaluate(module, batches, ctx)
             except RuntimeError as error:
                 if self._measures_gradients or "does not require grad" not in str(error):

@@ -63,8 +63,10 @@ class TransformersClient(TrainerClient):
         self._evaluated: int | None = None  # rows of the trainer's own held-out data
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
-        """The trainer may have got another split, or a part of one."""
+        """The trainer may have got another split, or a part of one. Under differential privacy it got one example."""
         found = super().evaluate(parameters, ctx)
+        if ctx._dp_sgd is not None:
+            return found
         return Evaluation(self._evaluated or found.num_examples, found.metrics)
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:

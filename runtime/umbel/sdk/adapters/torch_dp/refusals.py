@@ -67,7 +67,7 @@ ONLY_EXAMPLES = (
 )
 HELD_OUT = (
     "it calls `evaluate` on one example at a time, and cannot take {found} apart; let `examples` return the held-out "
-    "data as `DataLoader(dataset, batch_size=…)`"
+    "data as `DataLoader(dataset, batch_size=…)`, or as NumPy arrays"
 )
 NO_SHARE = (
     "it calls `evaluate` on one example at a time, but the accuracy {found}; count the right answers and the examples "

@@ -1,0 +1,1 @@
+"""Evaluation under differential privacy: every adapter calls `evaluate` on one example at a time."""
