@@ -19,7 +19,12 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
     if client.terms:
         own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
-        found["UMBEL_TERMS_DIGEST"] = digest([client.terms, own, dict(site.policy.privacy.pins or {})])
+        privacy = site.policy.privacy
+        if privacy.declared_loss:  # only then, so that an upgrade restarts no client
+            own["declared_loss"] = True
+        found["UMBEL_TERMS_DIGEST"] = digest([client.terms, own, dict(privacy.pins or {})])
+        if privacy.allow_old_encoding:
+            found["UMBEL_ALLOW_OLD_ENCODING"] = "1"
     return found
 
 

@@ -74,7 +74,15 @@ def code_failed(message: str) -> bool:
 
 def rounds_sent(message: str) -> str | None:
     """Reads from the same message for which rounds the client has sent an update. Earlier versions do not say that."""
-    rounds = _content(message).get("sent")
+    return _rounds(_content(message).get("sent"))
+
+
+def rounds_so_far(message: str) -> str | None:
+    """Reads the same from the message that a client has left if it was stopped or killed before the job's end."""
+    return _rounds(_content(message).get("sentSoFar"))
+
+
+def _rounds(rounds: object) -> str | None:
     return rounds if isinstance(rounds, str) and re.fullmatch(r"([0-9]{1,9} of )?[0-9,-]{0,2000}", rounds) else None
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -71,6 +72,12 @@ class ManagedClient(Protocol):
     @property
     def rounds_sent(self) -> str | None:
         """The rounds for which the client has sent an update, such as "1-4,6"; None until it has ended and said so."""
+        ...
+
+    @property
+    def rounds_until_stopped(self) -> Mapping[str, str]:
+        """The same by the job's uid, of clients that were stopped or killed before their job's end. It is also known
+        when the FederatedClient is gone."""
         ...
 
     @property

@@ -195,22 +195,30 @@ class Worker:
         context.approvals.decided(client, decision)
         if record is not None:
             request = request_of(client)
-            record.note(entries.decided(request, decision, context.approvals.answers.get(client.name)))
+            answer = context.approvals.answers.get(client.name)
+            record.note(entries.decided(request, decision, answer, context.site.policy.privacy))
+            record.note(*entries.stopped(self.name, managed.rounds_until_stopped))
             if managed.final_round is not None or managed.rounds_sent is not None:
                 record.note(entries.ended(request, managed.final_round, managed.rounds_sent))
             if not await record.saved() and decision.allowed and starts:
                 raise _record_error()
         return decision, privacy
 
-    async def _note(self, entry: dict[str, Any]) -> None:
-        if (record := self._context.record) is not None:
-            record.note(entry)
+    async def _note(self, *noted: dict[str, Any]) -> None:
+        if (record := self._context.record) is not None and noted:
+            record.note(*noted)
             await record.saved()
+
+    async def _observe_without_client(self) -> ManagedClient:
+        """Records the rounds of a stopped client before its state, which may be their only source, is removed."""
+        managed = await self._context.backend.observe(self.name, None, self._context.site)
+        await self._note(*entries.stopped(self.name, managed.rounds_until_stopped))
+        return managed
 
     async def _stop_unreadable(self, why: str) -> float | None:
         context, plan = self._context, ClientPlan()
         if client_schema.is_name(self.name):
-            plan = plan_stop(await context.backend.observe(self.name, None, context.site))
+            plan = plan_stop(await self._observe_without_client())
             await context.backend.execute(plan)
             context.metrics.writes.labels("Silo").inc(len(plan.actions))
         context.approvals.client_unreadable(self.name, why)
@@ -223,7 +231,7 @@ class Worker:
             self._nothing_left = True
             context.approvals.client_gone(self.name)
             return None
-        plan = plan_removal(await context.backend.observe(self.name, None, context.site))
+        plan = plan_removal(await self._observe_without_client())
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         nothing_left = not plan.actions and plan.again is None

@@ -107,6 +107,7 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
 @click.option(
     "--allow-old-encoding",
     is_flag=True,
+    envvar="UMBEL_ALLOW_OLD_ENCODING",
     help="Under secure aggregation, work with a server or silos of Umbel 0.2, whose encoding reveals more about "
     "metrics and answers than their sum. Never applies to a model with buffers.",
 )
@@ -220,6 +221,7 @@ async def _take_part(setup: Setup, connect: Connect, credentials: Credentials | 
             credentials,
             old_encoding=options.old_encoding,
             notes_rounds=bool(options.reports),
+            pod_messages=[path for path in options.reports if path == ending.MESSAGE],
         )
         if options.place.size == 1:
             code = UserCode(Process(setup), state)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,7 +28,7 @@ log = logging.getLogger("umbel.client")
 class Protection:
     """``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
     client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the
-    silo accepts secure sums without carries. ``notes_rounds``: see `sent_rounds`."""
+    silo accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`."""
 
     def __init__(
         self,
@@ -39,13 +39,14 @@ class Protection:
         *,
         old_encoding: bool = False,
         notes_rounds: bool = False,
+        pod_messages: Sequence[Path] = (),
     ) -> None:
         approved = privacy_file.read(file) if file else None
         self._terms = terms = approved.terms if approved else None
         self.silo = silo
         self._state = state
         self._old_encoding = old_encoding
-        self._notes_rounds, self._job_uid = notes_rounds, ""
+        self._notes_rounds, self._pod_messages, self._job_uid = notes_rounds, pod_messages, ""
         self._budget: Budget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
@@ -76,7 +77,7 @@ class Protection:
         """Raises CodeFault."""
         if self._notes_rounds and job_uid != self._job_uid:
             self._job_uid = job_uid
-            sent_rounds.note(self._state, job_uid, None)
+            sent_rounds.note(self._state, job_uid, None, self._pod_messages)
         if self.noise is not None:
             self._budget = Budget(self._state, self.noise.terms.plan)
         if self.masks is not None:
@@ -118,7 +119,7 @@ class Protection:
         if reply.decline is None and self.masks is not None:
             reply = await self.masks.seal(work, reply, transfer)
         if self._notes_rounds and reply.decline is None and work.task.phase == pb.TRAIN:
-            sent_rounds.note(self._state, self._job_uid, work.task.round)
+            sent_rounds.note(self._state, self._job_uid, work.task.round, self._pod_messages)
         return reply
 
 

@@ -26,7 +26,8 @@ SECURE_AGGREGATION, EXAMPLE_PRIVACY = "secure-aggregation", "example-privacy"
 CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
-    "`umbel client --allow-old-encoding` if the model has no buffers"
+    "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "
+    "buffers"
 )
 
 

@@ -42,6 +42,11 @@ class PrivacyMinimum(Part):
         default=False,
         description="Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop Umbel runs.",
     )
+    allow_old_encoding: Flag = Field(
+        default=False,
+        description="Whether a client takes part in secure aggregation with a server or silos of Umbel 0.2, whose "
+        "encoding reveals more about metrics and answers than their sum.",
+    )
 
     @model_validator(mode="after")
     def _together(self) -> PrivacyMinimum:

@@ -7,16 +7,18 @@ that subject, so that neither a reconcile nor a restart repeats anything.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 
 from umbel_operator.agent.approvals.answers import Answer
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
+from umbel_operator.agent.privacy.settings import PrivacyMinimum
 from umbel_operator.agent.record.chain import Entry
 
 ALLOWED, REFUSED, GONE, ENDED, OPENED, DEBITED = "allowed", "refused", "gone", "ended", "opened", "debited"
+STOPPED = "stopped"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -29,14 +31,19 @@ def subject_of(entry: Entry) -> Subject:
     return entry["audit"], *(entry.get(name) for name in ("name", "uid", "ledger", "key"))
 
 
-def decided(request: ApprovalRequest, decision: Decision, answer: Answer | None) -> Entry:
-    """The submitter is the hub's claim, which the silo cannot check."""
+def decided(
+    request: ApprovalRequest, decision: Decision, answer: Answer | None, privacy: PrivacyMinimum | None = None
+) -> Entry:
+    """The submitter is the hub's claim, which the silo cannot check. ``privacy``: the site's policy, two settings of
+    which the client follows beside the job's terms."""
     entry = {"audit": ALLOWED if decision.allowed else REFUSED, "reason": decision.reason, "detail": decision.detail}
     asked = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
     entry |= {**asked, "fingerprint": request.fingerprint, "submitter_claimed_by_hub": request.submitter or UNKNOWN}
     if request.terms:
         entry["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest()
         entry |= {"terms": request.terms} if len(request.terms) <= LONGEST_TERMS else {}
+        if privacy is not None:
+            entry |= {"declared_loss": privacy.declared_loss, "allow_old_encoding": privacy.allow_old_encoding}
     return entry if answer is None else {**entry, "answer": asdict(answer)}
 
 
@@ -45,6 +52,12 @@ def ended(request: ApprovalRequest, final_round: int | None, rounds_sent: str | 
     job = {name: getattr(request, name) for name in ("name", "namespace", "job", "uid", "dataset")}
     rounds = UNKNOWN if rounds_sent is None else rounds_sent or "none"
     return {"audit": ENDED, **job, "final_round": final_round, "rounds_sent": rounds}
+
+
+def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:
+    """``name``: that of the FederatedClient. ``rounds_by_job``: see `ManagedClient.rounds_until_stopped`."""
+    for uid, rounds in rounds_by_job.items():
+        yield {"audit": STOPPED, "name": name, "uid": uid, "rounds_sent": rounds or "none"}
 
 
 def of_ledgers(grants: Grants) -> Iterator[Entry]:

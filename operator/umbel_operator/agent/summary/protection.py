@@ -127,5 +127,7 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
             words += " The hub can also estimate this silo's part by leaving it out of one sum."
         if site.policy.privacy.pins is None:
             words += " This silo has not pinned the others' keys, so the hub could pose as them."
+        if site.policy.privacy.allow_old_encoding:
+            words += " This silo also accepts the masks of Umbel 0.2, which show the hub more than the sum."
         yield Statement("Masks", words)
     yield Statement("Withdrawal", "What has left the silo cannot be taken back, also if a person withdraws later.")

@@ -116,6 +116,8 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
             return "; ".join(_decision(entry))
         case entries.ENDED:
             return f"updates sent in rounds: {entry['rounds_sent']}"
+        case entries.STOPPED:
+            return f"updates sent so far in rounds: {entry['rounds_sent']}"
         case entries.OPENED:
             return f"ledger {entry['ledger']}"
         case entries.DEBITED:
@@ -138,6 +140,8 @@ def _decision(entry: Entry) -> list[str]:
     if entry["audit"] == entries.ALLOWED:
         if (noise := job_terms.noise_in(entry.get("terms", ""))) is not None:
             words.append(f"epsilon {noise.epsilon:g} at delta {noise.delta:g}")
+            words += ["declared loss demanded"] * bool(entry.get("declared_loss"))
+        words += ["old mask encoding allowed"] * bool(entry.get("allow_old_encoding"))
         words.append(entry["image"])
     return words
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import itertools
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
@@ -12,7 +13,7 @@ from typing import Any
 import click
 
 from umbel.errors import CliError
-from umbel.job import FederatedJob, load, resolve
+from umbel.job import FederatedJob, Resources, Silo, load, resolve
 from umbel.privacy.terms import JobTerms, needs_terms
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals.answers import Answers
@@ -113,11 +114,10 @@ def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
     from umbel_operator.hub.manifests.common import JobIdentity
     from umbel_operator.hub.settings import HubSettings
 
-    job = resolve(load(path))
+    job = resolve(_as_if_selected(load(path), site))
     own = next((silo for silo in job.spec.silos if silo.name == site.silo), None)
     if own is None:
-        remedy = "list it there; with a siloSelector, the terms are known only once the job exists"
-        raise CliError(f"{path}: spec.silos does not have this silo, {site.silo}; {remedy}")
+        raise CliError(f"{path}: spec.silos does not have this silo, {site.silo}; list it there, or select it")
     identity = JobIdentity(job.metadata.name, job.metadata.namespace, "unknown")
     obj = federated_client(
         identity,
@@ -136,6 +136,18 @@ def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
     except ValueError as error:
         raise CliError(f"{path}: an agent would refuse this job: {error}") from None
     return replace(request, image=job.spec.app.image or "")
+
+
+def _as_if_selected(job: FederatedJob, site: SiteFile) -> FederatedJob:
+    """Returns a job with a siloSelector as the hub would run it with this silo and as few others as it needs. Its terms
+    name no other silo, since a selector is incompatible with secure aggregation and programs. Raises JobError."""
+    if (selector := job.spec.silo_selector) is None:
+        return job
+    rounds = resolve(job).spec.rounds
+    others = (f"selected-{number}" for number in itertools.count(1) if f"selected-{number}" != site.silo)
+    names = [site.silo, *itertools.islice(others, max(rounds.updates or 1, rounds.quorum or 1) - 1)]
+    silos = tuple(Silo(name=it, dataset=selector.dataset, resources=selector.resources or Resources()) for it in names)
+    return job.model_copy(update={"spec": job.spec.model_copy(update={"silos": silos, "silo_selector": None})})
 
 
 def _with_image(job: FederatedJob) -> FederatedJob:

@@ -8,25 +8,30 @@ import hashlib
 import json
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 from unit.operator.agent import at_work as working
 from unit.operator.agent.at_work import Hub, at_work, said, signed, until
-from unit.operator.agent.silo import IMAGE, NAME, World, client, ended, federated_client, pod, site_file
-from unit.operator.agent.test_privacy import Silo, noisy
+from unit.operator.agent.silo import IMAGE, NAME, UID, World, client, ended, federated_client, pod, site_file
+from unit.operator.agent.test_privacy import Silo, noisy, policy
 
 from umbel import files
 from umbel.client import sent_rounds
 from umbel.errors import CliError
+from umbel_operator import kube
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals.answers import Answer
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
+from umbel_operator.agent.backends.local.directory import StateDirectory
+from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.lifecycle import rounds_sent
 from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.agent.record.store import RecordFolder
 from umbel_operator.agent.record.writer import AuditRecord
@@ -72,6 +77,55 @@ async def test_the_life_of_a_job_is_recorded_once_across_a_restart(tmp_path: Pat
         assert entry["previous"] == previous
         previous = entry.pop("hash")
         assert hashlib.sha256(json.dumps(entry, sort_keys=True, separators=(",", ":")).encode()).hexdigest() == previous
+
+
+async def test_the_rounds_of_a_job_that_is_deleted_early_are_recorded(tmp_path: Path) -> None:
+    world, hub = World(tmp_path / "ca", site_file(retainState=False)), Hub()
+    for round_ in (None, 1, 2):
+        sent_rounds.note(tmp_path, UID, round_, [tmp_path / "termination-log"])
+    world.objects["Secret", NAME] = {"metadata": {"name": NAME}}
+    world.pods = [pod(state={"terminated": ended(137, (tmp_path / "termination-log").read_text())})]
+    async with at_work(hub, working.Silo(world), tmp_path, record=AuditRecord(RecordFolder(tmp_path))):
+        await until(lambda: stored(tmp_path))
+    assert [(it["audit"], it["uid"], it["rounds_sent"]) for it in stored(tmp_path)] == [("stopped", UID, "1-2")]
+
+
+class _Cluster:
+    """A mock of an API server whose only pod is deleted before anybody lists it."""
+
+    async def watch(self, kind: kube.Kind, *_: object, **__: object) -> AsyncIterator[tuple[str, kube.Object]]:
+        if kind == kube.POD:
+            yield "DELETED", pod(state={"terminated": ended(143, '{"sentSoFar": "1-4"}')})
+
+    async def list(self, *_: object, **__: object) -> list[kube.Object]:
+        return []
+
+
+async def test_the_rounds_of_a_deleted_pod_are_known_from_the_watch() -> None:
+    backend = KubernetesBackend(_Cluster(), "umbel", "hospital-a")  # type: ignore[arg-type]
+    await backend.watch(lambda _: None)
+    found = [(await backend.observe(NAME, None, site_file())).rounds_until_stopped for _ in range(2)]
+    assert found == [{UID: "1-4"}, {}], "nothing is kept of a client that is gone"
+
+
+def test_the_rounds_of_a_process_that_has_vanished_are_read_from_its_state(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    silo.open()
+    silo.run("job", noisy(1))
+    for round_ in (1, 3):
+        sent_rounds.note(silo.started["job"].folder / "state", UID, round_)
+    managed = asyncio.run(ProcessBackend(StateDirectory(silo.state)).observe("job", None, silo.site))
+    asyncio.run(writer.append(RecordFolder(silo.state), entries.stopped("job", managed.rounds_until_stopped)))
+    assert "updates sent so far in rounds: 1,3" in silo.command("audit")
+
+
+async def test_an_entry_has_what_the_site_demands_and_allows_beside_the_terms(tmp_path: Path) -> None:
+    world, hub = World(tmp_path / "ca", site_file(policy=policy(declaredLoss=True))), Hub()
+    hub.put(federated_client(terms=noisy(1).text))
+    record = AuditRecord(RecordFolder(tmp_path))
+    async with at_work(hub, working.Silo(world), tmp_path, record=record, privacy=PrivacyFolder(tmp_path)):
+        await until(lambda: stored(tmp_path))
+    assert [(it["declared_loss"], it["allow_old_encoding"]) for it in stored(tmp_path)] == [(True, False)]
 
 
 async def test_a_full_record_starts_no_client_and_loses_no_entry(
@@ -178,6 +232,13 @@ def test_a_lost_ledger_is_rebuilt_and_not_opened_with_less(silo: Silo) -> None:
     assert silo.command("ledger", "--rebuild") == before
     assert silo.run("first", noisy(2)) == "PolicyAllows"
     assert silo.command("ledger") == before, "a job that goes on is not debited again"
+
+
+def test_a_ledger_from_an_older_backup_lets_no_job_continue_a_debited_one(silo: Silo) -> None:
+    backup = (silo.state / "privacy/ledgers.json").read_text()
+    assert silo.run("debited", noisy(1)) == "PolicyAllows"
+    (silo.state / "privacy/ledgers.json").write_text(backup)
+    assert silo.run("later", noisy(1), continues={"name": "debited", "uid": UID}) == "ContinuingNotAllowed"
 
 
 def test_a_ledger_from_an_older_backup_gets_its_debits_back(silo: Silo) -> None:

@@ -15,11 +15,12 @@ import yaml
 from click.testing import CliRunner
 from unit.operator.agent.silo import IMAGE, UID, UNASKED, client, federated_client, site_file
 
+from umbel.cli.client import client_command
 from umbel.errors import CliError
 from umbel.privacy.endorsement import endorser
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.wire.pki import Authority, silo_id
-from umbel_operator.agent import federatedclient, identity
+from umbel_operator.agent import client_variables, federatedclient, identity
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import client_of, request_of
 from umbel_operator.agent.backends.base import BackendError
@@ -231,6 +232,23 @@ def test_the_client_is_told_if_the_site_demands_a_declared_loss(demanded: bool, 
     silo = Silo(tmp_path, declaredLoss=demanded)
     assert silo.run("job", noisy(1)) == "PolicyAllows"
     assert silo.handed("job").declared_loss == demanded
+
+
+def test_a_client_restarts_when_the_site_begins_to_demand_a_declared_loss() -> None:
+    asked, sites = client(terms=noisy(1).text), (site_file(policy=policy(declaredLoss=it)) for it in (False, True))
+    before, after = (client_variables.of_job(asked, site) for site in sites)
+    assert before != after
+
+
+@pytest.mark.parametrize("allowed", [False, True])
+def test_a_client_accepts_the_old_encoding_only_if_the_site_file_says_so(allowed: bool, tmp_path: Path) -> None:
+    """The agent uses a variable, which a client of 0.2 ignores. It would refuse an option, or a field of its file."""
+    silo = Silo(tmp_path, allowOldEncoding=allowed)
+    assert silo.run("job", MASKED) == "PolicyAllows"
+    started = silo.started["job"]
+    with CliRunner().isolation(env=started.environment):
+        context = client_command.make_context("client", list(started.command[5:]))
+    assert context.params["allow_old_encoding"] == allowed
 
 
 def test_jobs_add_up_until_the_budget_is_spent(tmp_path: Path) -> None:

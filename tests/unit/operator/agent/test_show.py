@@ -104,6 +104,16 @@ def test_the_manifest_and_its_job_show_the_same_terms(tmp_path: Path) -> None:
     assert re.findall("[0-9a-f]{64}", after) == ["0" * 64, request.fingerprint, terms.digest.hex()]
 
 
+def test_a_job_with_a_selector_has_the_terms_that_it_gets_with_any_silos(tmp_path: Path) -> None:
+    silo, spec = Silo(tmp_path), {"privacy": {"differentialPrivacy": NOISE}, "rounds": {"quorum": 3}}
+    silo.open()
+    five = [{"name": name, "dataset": "named"} for name in ("hospital-a", *"bcde")]
+    listed = silo.command("show", f"--manifest={manifest(tmp_path, silos=five, **spec)}")
+    selector = {"matchLabels": {"kind": "hospital"}, "dataset": "named"}
+    path = manifest(tmp_path, silos=[], siloSelector=selector, **spec)
+    assert silo.command("show", f"--manifest={path}") == listed
+
+
 def test_only_the_request_with_the_digest_of_the_page_is_approved(tmp_path: Path) -> None:
     silo = Silo(tmp_path)
     signed, changed = asked(silo, terms=noisy(1).text), asked(silo, terms=noisy(2).text)

@@ -55,6 +55,8 @@ class KubernetesBackend:
         self._namespace = namespace
         self._silo = silo
         self.hub = short_hash(hub_secret) if hub_secret else ""
+        # By client. A pod that is deleted shows its last message only for a moment, which a list would miss.
+        self._watched_rounds: dict[str, dict[str, str]] = {}
 
     async def observe(self, name: str, client: FederatedClient | None, site: SiteFile) -> PodClient:
         selector = f"{SILO}={self._silo},{CLIENT}={name}"
@@ -72,6 +74,9 @@ class KubernetesBackend:
         starting = bool(pods) and not diagnosis.running(pods)
         missing = dataset is not None and starting and await self._secret_missing(name, dataset)
         seen = ClusterObjects(deployments, secrets, policies, volumes, pods, next(iter(named), None), missing)
+        seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}))
+        if client is None and not (deployments or policies or pods):
+            self._watched_rounds.pop(name, None)
         if client is not None and client.continues is not None:
             seen = replace(seen, earlier_volume=await self._state_volume(client.continues))
         return PodClient(client, site, seen.without(foreign), self._namespace, self._image)
@@ -146,6 +151,8 @@ class KubernetesBackend:
             if obj:
                 name = (obj["metadata"].get("labels") or {}).get(CLIENT)
                 if name:
+                    if kind == kube.POD and (rounds := diagnosis.rounds_until_stopped([obj])):
+                        self._watched_rounds[name] = {**self._watched_rounds.get(name, {}), **rounds}
                     changed(name)
 
     async def _carry_out(self, action: object) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from umbel import exit_codes
 from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
-from umbel_operator.agent.lifecycle import final_of
+from umbel_operator.agent.lifecycle import final_of, rounds_so_far
 from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
 from umbel_operator.conditions import Condition, find, seconds
 
@@ -86,6 +86,16 @@ def last_messages(pods: Iterable[Object], job_uid: str) -> Iterator[str]:
             for ended in _ends(_container(pod)):
                 if ended.get("exitCode") == 0:
                     yield ended.get("message") or ""
+
+
+def rounds_until_stopped(pods: Iterable[Object]) -> dict[str, str]:
+    """Returns, by the job's uid, the rounds that the newest container has named which ended before its job did."""
+    found = {}
+    for pod in sorted(pods, key=_age):
+        said = (rounds_so_far(ended.get("message") or "") for ended in _ends(_container(pod)))
+        if (rounds := next((it for it in said if it is not None), None)) is not None:
+            found[(pod["metadata"].get("labels") or {}).get(JOB_UID, "")] = rounds
+    return found
 
 
 def running(pods: Iterable[Object]) -> bool:

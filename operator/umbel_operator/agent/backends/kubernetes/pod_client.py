@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 
 from umbel_operator.agent import identity
 from umbel_operator.agent.backends.kubernetes import manifests
@@ -15,6 +15,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
     final_round,
     last_messages,
     queued,
+    rounds_until_stopped,
     running,
 )
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, needs_other_image, with_path_check
@@ -31,7 +32,8 @@ from umbel_operator.names import DIGEST
 class ClusterObjects:
     """All objects of one client, also those of earlier jobs. ``dataset_volume``: the volume claim that the site file
     names for the client's data set; None if it does not exist. ``secret_missing``: whether a Secret of the data set,
-    or a key in it, does not exist. ``earlier_volume``: the claim with the state of the job that this one continues."""
+    or a key in it, does not exist. ``earlier_volume``: the claim with the state of the job that this one continues.
+    ``watched_rounds``: `rounds_until_stopped` of the pods as the watch has last shown them; they may be gone."""
 
     deployments: tuple[Object, ...] = ()
     secrets: tuple[Object, ...] = ()
@@ -41,6 +43,7 @@ class ClusterObjects:
     dataset_volume: Object | None = None
     secret_missing: bool = False
     earlier_volume: str = ""
+    watched_rounds: Mapping[str, str] = field(default_factory=dict)
 
     def without(self, jobs: Collection[str]) -> ClusterObjects:
         """Leaves out the objects of the jobs with these uids."""
@@ -55,6 +58,7 @@ class ClusterObjects:
             network_policies=kept(self.network_policies),
             volumes=kept(self.volumes),
             pods=kept(self.pods),
+            watched_rounds={uid: rounds for uid, rounds in self.watched_rounds.items() if uid not in jobs},
         )
 
 
@@ -117,6 +121,10 @@ class PodClient:
     def rounds_sent(self) -> str | None:
         said = map(rounds_sent, last_messages(self._seen.pods, self._client.job.uid))
         return next((rounds for rounds in said if rounds is not None), None)
+
+    @property
+    def rounds_until_stopped(self) -> Mapping[str, str]:
+        return {**self._seen.watched_rounds, **rounds_until_stopped(self._seen.pods)}
 
     @property
     def code_failed(self) -> bool:

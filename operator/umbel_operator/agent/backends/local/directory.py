@@ -29,6 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from umbel import files
+from umbel.client.sent_rounds import SO_FAR
 from umbel.errors import UmbelError
 from umbel.files import write_private
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
@@ -67,6 +68,7 @@ class ClientFolder:
     gpu_missing: bool = False
     privacy: str = ""
     state_id: str = ""
+    sent_so_far: str = ""  # the client's message about the rounds in which it has sent an update
 
     @property
     def secrets(self) -> bool:
@@ -213,7 +215,10 @@ def _read_folder(folder: Path) -> ClientFolder | None:
     begun, no_gpu = _read_number(folder / BEGUN), os.path.lexists(folder / STATE / GPU_MISSING)
     found = ClientFolder(folder, owner, key, certificate, authorities, start, report, begun, gpu_missing=no_gpu)
     return replace(
-        found, privacy=_read_text(tls / PRIVACY) or "", state_id=(_read_report(folder / STATE_ID) or "")[:16]
+        found,
+        privacy=_read_text(tls / PRIVACY) or "",
+        state_id=(_read_report(folder / STATE_ID) or "")[:16],
+        sent_so_far=_read_report(folder / STATE / SO_FAR) or "",
     )
 
 

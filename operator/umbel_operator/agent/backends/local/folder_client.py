@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from umbel_operator.agent import identity
@@ -20,7 +20,7 @@ from umbel_operator.agent.backends.local.actions import (
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.records import Owner
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.lifecycle import code_failed, final_of, rounds_sent
+from umbel_operator.agent.lifecycle import code_failed, final_of, rounds_sent, rounds_so_far
 from umbel_operator.agent.managed_client import Diagnosis
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
@@ -86,6 +86,12 @@ class FolderClient(ABC):
     def rounds_sent(self) -> str | None:
         own = self._own
         return rounds_sent(own.report) if own is not None and own.report is not None else None
+
+    @property
+    def rounds_until_stopped(self) -> Mapping[str, str]:
+        stopped = (kept for kept in self._folders if kept.report is None and not self._alive(kept))
+        found = {kept.owner.job_uid: rounds_so_far(kept.sent_so_far) for kept in stopped}
+        return {uid: rounds for uid, rounds in found.items() if rounds is not None}
 
     @property
     def code_failed(self) -> bool:
