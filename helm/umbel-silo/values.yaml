@@ -24,6 +24,8 @@ site: {}
   #   for their keys. It goes with secureAggregation. Default: Hub.
   # policy.privacy.declaredLoss: Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop
   #   Umbel runs. Default: false
+  # policy.privacy.allowOldEncoding: Whether a client takes part in secure aggregation with a server or silos of Umbel
+  #   0.2, whose encoding reveals more about metrics and answers than their sum. Default: false
   # datasets: Data sets by name, at most 256. {} makes a data set known by name only.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
   # datasets.NAME.subPath: Folder or file in that volume. Default: the whole volume.

@@ -46,7 +46,8 @@ class Protection:
         self.silo = silo
         self._state = state
         self._old_encoding = old_encoding
-        self._notes_rounds, self._pod_messages, self._job_uid = notes_rounds, pod_messages, ""
+        self._notes_rounds, self._pod_messages = notes_rounds, pod_messages
+        self._sent: sent_rounds.SentRounds | None = None
         self._budget: Budget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
@@ -75,9 +76,8 @@ class Protection:
 
     def join(self, job_uid: str) -> None:
         """Raises CodeFault."""
-        if self._notes_rounds and job_uid != self._job_uid:
-            self._job_uid = job_uid
-            sent_rounds.note(self._state, job_uid, None, self._pod_messages)
+        if self._notes_rounds and (self._sent is None or self._sent.job != job_uid):
+            self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
             self._budget = Budget(self._state, self.noise.terms.plan)
         if self.masks is not None:
@@ -118,8 +118,8 @@ class Protection:
         """Returns what may be sent of a result."""
         if reply.decline is None and self.masks is not None:
             reply = await self.masks.seal(work, reply, transfer)
-        if self._notes_rounds and reply.decline is None and work.task.phase == pb.TRAIN:
-            sent_rounds.note(self._state, self._job_uid, work.task.round, self._pod_messages)
+        if self._sent is not None and reply.decline is None and work.task.phase == pb.TRAIN:
+            self._sent.add(work.task.round)
         return reply
 
 

@@ -10,7 +10,7 @@ import contextlib
 import itertools
 import json
 import logging
-from collections.abc import Iterable
+from collections.abc import Sequence
 from pathlib import Path
 
 from umbel import files
@@ -22,33 +22,57 @@ SO_FAR = "sent-so-far.json"  # in the state, where an agent on the same machine 
 LONGEST = 2000  # characters of the summary, because Kubernetes cuts a container's last message at 4096
 
 
-def note(state: Path, job: str, round_: int | None, pod_messages: Iterable[Path] = ()) -> None:
+class SentRounds:
+    """The rounds of one job, from the moment that the silo joins it. ``pod_messages``: a pod's termination message,
+    which Kubernetes shows however the container has ended."""
+
+    def __init__(self, state: Path, job: str, pod_messages: Sequence[Path] = ()) -> None:
+        self.job = job
+        self._state, self._pod_messages = state, pod_messages
+        self._noted = _noted(state, job)
+        self.add(None)
+
+    def add(self, round_: int | None) -> None:
+        """Notes a round, as `note` does, and renews the message about all rounds so far."""
+        note(self._state, self.job, round_)
+        self._noted.add(round_)
+        message = json.dumps({"sentSoFar": _as_ranges(self._noted)})
+        try:
+            for path in self._pod_messages:
+                path.write_text(message)  # this file is a mount and cannot be replaced
+            files.replace(self._state / SO_FAR, message.encode())
+        except OSError as error:
+            log.warning("the audit record may lack rounds if this client is stopped early: %s", error)
+
+
+def note(state: Path, job: str, round_: int | None) -> None:
     """Is called before an update leaves, so a round counts although the server may not get or use the update.
-    ``round_``: None when the silo joins, so that having sent nothing can be told from not having counted.
-    ``pod_messages``: a pod's termination message, which Kubernetes shows however its container has ended."""
+    ``round_``: None when the silo joins, so that having sent nothing can be told from not having counted."""
     try:
         with (state / FILE).open("a", encoding="utf-8") as file:
             file.write(json.dumps([job, round_]) + "\n")
-        message = json.dumps({"sentSoFar": summary(state, job)})
-        files.replace(state / SO_FAR, message.encode())
-        for path in pod_messages:
-            path.write_text(message)  # this file is a mount and cannot be replaced
     except OSError as error:
-        where = error.filename or state
-        log.warning("%s cannot be written, so the audit record may lack a round: %s", where, error.strerror)
+        log.warning("%s cannot be written, so the audit record may lack a round: %s", state / FILE, error.strerror)
 
 
 def summary(state: Path, job: str) -> str | None:
     """Returns the job's rounds like "1-4,6"; None if they were not noted. If that is too long, returns the first and
     the last round, and their number."""
-    noted = set()
+    noted = _noted(state, job)
+    return _as_ranges(noted) if noted else None
+
+
+def _noted(state: Path, job: str) -> set[object]:
+    noted: set[object] = set()
     with contextlib.suppress(OSError):
         for line in (state / FILE).read_bytes().splitlines():
             with contextlib.suppress(ValueError, TypeError):
                 of_job, round_ = json.loads(line)
                 noted |= {round_} if of_job == job else set()
-    if not noted:
-        return None
+    return noted
+
+
+def _as_ranges(noted: set[object]) -> str:
     rounds = sorted(it for it in noted if isinstance(it, int))
     runs = ([round_ for _, round_ in run] for _, run in itertools.groupby(enumerate(rounds), lambda it: it[1] - it[0]))
     text = ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)

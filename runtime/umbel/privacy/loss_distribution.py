@@ -4,6 +4,9 @@ The privacy loss of an output is the logarithm of how much likelier it is with o
 Losses of successive steps add up, so their distributions are convolved (Koskela et al. 2020, arXiv 1906.03049). A
 distribution is put on a grid by splitting each interval's mass between its two ends (Doroshenko et al. 2022, arXiv
 2207.04380). That split, and the cut at the ends of the grid, can only raise δ.
+
+No library does this here. `tight` compares two schedules at every ε, and Opacus's PRV accountant offers only one ε at a
+time. Google's dp-accounting (0.6) would hold every silo's image to attrs below 24. Tests check against both.
 """
 
 from __future__ import annotations

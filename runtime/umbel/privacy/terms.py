@@ -197,9 +197,9 @@ class PrivacyFile:
     """The content of ``umbel client --privacy``.
 
     ``peers``: the fingerprint of each other silo's agent by the silo's name; None: the hub's CA vouches for them.
-    ``endorsement``: see `umbel.privacy.endorsement`. ``ledger_order``: the order at which the data set's ledger was
-    charged for this job. ``table``: how the data set's table is read, and which of its columns are on offer.
-    ``declared_loss``: DP-SGD has to run in Umbel's own loop.
+    ``endorsement``: see `umbel.privacy.endorsement`. ``ledger_order``: an order at which the client has to keep the
+    job's allowance too, for the ledger's debit to hold. ``table``: how the data set's table is read, and which of its
+    columns are on offer. ``declared_loss``: DP-SGD has to run in Umbel's own loop.
     """
 
     terms: JobTerms

@@ -91,6 +91,18 @@ def test_an_accuracy_that_would_be_wrong_is_refused(evaluate, held_out, reason):
         measured(evaluate, held_out)
 
 
+def test_a_meter_that_is_never_reset_is_refused():
+    """It counts on from call to call, so one example would be in the result of all later ones."""
+    seen = [1.0, 0.0] * 100  # what an earlier evaluation has left
+
+    def evaluate(model, batches):
+        seen.extend(it for x, y in batches for it in right(model, x, y).tolist())
+        return {"accuracy": np.mean(seen)}
+
+    with pytest.raises(umbel.Unsupported, match="does not come from these examples"):
+        measured(evaluate, loader(X, Y))
+
+
 def scoring(model, batches):
     scores, labels = (torch.cat(column) for column in zip(*batches, strict=True))
     return {

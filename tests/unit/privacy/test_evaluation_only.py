@@ -76,6 +76,7 @@ def measured(app: umbel.Client) -> tuple[int, float]:
         *(pytest.param(client, "arrays", marks=pytest.mark.frameworks) for client in (jax_client, keras_client)),
     ],
 )
+@pytest.mark.filterwarnings("default")  # Keras uses what NumPy has deprecated
 def test_one_row_moves_the_accuracy_by_one_over_their_number(client, form: str) -> None:
     found = [measured(client(FORMS[form](np.array([0] * 20 + [last])))) for last in (0, 1)]
     assert found == [(21, 1), (21, pytest.approx(20 / 21))]

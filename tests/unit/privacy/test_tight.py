@@ -74,6 +74,19 @@ def test_the_noise_uses_the_budget(terms: TightNoiseTerms, steps: int, multiplie
     assert (terms.spent(0, 0), terms.spent(1, 0)) == (0, terms.epsilon)
 
 
+@pytest.mark.frameworks
+@pytest.mark.filterwarnings("ignore:Optimal order is the largest alpha")
+@pytest.mark.parametrize(("rows", "rounds"), [(200_000, 3), (50_000, 10)])
+def test_opacus_finds_that_the_noise_keeps_the_budget_and_uses_it(rows: int, rounds: int) -> None:
+    """Opacus's PRV accountant gives an upper bound, which is at most twice its `eps_error` above the true ε."""
+    from opacus.accountants import PRVAccountant
+
+    terms, steps = TightNoiseTerms("Example", 1, 1e-5, 1, rounds, 0), -(-rows // 64)
+    multiplier, accountant = tight.tight_multiplier(terms, "", 64 / rows, steps), PRVAccountant()
+    accountant.history = [(multiplier, 64 / rows, steps * terms.plan.trainings)]
+    assert 0.97 < accountant.get_epsilon(1e-5, eps_error=0.01) < 1.01
+
+
 def test_metrics_and_repeated_attempts_are_within_the_budget() -> None:
     terms = TightNoiseTerms("Example", 2.0, 1e-5, 1.0, 4, 2)
     multiplier = tight.tight_multiplier(terms, "", 1.0, 3)

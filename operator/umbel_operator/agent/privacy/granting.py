@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 
 from umbel.privacy.endorsement import endorse
-from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent.backends.base import BackendError
@@ -19,6 +19,7 @@ from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.policy import BUDGET_SPENT, CONTINUING_NOT_ALLOWED, STATE_LOST, TO_BE_ASKED, Decision
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_name, rounded_up
+from umbel_operator.agent.privacy.settings import Budget
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, signing_key, update_grants
 from umbel_operator.agent.record.entries import of_ledgers
 from umbel_operator.agent.record.writer import AuditRecord
@@ -77,11 +78,18 @@ class Claim:
         """The hub chooses uids, so other noise under the same uid is another debit."""
         return digest([self._job, self.state, repr(self.terms.noise)])
 
+    def order(self, ledger: Ledger) -> float:
+        return ledger.order_for(*self._noise_and_budget)
+
     def _cost(self, ledger: Ledger) -> float:
+        return ledger.cost_of(*self._noise_and_budget)
+
+    @property
+    def _noise_and_budget(self) -> tuple[NoiseTerms, Budget]:
         assert self.terms.noise is not None, "the policy refuses such a job on a data set with a budget"
         budget = self.site.datasets[self.client.dataset].budget
         assert budget is not None, "only a dataset with a budget has a ledger"
-        return ledger.cost_of(self.terms.noise, budget)
+        return self.terms.noise, budget
 
 
 def job_key(client: str, uid: str) -> str:
@@ -146,5 +154,5 @@ async def _file(store: PrivacyStore, claim: Claim, grants: Grants, managed: Mana
         endorsement = endorse(await signing_key(store), client.job.uid, terms.digest, client.silo, key.public_key())
     table = claim.site.datasets[client.dataset].table
     settings = {} if table is None else table.model_dump(mode="json", by_alias=True, exclude_defaults=True)
-    order, declared_loss = None if ledger is None else ledger.order, claim.site.policy.privacy.declared_loss
+    order, declared_loss = None if ledger is None else claim.order(ledger), claim.site.policy.privacy.declared_loss
     return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss).text

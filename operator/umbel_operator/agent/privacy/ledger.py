@@ -18,8 +18,6 @@ from umbel_operator.agent.privacy.settings import Budget
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget
 LEAST_EPSILON = 0.01  # the least that a job can have
-# One row can reverse its person's clipped gradient, and so move a sum by two clips. That costs up to 4 times as much.
-ROW_OF_A_PERSON = 4
 # The keys of the debit with which a ledger was opened. Umbel 0.2 stored too small a cost under the second.
 OPENING, OPENING_OF_0_2 = "opening", ""
 
@@ -51,9 +49,22 @@ class Ledger(Record):
         return empty.debited(OPENING, Debit(job="(before)", cost=empty._gaussian_cost(spent, budget.delta), time=now))
 
     def cost_of(self, noise: NoiseTerms, budget: Budget) -> float:
-        """Returns what a job is debited. Its client adds enough noise to stay within that cost at this order."""
-        cost = noise.allowance.at(self.order).cost
-        return cost if noise.unit == budget.unit else ROW_OF_A_PERSON * cost
+        """Returns what a job is debited. Its client adds enough noise to keep the job's allowance at `order_for`.
+
+        A job for persons compares a person's contribution with none, while one row changes that contribution into
+        another. Let P and Q be the job's outputs with and without the row, R those without the person, and D(a) the
+        Rényi divergence at order a. By the Cauchy-Schwarz inequality,
+
+            D(a)(P, Q) <= (a - 1/2) / (a - 1) * D(2a)(P, R) + D(2a - 1)(R, Q)
+
+        and both terms on the right are at most the job's cost at order 2a, since D grows with the order.
+        """
+        cost = noise.allowance.at(self.order_for(noise, budget)).cost
+        return cost if noise.unit == budget.unit else ((self.order - 0.5) / (self.order - 1) + 1) * cost
+
+    def order_for(self, noise: NoiseTerms, budget: Budget) -> float:
+        """Returns the order at which a job's client has to keep its allowance, for `cost_of` to hold."""
+        return self.order if noise.unit == budget.unit else 2 * self.order
 
     def epsilon(self, delta: float, more: float = 0.0) -> float:
         """Returns the ε that is spent, with a cost of ``more`` added."""

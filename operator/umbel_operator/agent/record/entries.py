@@ -36,7 +36,8 @@ def decided(
 ) -> Entry:
     """The submitter is the hub's claim, which the silo cannot check. ``privacy``: the site's policy, two settings of
     which the client follows beside the job's terms."""
-    entry = {"audit": ALLOWED if decision.allowed else REFUSED, "reason": decision.reason, "detail": decision.detail}
+    event = ALLOWED if decision.allowed else REFUSED
+    entry: Entry = {"audit": event, "reason": decision.reason, "detail": decision.detail}
     asked = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
     entry |= {**asked, "fingerprint": request.fingerprint, "submitter_claimed_by_hub": request.submitter or UNKNOWN}
     if request.terms:

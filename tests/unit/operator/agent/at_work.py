@@ -24,6 +24,7 @@ from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.metrics import AgentMetrics
 from umbel_operator.agent.plan import ClientPlan
+from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.worker import AgentContext
@@ -131,7 +132,8 @@ async def at_work(
     hub: Hub, silo: Silo, tmp_path: Path, tokens: TokenSource | None = None, record: AuditRecord | None = None
 ) -> AsyncIterator[Agent]:
     approvals = ApprovalQueue(None, Audit(lambda _: None))
-    context = AgentContext(hub, silo, silo.world.site, approvals, AgentMetrics("1"), None, record)  # type: ignore[arg-type]
+    privacy = PrivacyFolder(tmp_path)
+    context = AgentContext(hub, silo, silo.world.site, approvals, AgentMetrics("1"), privacy, record)  # type: ignore[arg-type]
     held = HubCredentials(tmp_path / "hub.kubeconfig")
     whole = Agent(context, AgentIdentity("umbel-silo-hospital-a", "me", "1"), tokens or RenewedToken(held))
     task = asyncio.create_task(whole.run())

@@ -10,6 +10,7 @@ import shutil
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from unit.operator.agent import at_work as working
@@ -19,7 +20,10 @@ from unit.operator.agent.test_privacy import Silo, noisy, policy
 
 from umbel import files
 from umbel.client import sent_rounds
+from umbel.client.protection import Protection
+from umbel.client.work import RunningTask
 from umbel.errors import CliError
+from umbel.wire import umbel_pb2 as pb
 from umbel_operator import kube
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals.answers import Answer
@@ -31,7 +35,6 @@ from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.lifecycle import rounds_sent
 from umbel_operator.agent.policy import Decision
-from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.agent.record.store import RecordFolder
 from umbel_operator.agent.record.writer import AuditRecord
@@ -81,8 +84,10 @@ async def test_the_life_of_a_job_is_recorded_once_across_a_restart(tmp_path: Pat
 
 async def test_the_rounds_of_a_job_that_is_deleted_early_are_recorded(tmp_path: Path) -> None:
     world, hub = World(tmp_path / "ca", site_file(retainState=False)), Hub()
-    for round_ in (None, 1, 2):
-        sent_rounds.note(tmp_path, UID, round_, [tmp_path / "termination-log"])
+    for round_ in (1, 2):  # with a restart between them
+        protection = Protection(state=tmp_path, notes_rounds=True, pod_messages=[tmp_path / "termination-log"])
+        protection.join(UID)
+        await protection.seal(RunningTask(pb.Task(phase=pb.TRAIN, round=round_), 0.0), Mock(decline=None), Mock())
     world.objects["Secret", NAME] = {"metadata": {"name": NAME}}
     world.pods = [pod(state={"terminated": ended(137, (tmp_path / "termination-log").read_text())})]
     async with at_work(hub, working.Silo(world), tmp_path, record=AuditRecord(RecordFolder(tmp_path))):
@@ -112,8 +117,9 @@ def test_the_rounds_of_a_process_that_has_vanished_are_read_from_its_state(tmp_p
     silo = Silo(tmp_path)
     silo.open()
     silo.run("job", noisy(1))
+    sent = sent_rounds.SentRounds(silo.started["job"].folder / "state", UID)
     for round_ in (1, 3):
-        sent_rounds.note(silo.started["job"].folder / "state", UID, round_)
+        sent.add(round_)
     managed = asyncio.run(ProcessBackend(StateDirectory(silo.state)).observe("job", None, silo.site))
     asyncio.run(writer.append(RecordFolder(silo.state), entries.stopped("job", managed.rounds_until_stopped)))
     assert "updates sent so far in rounds: 1,3" in silo.command("audit")
@@ -123,7 +129,7 @@ async def test_an_entry_has_what_the_site_demands_and_allows_beside_the_terms(tm
     world, hub = World(tmp_path / "ca", site_file(policy=policy(declaredLoss=True))), Hub()
     hub.put(federated_client(terms=noisy(1).text))
     record = AuditRecord(RecordFolder(tmp_path))
-    async with at_work(hub, working.Silo(world), tmp_path, record=record, privacy=PrivacyFolder(tmp_path)):
+    async with at_work(hub, working.Silo(world), tmp_path, record=record):
         await until(lambda: stored(tmp_path))
     assert [(it["declared_loss"], it["allow_old_encoding"]) for it in stored(tmp_path)] == [(True, False)]
 

@@ -10,9 +10,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import yaml
 from click.testing import CliRunner
+from scipy.special import logsumexp
+from scipy.stats import norm
 from unit.operator.agent.silo import IMAGE, UID, UNASKED, client, federated_client, site_file
 
 from umbel.cli.client import client_command
@@ -31,6 +34,8 @@ from umbel_operator.agent.backends.process.process_client import StartProcess
 from umbel_operator.agent.plan import Clocks
 from umbel_operator.agent.policy import decide
 from umbel_operator.agent.privacy.granting import grant
+from umbel_operator.agent.privacy.ledger import Ledger
+from umbel_operator.agent.privacy.settings import Budget
 from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.reconcile import reconcile
 from umbel_operator.agent.record.store import RecordFolder
@@ -216,15 +221,38 @@ def test_a_budget_for_persons_refuses_a_job_that_protects_only_rows(unit: str, r
 
 
 def test_a_job_for_persons_is_debited_from_the_existing_budget_for_examples(tmp_path: Path) -> None:
-    """Gaussian noise against twice the sensitivity costs as much as four jobs do."""
+    """Gaussian noise against twice the sensitivity costs as much as four jobs do. The bound that also holds for
+    sampled batches is a little higher, and needs the client to keep its allowance at twice the ledger's order."""
     (tmp_path / "other").mkdir()
     for_persons, for_examples = Silo(tmp_path), Silo(tmp_path / "other")
     for silo, unit, jobs in ((for_persons, "Person", 1), (for_examples, "Example", 4)):
         silo.open()
         for number in range(jobs):
             assert silo.run(f"job-{number}", noisy(2, unit)) == "PolicyAllows"
-    assert for_persons.spent() == for_examples.spent()
+    assert for_examples.spent() <= for_persons.spent() <= 1.05 * for_examples.spent()
+    assert for_persons.handed("job-0").ledger_order == 2 * for_examples.handed("job-0").ledger_order
     assert for_persons.run("another", noisy(4, "Person")) == "BudgetSpent"
+
+
+@pytest.mark.parametrize("order", [1.5, 4, 20])
+@pytest.mark.parametrize(("rate", "multiplier"), [(1, 3), (0.3, 1), (0.01, 0.7), (0.001, 4)])
+def test_the_debit_of_a_job_for_persons_covers_a_row_that_reverses_its_gradient(
+    order: float, rate: float, multiplier: float
+) -> None:
+    """The divergences of one step are integrated numerically."""
+    points, width = np.linspace(-200, 200, 40_001, retstep=True)
+
+    def divergence(at: float, *gradients: int) -> float:
+        one, other = (
+            logsumexp([norm.logpdf(points, mean, multiplier) for mean in (0, it)], 0, [[1 - rate], [rate]])
+            for it in gradients
+        )
+        return (logsumexp(at * one + (1 - at) * other) + math.log(width)) / (at - 1)
+
+    ledger, noise, budget = Ledger(order=order), noisy(1, "Person").noise, Budget.model_validate(BUDGET)
+    kept = noise.allowance.at(ledger.order_for(noise, budget))
+    steps = kept.cost / divergence(kept.order, 1, 0)  # as many as the client could take
+    assert steps * divergence(order, 1, -1) <= ledger.cost_of(noise, budget)
 
 
 @pytest.mark.parametrize("demanded", [False, True])

@@ -33,6 +33,17 @@ def test_all_silos_get_the_same_terms_and_the_status_says_who_vouches() -> None:
     assert world.status["privacy"]["peers"] == "Pinned"
 
 
+@pytest.mark.parametrize(("checked", "told"), [(False, None), (True, "ada")])
+def test_silos_get_a_submitter_only_if_the_hub_checks_it(
+    checked: bool, told: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(hub, "SETTINGS", replace(hub.SETTINGS, submitters_checked=checked))
+    world = World()
+    world.obj["metadata"]["annotations"] = {"umbel.dev/submitter": "ada"}
+    world.settle()
+    assert {client["spec"].get("submitter") for client in world.clients.values()} == {told}
+
+
 def test_the_spent_epsilon_stays_in_the_status() -> None:
     world = started(privacy={"differentialPrivacy": {"unit": "Example", "epsilon": 8, "delta": 1e-5, "clip": 1}})
     spent = {"unit": "Example", "epsilon": 2.5, "delta": 1e-5}
