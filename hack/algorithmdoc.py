@@ -25,6 +25,7 @@ COLUMNS = {
     "Int8": equals("compression.updates", "Int8"),
     "TopK": compatibility.TOPK,
     "private parameters": compatibility.PRIVATE_PARAMETERS,
+    "own weights": compatibility.WEIGHTS,
     "device pool": compatibility.POOL,
     "sums only": compatibility.SUMS_ONLY,
 }

@@ -9,10 +9,8 @@ spec:
   strategy:
     name: feddyn:FedDyn
     parameters: {alpha: 0.01}
-    weighting: Uniform
   rounds:
     total: 20
-    partialUpdates: AsIs
   metrics:
     - {name: accuracy, min: 0, max: 1, better: Higher}
   silos:

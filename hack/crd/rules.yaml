@@ -52,6 +52,18 @@ spec:
   message: is missing; with spec.siloSelector the number of silos is not known beforehand; give it
   fieldPath: .rounds.quorum
   reason: FieldValueRequired
+# The silos' own weights.
+- rule: "!has(self.strategy.weights) || !has(self.strategy.weighting) || self.strategy.weighting != 'Uniform'"
+  message: "is given as well as spec.strategy.weighting: Uniform; keep one of the two"
+  fieldPath: .strategy.weights
+- rule: "!has(self.strategy.weights) || !has(self.siloSelector) && !has(self.pool)"
+  message: needs the names of all members; list the silos in spec.silos, or leave it out
+  fieldPath: .strategy.weights
+- rule: "!has(self.strategy.weights) || self.silos.all(s, s.name in self.strategy.weights)"
+  messageExpression: >-
+    'has no weight for silo %s; give one to every silo of
+    spec.silos'.format([self.silos.filter(s, !(s.name in self.strategy.weights))[0].name])
+  fieldPath: .strategy.weights
 # minCohort ≤ quorum ≤ updates ≤ silos, where absent ones are passed over.
 - rule: "!has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum"
   messageExpression: >-

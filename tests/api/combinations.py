@@ -17,6 +17,7 @@ SILO = {"name": "a", "dataset": "d"}
 SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
 RULE = {"strategy__name": "FedAvgM"}
 SINGLE = {"privacy__allowIndividualRelease": True}
+WEIGHTED = {"silos": silo_entries("abc", "d"), "strategy__weights": {"a": 1, "b": 2, "c": 3}}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 
 COLUMNS = {
@@ -107,6 +108,14 @@ AT_APPLY: list[dict[str, Any]] = [
     {"tracking": {"experiment": "a"}},
     {"privacy__secureAggregation": "Quorum", "rounds__mode": "Buffered"},
     {"analysis": ANALYSIS, "rounds__total": 7},
+    # weights
+    {**WEIGHTED, "strategy__weights": {"a": 1, "c": 2, "x": 3}},
+    {**WEIGHTED, "strategy__weighting": "Uniform"},
+    {**WEIGHTED, "silos": [], "siloSelector": SELECTOR, "rounds__quorum": 3},
+    {**WEIGHTED, "strategy__name": "SCAFFOLD", "strategy__parameters": {"clientLearningRate": 1}},
+    {**WEIGHTED, "privacy__secureAggregation": "Everyone"},
+    {**WEIGHTED, "privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
+    {**WEIGHTED, "analysis": ANALYSIS},
     # duplicates
     {"silos": silo_entries("abcb", "d")},
     {"metrics": [{"name": "x"}, {"name": "y"}, {"name": "x", "min": 0}]},

@@ -244,7 +244,7 @@ TANGLED = {
     "keep",
 }
 TANGLED |= {"minCohort", "initial", "localParameters", "gatewayRef", "loadBalancerClass", "type"}
-TANGLED |= {"partialUpdates", "selection", "weighting", "analysis", "differentialPrivacy"}
+TANGLED |= {"partialUpdates", "selection", "weighting", "weights", "analysis", "differentialPrivacy"}
 FREE = {
     path: value(node)
     for path, node in FIELDS.items()

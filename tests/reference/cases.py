@@ -49,6 +49,7 @@ AXES: dict[str, tuple[Any, ...]] = {
     "masks": ("", "Quorum", "Everyone"),
     "noise": ("", "Member", "Example"),
     "continued": (False, True),
+    "weights": (False, True),
 }
 # The pairs that the manual rules out, with what the refusal has to name beside the algorithm, the masks or the noise.
 REFUSED = {
@@ -76,6 +77,14 @@ REFUSED = {
     **{(("algorithm", name), ("noise", "Member")): "spec.strategy.name" for name in SINGLE_UPDATES},
     **{(("masks", level), ("noise", "Member")): "spec.privacy.secureAggregation" for level in ("Quorum", "Everyone")},
     **{(("noise", unit), ("continued", True)): "spec.continueFrom" for unit in ("Member", "Example")},
+    **{
+        (setting, ("weights", True)): "spec.strategy.weights"
+        for setting in (
+            *(("algorithm", name) for name in (*SINGLE_UPDATES, "q-FedAvg", "SCAFFOLD", "FedDyn")),
+            ("masks", "Everyone"),
+            ("noise", "Member"),
+        )
+    },
 }
 
 
@@ -96,6 +105,7 @@ class Case:
     masks: str = ""
     noise: str = ""
     continued: bool = False
+    weights: bool = False
 
     mixed = False  # the model has several tensors, of two dtypes
     rescale_cap = 4.0
@@ -152,11 +162,14 @@ class Case:
             spec["metrics"] = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
         if self.continued:
             spec["continueFrom"] = "earlier"
-        if self.uniform:
+        if self.weights:
+            spec["strategy"]["weights"] = problem.WEIGHTS
+        elif self.uniform:
             spec["strategy"]["weighting"] = "Uniform"
         if self.algorithm == "FedDyn":
-            spec["strategy"] |= {"name": "feddyn:FedDyn", "weighting": "Uniform"}
-            spec["rounds"]["partialUpdates"] = "AsIs"
+            spec["strategy"]["name"] = "feddyn:FedDyn"  # its `forces` give the weighting and the partial updates
+            if self.masks or self.noise:  # unless the silos have to approve them
+                spec["strategy"]["weighting"], spec["rounds"]["partialUpdates"] = "Uniform", "AsIs"
         return {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
 
 
@@ -170,12 +183,13 @@ def pairs_of(case: Case) -> set[Any]:
 
 
 def draw(seed: int = 0, kind: type[Case] = Case, axes: dict[str, tuple[Any, ...]] = AXES) -> list[Case]:
-    """Each pair that is still missing gets a job whose other values are random."""
+    """Each pair that is still missing gets a job whose other values are random. Three settings are refused only
+    together: weights, masks and half precision."""
     choose, seen, cases = random.Random(seed).choice, set(REFUSED), []
     for pair in all_pairs(axes):
         while pair not in seen:
             case = kind(**{axis: choose(values) for axis, values in axes.items()} | dict(pair))
-            if pairs_of(case).isdisjoint(REFUSED):
+            if pairs_of(case).isdisjoint(REFUSED) and not (case.weights and case.uniform):
                 cases.append(case)
                 seen |= pairs_of(case)
     return cases

@@ -20,6 +20,7 @@ from reference.cases import Case
 from reference.federation import Answer, Round
 from reference.quadratic import Quadratic
 
+from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial, messages
 from umbel.client.checked_client import CheckedClient, SiloInfo
@@ -71,7 +72,7 @@ class Deployment:
     def __init__(self, case: Case, folder: Path, total: int = 0) -> None:
         manifest = case.manifest()
         manifest["spec"]["rounds"]["total"] = total or case.total
-        self.case, self.folder, self.job = case, folder, resolve(parse(manifest)).over()
+        self.case, self.folder, self.job = case, folder, with_forces(resolve(parse(manifest))).over()
         self.uid, self.earlier = "earlier" if total else "uid", None
         self.noise = Noise(terms, self.job.spec.seed) if (terms := noise_of(self.job)) else None
         self.rounds: list[Round] = []

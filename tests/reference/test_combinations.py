@@ -153,6 +153,7 @@ def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
         Case("Ditto", codec="TopK", dtype="bfloat16", buffers=True, keep=True),
         Case("FedDyn", dtype="float64", private=True, gradients=True, keep=True, masks="Everyone"),
         Case("q-FedAvg", model_codec="Int8", buffers=True, masks="Quorum"),
+        Case("FedNova", buffers=True, masks="Quorum", weights=True),
     ],
     ids=str,
 )

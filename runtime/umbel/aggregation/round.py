@@ -101,15 +101,16 @@ class RoundAggregation:
         self.accumulator.reset(weight_bound=self.strategy.weight_bound(), trained_bound=self._bound * scale, fine=fine)
         self._step = self._bound * scale * 2.0 ** (-82 if fine else -50) if scale > 1 else 0.0
 
-    def admit(self, facts: UpdateFacts, rescale: float = 1.0) -> AdmittedUpdate:
+    def admit(self, facts: UpdateFacts, rescale: float = 1.0, examples: int | None = None) -> AdmittedUpdate:
         """Ask the strategy how an update enters the sum. Nothing changes. ``rescale``: factor for partial work.
+        ``examples``: the real number behind the update, if ``facts`` has the silo's own weight in its place.
 
         Call it before the update is counted. If an update counted without being in the sum, a model could be released
         that comes from fewer silos than ``minCohort``. Raises StrategyError if the strategy refuses the update.
         """
         if self._noise is not None and facts.norm * rescale > self._noise.terms.clip:
             rescale = self._noise.terms.clip / facts.norm
-        return AdmittedUpdate(facts.examples, rescale, self._admission(facts, rescale))
+        return AdmittedUpdate(examples or facts.examples, rescale, self._admission(facts, rescale))
 
     def fold(self, update: NDArray[np.uint8], admitted: AdmittedUpdate) -> None:
         """Add an update that has passed the checks, and overwrite its bytes.

@@ -27,13 +27,19 @@ class StrategyError(UmbelError, ValueError):
     """A strategy or parameter is unknown or invalid. The text names the field, the fault and the remedy."""
 
 
+def weighted(cohort: Mapping[str, int], weights: Mapping[str, int] | None) -> Mapping[str, int]:
+    """Returns the number of examples that a strategy sees of each member: those in ``cohort``, or the member's entry in
+    ``weights``, which is ``spec.strategy.weights``. Metrics and privacy thresholds always use the real numbers."""
+    return cohort if weights is None else {silo: weights[silo] for silo in cohort}
+
+
 @dataclass(frozen=True, slots=True)
 class RoundStart:
     """The facts that are known when an attempt begins.
 
     ``members``: number of invited members. ``examples``: their examples in total. ``planned_steps``: mean number of
     steps that earlier updates planned; 0 if there were none. ``fewest``: the smallest number of examples of a member; 0
-    if it is unknown.
+    if it is unknown. If the job has ``spec.strategy.weights``, each member's weight stands for its examples.
     """
 
     round: int
@@ -41,6 +47,12 @@ class RoundStart:
     examples: int
     planned_steps: float
     fewest: int = 0
+
+    @classmethod
+    def of(cls, round: int, cohort: Mapping[str, int], planned_steps: float) -> RoundStart:
+        """``cohort``: the examples of each invited member, as `weighted` returns them."""
+        examples = cohort.values()
+        return cls(round, len(examples), sum(examples), planned_steps, min(examples, default=0))
 
     @property
     def unequal(self) -> bool:
@@ -51,6 +63,7 @@ class RoundStart:
 class UpdateFacts:
     """The facts of one update that a strategy may know. They do not say from which silo it comes.
 
+    ``examples``: the silo's number of examples, or its entry in ``spec.strategy.weights`` if the job has these.
     ``norm``: 2-norm of the trained components, after partial work was rescaled. ``scalars``: the metrics that came with
     the update, among them those in `Strategy.scalars`.
     """
@@ -97,7 +110,7 @@ class Strategy(ABC):
     ``defaults``: the parameters of a class of your own with their default values; None marks one that must be given.
     (`umbel.manifest.rules` has those of the built-in ones.) ``scalars``: names of the metrics that every update must
     bring. ``forces``: fields below spec with the only value with which the strategy is correct, such as
-    ``{"rounds.partialUpdates": "AsIs"}``.
+    ``{"rounds.partialUpdates": "AsIs"}``; that value is their default.
     """
 
     defaults: ClassVar[Mapping[str, float | None]] = {}

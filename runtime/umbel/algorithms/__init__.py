@@ -51,11 +51,33 @@ BUILT_IN: Mapping[str, type[Strategy]] = {
 NAME = "spec.strategy.name"
 
 
+def with_forces(job: FederatedJob) -> FederatedJob:
+    """Returns a resolved job with the defaults that were left to a class of the user's: the values of its `forces`, and
+    otherwise the usual ones. Raises StrategyError."""
+    spec, name = job.spec, job.spec.strategy.name
+    if name in BUILT_IN:
+        return job
+    kind = _imported(name)
+    default = {**rules.USUAL, **(kind.forces or _profile_of(kind).forces)}
+    weighting = spec.strategy.weighting or default["strategy.weighting"]
+    partial = spec.rounds.partial_updates or default["rounds.partialUpdates"]
+    selection = spec.rounds.selection or default["rounds.selection"]
+    filled = {
+        "strategy": spec.strategy.model_copy(update={"weighting": weighting}),
+        "rounds": spec.rounds.model_copy(update={"partial_updates": partial, "selection": selection}),
+    }
+    return job.model_copy(update={"spec": spec.model_copy(update=filled)})
+
+
 def strategy_of(job: FederatedJob) -> Strategy:
     """``job``: resolved. Raises StrategyError."""
+    job = with_forces(job)
     given, rounds = job.spec.strategy, job.spec.rounds
     forced = {"partialUpdates": str(rounds.partial_updates), "selection": str(rounds.selection)}
     made = create(given.name, given.parameters, str(given.weighting), rounds=forced)
+    if given.weights and (made.uniform or isinstance(made, SingleUpdateStrategy)):
+        fault = f"is incompatible with strategy {given.name}, in which all silos have the same weight"
+        raise StrategyError(f"spec.strategy.weights: {fault}; leave it out, or use another strategy")
     if (
         isinstance(made, SingleUpdateStrategy)
         and given.name not in BUILT_IN
@@ -143,4 +165,8 @@ def _imported(name: str) -> type[Strategy]:
     if inspect.isabstract(found):
         missing = ", ".join(sorted(found.__abstractmethods__))
         raise StrategyError(f"{NAME}: {name} leaves methods out ({missing}); write them")
+    for path, value in found.forces.items():
+        if path in rules.CHOICES and value not in rules.CHOICES[path]:
+            remedy = f"use one of {', '.join(rules.CHOICES[path])}"
+            raise StrategyError(f"{NAME}: the `forces` of {name} give {path} the value {value!r}; {remedy}")
     return found

@@ -15,7 +15,12 @@ from umbel.runner.planning.inferences import inferences
 from umbel.runner.planning.noise_plan import noise_plan
 
 DEFAULT = "default"
-UNSET = {"overSelection": "from the return rate"}  # what the job uses if a field is not set
+UNSET = {  # what the job uses if a field is not set
+    "overSelection": "from the return rate",
+    "weighting": "from the `forces` of the strategy's class, or else Examples",
+    "partialUpdates": "from the `forces` of the strategy's class, or else Rescale",
+    "selection": "from the `forces` of the strategy's class, or else Uniform",
+}
 
 
 def render_plan(

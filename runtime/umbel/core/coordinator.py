@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from umbel.aggregation.round import AdmittedUpdate, RoundResult
-from umbel.aggregation.strategy import Admission, RoundStart, StrategyError, UpdateFacts
+from umbel.aggregation.strategy import Admission, RoundStart, StrategyError, UpdateFacts, weighted
 from umbel.core.global_model import Accepted, Arrival, GlobalModel
 from umbel.core.host import Host, Saved, Storage
 from umbel.core.receipts import Receipts
@@ -59,7 +59,8 @@ class Coordinator:
         self._host = host
         self._storage = storage
         self._population = population
-        self._cohort: Mapping[str, int] = {}
+        self._cohort: Mapping[str, int] = {}  # the examples of each invited member
+        self._weights: Mapping[str, int] = {}  # the same, as the strategy sees them
         self._unsummed: list[Accepted] = []
         self._receipts: dict[str, int] = {}  # of the open attempt
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
@@ -110,9 +111,10 @@ class Coordinator:
         examples = self._cohort.get(event.silo, 1)
         if self.model.masked:  # the silo has asked the strategy
             return AdmittedUpdate(examples, 1.0, Admission(1.0))
-        facts = UpdateFacts(examples, event.steps_done, event.steps_planned, event.norm, event.scalars)
+        weight = self._weights.get(event.silo, 1)
+        facts = UpdateFacts(weight, event.steps_done, event.steps_planned, event.norm, event.scalars)
         try:
-            return None if self._failure else self.model.aggregation.admit(facts, self.engine.scale_of(event))
+            return None if self._failure else self.model.aggregation.admit(facts, self.engine.scale_of(event), examples)
         except StrategyError:
             return None
         except (Exception, SystemExit) as error:
@@ -174,8 +176,8 @@ class Coordinator:
     def _open(self, action: do.OpenRound) -> None:
         self._cohort, self._receipts = action.cohort, {}
         self.recorder.open_round(action, self._host.clock(), self._host.date())
-        examples = action.cohort.values()
-        start = RoundStart(action.round, len(examples), sum(examples), action.planned_steps, min(examples, default=0))
+        self._weights = weighted(action.cohort, self.model.weights)
+        start = RoundStart.of(action.round, self._weights, action.planned_steps)
         self._host.submit(partial(self._guarded, partial(self.model.open, start)))
 
     def _guarded(self, work: Callable[[], T]) -> T | None:

@@ -16,7 +16,7 @@ from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
 from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
-from umbel.aggregation.strategy import RoundStart
+from umbel.aggregation.strategy import RoundStart, weighted
 from umbel.aggregation.words import Words
 from umbel.algorithms import query_of, strategy_of
 from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
@@ -67,6 +67,7 @@ class GlobalModel:
     ) -> None:
         self.strategy, self.simulated = strategy_of(job), simulated
         protection.check(job, self.strategy, down)
+        self.weights = job.spec.strategy.weights
         self.masked = job.spec.privacy.secure_aggregation is not None and not simulated
         self.noise = Noise(terms, job.spec.seed if simulated else None) if (terms := noise_of(job)) else None
         self.words: Words = np.zeros(0, np.uint64)
@@ -198,11 +199,12 @@ class GlobalModel:
             words[:] = 0
             self._summed += 1
 
-    def take_sum(self, words: NDArray[np.int64], examples: Sequence[int], sums: Mapping[str, Fraction]) -> bool:
+    def take_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
         """Takes the unmasked sum of the silos with these numbers of examples. False: it is out of range."""
-        weights = np.array([1.0 if self.strategy.uniform else float(it) for it in examples])
+        seen = weighted(cohort, self.weights).values()
+        weights = np.array([1.0 if self.strategy.uniform else float(it) for it in seen])
         used = self._replies.load(words, weights) if self._replies else 0
-        return used is not None and self.aggregation.load(words[used:], weights, sum(examples), sums)
+        return used is not None and self.aggregation.load(words[used:], weights, sum(cohort.values()), sums)
 
     def _rebase(self, arrival: Arrival, admitted: AdmittedUpdate) -> AdmittedUpdate:
         """Makes floating-point buffers values, and integers differences to the newest model."""

@@ -29,6 +29,9 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
     if privacy.secure_aggregation and isinstance(strategy, Algorithm) and strategy.scalar_replies:
         fault = f"{name} has `scalar_replies`, which {MASKS} does not hide"
         raise StrategyError(f"spec.strategy.name: {fault}; return these numbers in a vector of its `replies`")
+    if privacy.secure_aggregation and model.half_precision and job.spec.strategy.weights:
+        fault = f"is incompatible with {MASKS} for a model in half precision, whose sum could be solved"
+        raise StrategyError(f"spec.strategy.weights: {fault}; use `weighting: Uniform` instead, or a float32 model")
     if privacy.secure_aggregation and model.half_precision and not strategy.uniform:
         fault = f"Examples does not go with {MASKS} for a model in half precision, whose sum could be solved"
         raise StrategyError(f"spec.strategy.weighting: {fault}; use Uniform, or float32 weights")

@@ -23,6 +23,7 @@ MUTABLE = frozenset(
     }
 )
 _NOISE = "spec.privacy.differentialPrivacy"
+_WEIGHTS = "spec.strategy.weights"
 
 
 def _bounds(part: type[Part], field: str) -> tuple[int, int]:
@@ -81,6 +82,8 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
         "spec.model.keep": _given(spec.model.keep),
         _NOISE: _given(noise),
     }
+    if spec.strategy.weights is not None:  # a repeated sum with other weights could be solved for single updates
+        settings[_WEIGHTS] = dict(spec.strategy.weights)
     if noise is not None:
         settings["spec.rounds.total"] = spec.rounds.total
         settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds
@@ -92,9 +95,10 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     """Returns the paths of the `state_settings` in which ``job`` differs from the ``stored`` ones.
 
     ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
+    Nor do its weights.
     """
-    present = state_settings(job)
-    paths = [path for path in present if path in stored and not (continued and path == _NOISE)]
+    present, stored = ({_WEIGHTS: None, **it} for it in (state_settings(job), stored))
+    paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS))]
     return [path for path in paths if present[path] != stored[path]]
 
 

@@ -63,6 +63,19 @@ def _pool(spec: Spec) -> Iterator[Fault]:
         yield Fault("spec.pool.waiting", fault, f"use at least {updates}")
 
 
+def _weights(spec: Spec) -> Iterator[Fault]:
+    """A name that is no silo is allowed: that silo may have left the running job, or may join it later."""
+    weights, field = spec.strategy.weights, "spec.strategy.weights"
+    if weights is None:
+        return
+    if spec.strategy.weighting == "Uniform":
+        yield Fault(field, "is given as well as spec.strategy.weighting: Uniform", "keep one of the two")
+    if spec.silo_selector or spec.pool:
+        yield Fault(field, "needs the names of all members", "list the silos in spec.silos, or leave it out")
+    if missing := [silo.name for silo in spec.silos if silo.name not in weights]:
+        yield Fault(field, f"has no weight for silo {missing[0]}", "give one to every silo of spec.silos")
+
+
 def _settings(spec: Spec) -> Iterator[Fault]:
     """Checks the size of all settings together, and names the place where the sum passes the limit.
 
@@ -238,6 +251,7 @@ def _twice(path: str, names: Iterable[str]) -> Iterator[Fault]:
 CHECKS = (
     _participants,
     _pool,
+    _weights,
     _settings,
     _cohort,
     _clocks,

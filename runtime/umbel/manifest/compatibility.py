@@ -72,6 +72,7 @@ POOL = Setting("pool", lambda spec: spec.pool is not None, "has(self.pool)")
 PRIVATE_PARAMETERS = Setting(
     "model.localParameters", lambda spec: bool(spec.model.local_parameters), "size(self.model.localParameters) > 0"
 )
+WEIGHTS = Setting("strategy.weights", lambda spec: spec.strategy.weights is not None, "has(self.strategy.weights)")
 SUMS_ONLY = Setting(
     "privacy.allowIndividualRelease: false",
     lambda spec: not spec.privacy.allow_individual_release,
@@ -140,6 +141,13 @@ CONFLICTS = (
         f"does not go with strategy %s, which {Trait.MEMBER_COUNT.value}",
         "use spec.silos, another strategy, or `umbel simulate`",
         simulated=False,
+    ),
+    Conflict(
+        tuple(name for name, it in rules.STRATEGIES.items() if it.forces.get("strategy.weighting") == "Uniform"),
+        WEIGHTS,
+        "strategy.weights",
+        "is incompatible with strategy %s, in which all silos have the same weight",
+        "leave it out, or use another strategy",
     ),
     *_forced(),
 )

@@ -49,6 +49,7 @@ def _too_few(field: str) -> Exclusion:
 _OF_TRAINING = {
     "strategy.name": _not("strategy.name", "FedAvg"),
     "strategy.weighting": _not("strategy.weighting", "Examples"),
+    "strategy.weights": _given("strategy.weights"),
     "strategy.parameters": Setting(
         "a parameter",
         lambda spec: any(value != 1 for value in spec.strategy.parameters.values()),

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from umbel.manifest import rules
-from umbel.manifest.compatibility import POOL, Setting, equals
+from umbel.manifest.compatibility import POOL, WEIGHTS, Setting, equals
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.rules import LEAST_THRESHOLD
@@ -172,6 +172,14 @@ EXCLUSIONS = (
         "since a server could magnify one update",
         f"{_OTHER}, or Quorum",
     ),
+    Exclusion(
+        EVERYONE,
+        WEIGHTS,
+        "strategy.weights",
+        "since a large weight magnifies one update",
+        "leave it out, or use Quorum",
+    ),
+    Exclusion(MEMBER, WEIGHTS, "strategy.weights", "which needs equal weights", "leave it out"),
     Exclusion(
         MEMBER,
         MASKS,

@@ -16,7 +16,9 @@ def resolve(job: FederatedJob, *, simulated: bool = False) -> FederatedJob:
     """Returns a copy of ``job`` with every computed default. Resolving that copy again changes nothing.
 
     Two fields may stay None: ``rounds.updates`` with a siloSelector, because the silos are not known yet, and
-    ``rounds.overSelection``, which is then computed from the return rate. Raises JobError with every fault.
+    ``rounds.overSelection``, which is then computed from the return rate. So may the fields that a class of the user's
+    can force; `umbel.algorithms.with_forces` fills them in where that class is at hand.
+    Raises JobError with every fault.
 
     ``simulated``: leave out the checks that only concern real members.
     """
@@ -61,7 +63,6 @@ def _rounds(spec: Spec) -> Rounds:
     grace = rounds.grace_seconds
     if grace is None:
         grace = min(60.0, max(1.0, rounds.timeout_seconds / 10))
-    name = spec.strategy.name
     return rounds.model_copy(
         update={
             "updates": updates,
@@ -69,7 +70,7 @@ def _rounds(spec: Spec) -> Rounds:
             "over_selection": rounds.over_selection or _everybody(spec),
             "grace_seconds": grace,
             "partial_updates": rounds.partial_updates or _partial_updates(spec),
-            "selection": rounds.selection or _default(name, "rounds.selection"),
+            "selection": rounds.selection or _default(spec, "rounds.selection"),
         }
     )
 
@@ -83,12 +84,12 @@ def _partial_updates(spec: Spec) -> str | None:
     strategy, path = rules.STRATEGIES.get(spec.strategy.name), "rounds.partialUpdates"
     if spec.privacy.secure_aggregation == "Everyone" and not (strategy and path in strategy.forces):
         return None if spec.app.program else "Refuse"
-    return _default(spec.strategy.name, path)
+    return _default(spec, path)
 
 
 def _strategy(spec: Spec) -> Strategy:
     strategy = spec.strategy
-    usual = "Uniform" if MEMBER.holds(spec) else _default(strategy.name, "strategy.weighting")
+    usual = "Uniform" if MEMBER.holds(spec) else _default(spec, "strategy.weighting")
     return strategy.model_copy(
         update={
             "parameters": rules.complete(strategy.name, strategy.parameters),
@@ -97,7 +98,11 @@ def _strategy(spec: Spec) -> Strategy:
     )
 
 
-def _default(name: str, path: str) -> str:
-    """Returns the default of the field at ``path`` below spec under this strategy."""
-    strategy = rules.STRATEGIES.get(name)
-    return strategy.default(path) if strategy else rules.USUAL[path]
+def _default(spec: Spec, path: str) -> str | None:
+    """Returns the default of the field at ``path`` below spec; None if a class of the user's decides on it.
+
+    Silos approve the settings of a job with masks or noise before any class is imported, so there it cannot decide.
+    """
+    if strategy := rules.STRATEGIES.get(spec.strategy.name):
+        return strategy.default(path)
+    return rules.USUAL[path] if spec.privacy.secure_aggregation or spec.privacy.differential_privacy else None

@@ -83,9 +83,12 @@ def _strategy(spec: Spec) -> Iterator[Risk]:
 
 def _selection(spec: Spec) -> Iterator[Risk]:
     everybody = len(spec.silos) == spec.rounds.updates
-    if spec.rounds.selection == "ByExamples" and spec.strategy.weighting == "Examples" and not everybody:
+    if spec.rounds.selection == "ByExamples" and spec.strategy.weighting != "Uniform" and not everybody:
         fault = "ByExamples with spec.strategy.weighting: Examples counts a silo's size twice, which favors large silos"
-        yield Risk("spec.rounds.selection", f"{fault}; make one of the two Uniform")
+        remedy = "make one of the two Uniform"
+        if spec.strategy.weights:
+            fault, remedy = "ByExamples lets large silos count more than spec.strategy.weights says", "use Uniform"
+        yield Risk("spec.rounds.selection", f"{fault}; {remedy}")
 
 
 def _trim(spec: Spec) -> Iterator[Risk]:

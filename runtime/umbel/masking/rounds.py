@@ -84,7 +84,8 @@ class MaskedRounds:
         if strategy.summed:
             context.state.update({name: float(it) for name, it in strategy.state().items()})
         context.reply_bound = model.reply_bound
-        self.length = 8 * update_words.length_of(model.query, strategy, fine=update_words.start_of(context).unequal)
+        fine = update_words.start_of(context, model.weights).unequal
+        self.length = 8 * update_words.length_of(model.query, strategy, fine=fine)
         patience = min(STEP_SECONDS, spec.rounds.timeout_seconds / 4)  # the others need time to upload
         self._updates = ServerSum(context, self._send, self._host.clock(), patience)
 
@@ -175,7 +176,6 @@ class MaskedRounds:
     def _unmask_updates(self, updates: ServerSum) -> ev.Unmasked | None:
         model = self._core.model
         cohort = {silo: updates.context.cohort[silo] for silo in updates.survivors}
-        long = update_words.long_numbers(
-            model.query, model.strategy, fine=update_words.start_of(updates.context).unequal
-        )
+        fine = update_words.start_of(updates.context, model.weights).unequal
+        long = update_words.long_numbers(model.query, model.strategy, fine=fine)
         return update_words.take_total(model, model.words, cohort) if updates.unmask(model.words, long) else None

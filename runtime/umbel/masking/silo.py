@@ -172,6 +172,8 @@ class MaskingSilo:
             raise Objection(f"a sum of {context.threshold} among {roster} silos is not approved, or not secure")
         if terms.secure_aggregation == "Everyone" and rules.has(terms.strategy, Trait.TRAINING_LOSS):
             raise Objection(f"under {terms.strategy} a server could magnify one update, which Everyone rules out")
+        if terms.weights is not None and (everyone or not terms.silos.keys() <= terms.weights.keys()):
+            raise Objection("the terms have weights that leave a silo out, or that Everyone rules out")
         if self.silo not in context.cohort or not context.cohort.keys() <= terms.silos.keys():
             raise Objection("the cohort lacks this silo, or has one that is not approved")
         if context.kind == UPDATES and not all(1 <= it <= terms.max_examples for it in context.cohort.values()):

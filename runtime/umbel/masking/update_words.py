@@ -21,7 +21,7 @@ from umbel.aggregation import checks
 from umbel.aggregation.accumulator import BLOCK, REST_BITS, Accumulator
 from umbel.aggregation.query import Query
 from umbel.aggregation.round import RoundAggregation
-from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, UpdateFacts
+from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, UpdateFacts, weighted
 from umbel.aggregation.value_sum import BITS, positions_of
 from umbel.aggregation.words import Words
 from umbel.masking import exact
@@ -56,9 +56,9 @@ def layout_digest(algorithm: str, query: Query) -> bytes:
     return hashlib.sha256("".join((f"{algorithm}\n", *lines, *model)).encode()).digest()
 
 
-def start_of(context: pb.SumContext) -> RoundStart:
-    examples = context.cohort.values()
-    return RoundStart(context.round, len(examples), sum(examples), context.planned_steps, min(examples))
+def start_of(context: pb.SumContext, weights: Mapping[str, int] | None) -> RoundStart:
+    """``weights``: spec.strategy.weights."""
+    return RoundStart.of(context.round, weighted(context.cohort, weights), context.planned_steps)
 
 
 def length_of(query: Query, strategy: Strategy, *, fine: bool) -> int:
@@ -95,7 +95,7 @@ def take_total(model: GlobalModel, total: Words, cohort: Mapping[str, int]) -> e
     partial, planned, planning, *limbs = signed[split:].tolist()
     sums = {name: exact.number_of(limbs[n * exact.LIMBS : (n + 1) * exact.LIMBS]) for n, name in enumerate(names)}
     possible = 0 <= partial <= len(cohort) and 0 <= planning <= min(len(cohort), planned)
-    if possible and model.take_sum(signed[:split], list(cohort.values()), sums):
+    if possible and model.take_sum(signed[:split], cohort, sums):
         return ev.Unmasked(partial, planned, planning)
     return None
 
@@ -106,7 +106,7 @@ class UpdateWords:
     def __init__(
         self, terms: JobTerms, query: Query, context: pb.SumContext, silo: str, header: pb.UpdateHeader, frames: Frames
     ) -> None:
-        start, self._frames = start_of(context), frames
+        start, self._frames = start_of(context, terms.weights), frames
         strategy = _strategy(terms, context)
         largest = terms.rescale_cap if terms.partial_updates == "Rescale" else 1.0
         aggregation = RoundAggregation(query.down, query.up, strategy, max_abs=terms.max_abs, largest_rescale=largest)
@@ -124,7 +124,8 @@ class UpdateWords:
         rescale = scale_of_update(terms, event, event.round)
         if rescale is None:
             raise Unfit("PARTIAL_REFUSED")
-        facts = UpdateFacts(context.cohort[silo], event.steps_done, event.steps_planned, event.norm, event.scalars)
+        weight = weighted(context.cohort, terms.weights)[silo]
+        facts = UpdateFacts(weight, event.steps_done, event.steps_planned, event.norm, event.scalars)
         try:
             self._admission = aggregation.admit(facts, rescale).admission
         except StrategyError:

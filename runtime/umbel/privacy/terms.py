@@ -90,7 +90,8 @@ class TightNoiseTerms(NoiseTerms):
 @dataclass(frozen=True)
 class JobTerms:
     """``silos``: each one's own `config` by its name: all under masks, and with a program those that have one.
-    ``threshold``: the fewest silos behind a secure sum. ``metrics``: each one's min and max, or None."""
+    ``threshold``: the fewest silos behind a secure sum. ``metrics``: each one's min and max, or None. ``weights``:
+    spec.strategy.weights under masks, where each silo applies its own."""
 
     image: str
     client: str
@@ -113,6 +114,7 @@ class JobTerms:
     noise: NoiseTerms | None = None
     analysis: Mapping[str, Any] | None = None
     program: str = ""
+    weights: Mapping[str, int] | None = None
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -140,6 +142,7 @@ class JobTerms:
             noise=noise_of(job),
             analysis=spec.analysis_json(),
             program=spec.app.program or "",
+            weights=dict(spec.strategy.weights) if masks and spec.strategy.weights else None,
         )
 
     @classmethod
@@ -168,7 +171,9 @@ class JobTerms:
 
     @property
     def text(self) -> str:
-        return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
+        """Has ``weights`` only if there are some, so that other terms keep the digest of earlier releases."""
+        fields = {name: it for name, it in asdict(self).items() if name != "weights" or it is not None}
+        return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
     @cached_property
     def digest(self) -> bytes:
@@ -222,7 +227,7 @@ class PrivacyFile:
     def text(self) -> str:
         """Has ``declared_loss`` only if that applies, since a client of Umbel 0.2 refuses a file with it. Such a client
         must refuse the unit Person too, for which it would add no noise."""
-        fields, noise = asdict(self), self.terms.noise
+        fields, noise = asdict(self) | {"terms": json.loads(self.terms.text)}, self.terms.noise
         if noise is not None and noise.unit == "Person":
             fields["declared_loss"] = True
         elif not (self.declared_loss and noise is not None and noise.in_silos):

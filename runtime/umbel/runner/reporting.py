@@ -19,6 +19,7 @@ from umbel.simulation.settings import Plan, prepare
 from umbel.simulation.settings import read as read_settings
 
 DIGITS = 16  # how many digits of a digest are shown
+BY_CLASS = "as the class of the strategy needs"
 
 
 def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None = None) -> Path:
@@ -70,7 +71,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
         yield "with own config", ", ".join(own)
     yield "seed", str(spec.seed)
     yield "strategy", f"{spec.strategy.name} ({parameters})" if parameters else spec.strategy.name
-    yield "weighting", str(spec.strategy.weighting)
+    yield "weighting", "by spec.strategy.weights" if spec.strategy.weights else spec.strategy.weighting or BY_CLASS
     if spec.compression.updates != "None":
         yield "encoding of updates", spec.compression.updates
     yield "silos", str(len(spec.silos or ()))
@@ -79,7 +80,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
         "round",
         f"{in_seconds(rounds.timeout_seconds)} at most, announced {in_seconds(rounds.grace_seconds or 0)} before",
     )
-    yield "partial updates", str(rounds.partial_updates)
+    yield "partial updates", rounds.partial_updates or BY_CLASS
     every = spec.evaluation.every_rounds
     yield "evaluation", "never" if not every else "every round" if every == 1 else f"every {every} rounds"
     privacy = spec.privacy

@@ -12,6 +12,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+from umbel.algorithms import with_forces
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.job import FederatedJob
@@ -131,6 +132,7 @@ class JobServer:
         """Find the model, and make a server for it. Raises one of `umbel.server.app.USER_ERRORS`."""
         log = Log()
         log("starting", job=job.metadata.name, namespace=job.metadata.namespace, epoch=epoch, version=version("umbel"))
+        job = with_forces(job)
         store = CheckpointStore(options.state / "checkpoints", options.uid, epoch)
         # `umbel run` passes a copy of the manifest, and the folder of the original as a path.
         folders = [*map(Path, options.paths), options.job.parent]

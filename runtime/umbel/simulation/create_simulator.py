@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial
 from umbel.core import example_privacy
@@ -67,6 +68,7 @@ def create_simulator(
     if plan.baseline == "local":
         models = ClientStore(plan, {MODEL: model}, folder)
         return Local(plan, clients(job), model, complain, models)
+    plan = replace(plan, job=with_forces(plan.job))
     server, store = GlobalModel(plan.job, layout, model, simulated=True), ClientStore(plan, private, folder)
     job = _federated(job, plan, server)
     if job.noise is not None:

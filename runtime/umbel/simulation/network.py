@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from umbel.aggregation.checks import Examined
-from umbel.aggregation.strategy import RoundStart
+from umbel.aggregation.strategy import RoundStart, weighted
 from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.core.work import Bytes, Trained, Work
@@ -48,8 +48,7 @@ class Network:
     def open(self, cohort: Mapping[str, int]) -> None:
         """Masks change no bit of the model, so only their bytes are simulated. These depend on the cohort."""
         if self._masked:
-            examples = cohort.values()
-            fine = RoundStart(0, len(examples), sum(examples), 0.0, min(examples, default=0)).unequal
+            fine = RoundStart.of(0, weighted(cohort, self._model.weights), 0.0).unequal
             self.up = 8 * length_of(self._query, self._model.strategy, fine=fine)
 
     def broadcast(self) -> Bytes:

@@ -291,6 +291,9 @@ def _for_population(job: FederatedJob, settings: SimulationSettings) -> Federate
         if not (settings.population or settings.cohort) and (faults := list(checks.enough_updates(spec))):
             raise JobError(faults)
         return resolved
+    if spec.strategy.weights:
+        fault = "is by the names of silos, but a population has numbered clients"
+        raise JobError([Fault("spec.strategy.weights", fault, "leave it out, or simulate the manifest's silos")])
     needed = rules.updates_needed(spec.strategy.name, spec.strategy.parameters)
     most = min(MAX_COHORT, max(rounds.updates or 0, rounds.quorum or 0, spec.privacy.min_cohort, needed))
     more = (spec.silos[0].model_copy(update={"name": f"({n})", "config": {}}) for n in range(len(spec.silos), most))

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import ClassVar
 
 import pytest
 
 from umbel.aggregation.strategy import StrategyError
-from umbel.algorithms import BUILT_IN, create
+from umbel.algorithms import BUILT_IN, create, strategy_of, with_forces
 from umbel.algorithms.fedavg import FedAvg
+from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest import rules
+from umbel_operator.hub.manifests.common import resolved_manifest
 
 GIVEN = {"q-FedAvg": {"clientLearningRate": 0.1}}
 
@@ -70,3 +73,32 @@ def test_a_setting_other_than_the_forced_one_is_refused(
 def test_the_forced_setting_may_be_given() -> None:
     create("FedNova", {}, "Examples", rounds={"partialUpdates": "AsIs", "selection": "Uniform"})
     create(OWN, {}, "Uniform", rounds={"partialUpdates": "Refuse", "selection": "ByExamples"})
+
+
+def own_job(**spec: object) -> FederatedJob:
+    silos = [{"name": name, "dataset": "d"} for name in "abc"]
+    spec = {"app": {"client": "a:b"}, "strategy": {"name": OWN}, "silos": silos, **spec}
+    head = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}}
+    return resolve(parse(head | {"spec": spec}))
+
+
+def test_what_a_class_forces_is_the_default_also_behind_the_operator() -> None:
+    spec = with_forces(resolve(parse(json.loads(resolved_manifest(own_job()))))).spec
+    assert spec.strategy.weighting == "Uniform"
+    assert (spec.rounds.partial_updates, spec.rounds.selection) == ("Refuse", "Uniform")
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [{"strategy": {"name": OWN, "weighting": "Examples"}}, {"privacy": {"secureAggregation": "Quorum"}}],
+    ids=["given", "approved"],
+)
+def test_a_class_overrides_neither_the_manifest_nor_approved_terms(spec: dict[str, object]) -> None:
+    with pytest.raises(StrategyError, match=r"^spec\.strategy\.weighting: .*; set it to Uniform"):
+        strategy_of(own_job(**spec))
+
+
+def test_a_forced_value_that_does_not_exist_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{OWN.replace(':', '.')}.forces", {"strategy.weighting": "uniform"})
+    with pytest.raises(StrategyError, match="'uniform'; use one of Examples, Uniform"):
+        with_forces(own_job())

@@ -63,4 +63,4 @@ class TestStrategies:
 
     def test_a_users_strategy_accepts_any_parameters(self) -> None:
         strategy = resolved(spec__strategy={"name": "my.rules:Fancy", "parameters": {"x": -3, "y": 0.5}}).spec.strategy
-        assert (dict(strategy.parameters), strategy.weighting) == ({"x": -3, "y": 0.5}, "Examples")
+        assert (dict(strategy.parameters), strategy.weighting) == ({"x": -3, "y": 0.5}, None)  # its class decides

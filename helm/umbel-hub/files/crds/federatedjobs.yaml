@@ -122,6 +122,19 @@ spec:
                 give it
               fieldPath: .rounds.quorum
               reason: FieldValueRequired
+            - rule: >-
+                !has(self.strategy.weights) || !has(self.strategy.weighting) || self.strategy.weighting
+                != 'Uniform'
+              message: 'is given as well as spec.strategy.weighting: Uniform; keep one of the two'
+              fieldPath: .strategy.weights
+            - rule: '!has(self.strategy.weights) || !has(self.siloSelector) && !has(self.pool)'
+              message: needs the names of all members; list the silos in spec.silos, or leave it out
+              fieldPath: .strategy.weights
+            - rule: '!has(self.strategy.weights) || self.silos.all(s, s.name in self.strategy.weights)'
+              messageExpression: >-
+                'has no weight for silo %s; give one to every silo of spec.silos'.format([self.silos.filter(s,
+                !(s.name in self.strategy.weights))[0].name])
+              fieldPath: .strategy.weights
             - rule: '!has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum'
               messageExpression: >-
                 (self.rounds.quorum < 3 ? '%d is more than spec.rounds.quorum (%d); raise spec.rounds.quorum,
@@ -283,6 +296,16 @@ spec:
               fieldPath: .pool
               optionalOldSelf: true
             - rule: >-
+                !(self.strategy.name in ['q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                'SCAFFOLD'] && (has(self.strategy.weights))) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD']
+                && (has(oldSelf.value().strategy.weights))
+              messageExpression: >-
+                'is incompatible with strategy %s, in which all silos have the same weight; leave it out,
+                or use another strategy'.format([self.strategy.name])
+              fieldPath: .strategy.weights
+              optionalOldSelf: true
+            - rule: >-
                 !(self.strategy.name in ['FedNova', 'SCAFFOLD'] && (has(self.rounds.partialUpdates) &&
                 self.rounds.partialUpdates == 'Rescale')) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
@@ -403,6 +426,18 @@ spec:
                 use another strategy, or Quorum'
               fieldPath: .strategy.name
             - rule: >-
+                !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
+                && (has(self.strategy.weights)))
+              message: 'strategy.weights does not go with spec.privacy.secureAggregation: Everyone, since
+                a large weight magnifies one update; leave it out, or use Quorum'
+              fieldPath: .strategy.weights
+            - rule: >-
+                !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
+                && (has(self.strategy.weights)))
+              message: 'strategy.weights does not go with spec.privacy.differentialPrivacy.unit: Member,
+                which needs equal weights; leave it out'
+              fieldPath: .strategy.weights
+            - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
                 && (has(self.privacy.secureAggregation)))
               message: 'privacy.secureAggregation does not go with spec.privacy.differentialPrivacy.unit:
@@ -508,6 +543,10 @@ spec:
               message: this value does not go with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .strategy.weighting
+            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.strategy.weights)))'
+              message: strategy.weights does not go with spec.analysis or spec.app.program, which has
+                no rounds of training; leave it out
+              fieldPath: .strategy.weights
             - rule: '!((has(self.analysis) || has(self.app.program)) && (self.strategy.parameters.exists(key,
                 self.strategy.parameters[key] != 1.0)))'
               message: a parameter does not go with spec.analysis or spec.app.program, which has no rounds
@@ -1883,6 +1922,11 @@ spec:
                   message: cannot change once the job exists; delete the job and apply it anew
                   reason: FieldValueForbidden
                   fieldPath: .weighting
+                - rule: 'has(self.weights) ? has(oldSelf.weights) && self.weights == oldSelf.weights :
+                    !has(oldSelf.weights)'
+                  message: cannot change once the job exists; delete the job and apply it anew
+                  reason: FieldValueForbidden
+                  fieldPath: .weights
                 properties:
                   name:
                     description: A built-in strategy, or a class in the image as module:Class.
@@ -1912,6 +1956,20 @@ spec:
                     description: 'Weights of the mean. Default: Examples, unless the strategy needs another.'
                     type: string
                     enum: [Examples, Uniform]
+                  weights:
+                    description: Each silo's weight in the mean of the updates, by its name, in place
+                      of its number of examples. Only the ratios matter. Metrics are still pooled by examples.
+                    type: object
+                    minProperties: 1
+                    maxProperties: 1000
+                    additionalProperties:
+                      type: integer
+                      minimum: 1
+                      maximum: 1000000
+                      format: int64
+                    x-kubernetes-validations:
+                    - rule: self.all(key, 1 <= key.size() && key.size() <= 63)
+                      message: a key is empty or has more than 63 characters; use 1 to 63
                 default:
                   name: FedAvg
                   parameters: {}

@@ -57,6 +57,9 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         least = roster if terms.secure_aggregation == "Everyone" else roster // 2 + 1
         agrees["silos"] = client.silo in terms.silos
         agrees["threshold"] = max(least, LEAST_THRESHOLD) <= terms.threshold <= roster
+    if terms.weights is not None:
+        complete = all(terms.weights.get(silo, 0) > 0 for silo in terms.silos)
+        agrees["weights"] = complete and terms.secure_aggregation == "Quorum"
     yield from (name for name, holds in agrees.items() if not holds)
 
 

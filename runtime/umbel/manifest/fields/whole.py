@@ -18,6 +18,8 @@ from umbel.manifest.fields.tracking import Tracking
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
 
+Weight = Annotated[Integer, Field(ge=1, le=10**6)]
+
 
 class Strategy(Part):
     """The strategy that aggregates the updates."""
@@ -32,6 +34,13 @@ class Strategy(Part):
     )
     weighting: Literal["Examples", "Uniform"] | None = Field(
         default=None, description="Weights of the mean. Default: Examples, unless the strategy needs another."
+    )
+    weights: Mapping[ShortKey, Weight] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=MAX_SILOS,
+        description="Each silo's weight in the mean of the updates, by its name, in place of its number of examples. "
+        "Only the ratios matter. Metrics are still pooled by examples.",
     )
 
 

@@ -61,6 +61,8 @@ def describe(app: Adapter, job: FederatedJob, data: Mapping[str, Path], scratch:
     if len(job.spec.silos) > SHOWN:
         yield f"  ({len(job.spec.silos) - SHOWN} more silos are not loaded)"
     yield from (f"  {line}" for line in app.declarations())
+    if job.spec.strategy.weights:
+        yield "  in the mean of the updates, spec.strategy.weights replaces the examples; metrics still use them"
     try:
         made = make(app, job.spec.seed, job.spec.app.config, job.spec.model.local_parameters)
     except Exception as error:  # a job that starts from a file may do without `initial`

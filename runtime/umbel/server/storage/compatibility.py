@@ -20,7 +20,8 @@ def check_compatible(job: FederatedJob, loaded: Loaded, *, continued: bool = Fal
     stored = loaded.state.get("settings", {})
     for path in changed_since(stored, job, continued=continued):
         fault = f"has changed since the checkpoint of round {loaded.info.round}, which depends on it"
-        undo = "leave it out again" if stored[path] is None else f"set it back (it was {json.dumps(stored[path])})"
+        before = stored.get(path)
+        undo = "leave it out again" if before is None else f"set it back (it was {json.dumps(before)})"
         raise CheckpointError("other_job", f"{path}: {fault}; {undo}, or {NEW_JOB}")
     # Checkpoints of 0.2.0 and earlier have no settings, but their model shows which tensors the silos would send.
     for tensor in loaded.layout.tensors:
