@@ -41,6 +41,12 @@ def test_the_others_are_left_to_the_operator(jobs: ResourceWriter) -> None:
     assert [it for it in BY_OPERATOR if not jobs.create(job(**it)).accepted] == []
 
 
+def test_the_most_weights_stay_within_the_cost_limit_of_rules(jobs: ResourceWriter) -> None:
+    names = [f"{number:050}" for number in range(1000)]
+    silos = [{"name": name, "dataset": "d"} for name in names]
+    assert jobs.create(job(silos=silos, strategy__weights=dict.fromkeys(names, 10**6))).accepted
+
+
 def test_the_largest_analysis_stays_within_the_cost_limit_of_rules(jobs: ResourceWriter) -> None:
     names = [f"{number:063}" for number in range(256)]
     columns = {name: {"from": "x" * 128} for name in names[1:]} | {names[0]: {"from": "x" * 127 + "y"}}

@@ -23,7 +23,7 @@ REFUSED: dict[str, dict[str, Any]] = {
         "privacy": {"differentialPrivacy": {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}}
     },
     "strategy.name": {"strategy": {"name": "FedAdam"}},
-    "strategy.weights": {"strategy__weights": {f"silo-{n}": 1 for n in range(9)} | dict.fromkeys("abcde", 1)},
+    "strategy.weights": {"strategy": {"weights": dict.fromkeys("abcd", 1)}},
     "strategy.weighting": {"strategy": {"weighting": "Uniform"}},
     "strategy.parameters": {"strategy": {"parameters": {"serverLearningRate": 2}}},
     "rounds.total": {"rounds": {"total": 3}},
