@@ -60,4 +60,9 @@ def examples(ctx):
     return batches_of(images[int(k) - 1 :: int(n)], labels[int(k) - 1 :: int(n)])
 
 
-app = umbel.jax.federate(initial, train, evaluate, examples)
+def count(batches):
+    """The number of examples, which is this silo's weight."""
+    return sum(len(y) for _, y in batches)
+
+
+app = umbel.jax.federate(initial, train, evaluate, examples, num_examples=count, stops_early=False)

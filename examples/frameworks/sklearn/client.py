@@ -41,4 +41,11 @@ def examples(ctx):
     return batches_of(images[int(k) - 1 :: int(n)], labels[int(k) - 1 :: int(n)])
 
 
-app = umbel.sklearn.federate(classifier, train, evaluate, examples, features=64, classes=CLASSES)
+def count(batches):
+    """The number of examples, which is this silo's weight."""
+    return sum(len(y) for _, y in batches)
+
+
+app = umbel.sklearn.federate(
+    classifier, train, evaluate, examples, features=64, classes=CLASSES, num_examples=count, stops_early=False
+)

@@ -44,4 +44,9 @@ def examples(ctx):
     return loaders(images[int(k) - 1 :: int(n)], labels[int(k) - 1 :: int(n)])
 
 
-app = umbel.torch.federate(network, train, evaluate, examples)
+def count(batches):
+    """The number of examples, which is this silo's weight."""
+    return len(batches.dataset)
+
+
+app = umbel.torch.federate(network, train, evaluate, examples, num_examples=count, stops_early=False)

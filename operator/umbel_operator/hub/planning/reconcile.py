@@ -64,6 +64,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     running = running_spec(identity, observed)
     try:
         parsed = _with_image(manifest.parse(_manifest(obj)), running, settings)
+        parsed = _with_first_defaults(parsed, running)
         _config_unchanged(parsed, running)
         job, rest = _resolved(parsed, observed, running)
         if (
@@ -134,6 +135,24 @@ def _with_image(parsed: FederatedJob, running: Object | None, settings: HubSetti
         raise JobError([Fault("spec.app.image", "is missing, and the hub has no analysisImage", "name an image")])
     app = spec.app.model_copy(update={"image": image})
     return parsed.model_copy(update={"spec": spec.model_copy(update={"app": app})})
+
+
+def _with_first_defaults(parsed: FederatedJob, running: Object | None) -> FederatedJob:
+    """Gives a running job the strategy's defaults with which it started. A later release may have other ones, which
+    would restart the server and change the terms that the silos have approved."""
+    if running is None or running["strategy"]["name"] != parsed.spec.strategy.name:
+        return parsed
+    strategy, rounds = parsed.spec.strategy, parsed.spec.rounds
+    of_strategy = {
+        "parameters": {**running["strategy"]["parameters"], **strategy.parameters},
+        "weighting": strategy.weighting or running["strategy"].get("weighting"),
+    }
+    of_rounds = {
+        "partial_updates": rounds.partial_updates or running["rounds"].get("partialUpdates"),
+        "selection": rounds.selection or running["rounds"].get("selection"),
+    }
+    kept = {"strategy": strategy.model_copy(update=of_strategy), "rounds": rounds.model_copy(update=of_rounds)}
+    return parsed.model_copy(update={"spec": parsed.spec.model_copy(update=kept)})
 
 
 def _resolved(parsed: FederatedJob, observed: Observed, running: Object | None) -> tuple[FederatedJob | None, str]:

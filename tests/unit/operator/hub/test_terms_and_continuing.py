@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from umbel.manifest import rules
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.privacy.terms import contradictions
@@ -75,6 +76,20 @@ def test_an_analysis_keeps_the_stock_image_with_which_it_started(monkeypatch: py
         assert world.one("StatefulSet")["spec"]["template"]["spec"]["containers"][0]["image"] == "stock:1"
         assert {json.loads(it["spec"]["terms"])["image"] for it in world.clients.values()} == {"stock:1"}
     assert world.status["round"]["progress"] == "7 questions"
+
+
+def test_a_running_job_keeps_the_defaults_with_which_it_started(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Release 0.2.0 had another default for FedNova's cap."""
+    settings, cap = {"strategy": {"name": "FedNova"}, "privacy": {"secureAggregation": "Quorum"}}, "cap"
+    parameters = rules.STRATEGIES["FedNova"].parameters
+    with monkeypatch.context() as earlier:
+        earlier.setitem(parameters, cap, replace(parameters[cap], default=4.0))
+        world = started(**settings)
+    manifest = world.one("ConfigMap")["data"]
+    world.settle()
+    assert world.one("ConfigMap")["data"] == manifest
+    for job, default in ((world, 4), (started(**settings), 100)):
+        assert {json.loads(it["spec"]["terms"])["parameters"][cap] for it in job.clients.values()} == {default}
 
 
 class Later(World):
