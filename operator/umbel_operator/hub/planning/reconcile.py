@@ -143,8 +143,9 @@ def _with_first_defaults(parsed: FederatedJob, running: Object | None) -> Federa
     if running is None or running["strategy"]["name"] != parsed.spec.strategy.name:
         return parsed
     strategy, rounds = parsed.spec.strategy, parsed.spec.rounds
+    first = {name: float(value) for name, value in running["strategy"]["parameters"].items()}
     of_strategy = {
-        "parameters": {**running["strategy"]["parameters"], **strategy.parameters},
+        "parameters": first | dict(strategy.parameters),
         "weighting": strategy.weighting or running["strategy"].get("weighting"),
     }
     of_rounds = {
