@@ -129,7 +129,7 @@ def test_a_job_whose_budget_is_spent_ends_with_its_last_model(tmp_path: Path) ->
 def test_an_algorithm_with_a_half_in_the_silo_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(Path(__file__).parents[3] / "examples/custom-algorithm")
     with pytest.raises(StrategyError, match=r"spec\.strategy\.name: .* spec\.privacy\.differentialPrivacy"):
-        Deployment(Private("FedDyn"), tmp_path)
+        Deployment(Private("FedDyn", noise="Member"), tmp_path)
 
 
 def test_a_job_that_only_evaluates_spends_its_budget_on_that(tmp_path: Path) -> None:
