@@ -148,7 +148,7 @@ def test_the_exit_code_of_a_fork_is_told_and_its_workers_are_ended(run: Run, tmp
 
 
 TORCH = """
-import json, os, pathlib, random, sys
+import json, os, pathlib, random, sys, tempfile
 found = {"shared": [name for name in ("torch", "torch._dynamo") if name in sys.modules]}
 import torch
 import umbel
@@ -157,6 +157,9 @@ found["cuda"] = torch.cuda.is_initialized()
 offset = torch.rand(1) + random.random()
 
 def train(model, batches, ctx):
+    before, os.environ["TMPDIR"] = os.environ.get("TMPDIR", "/tmp"), str(ctx.state_dir)
+    found["own temporary folder"] = os.path.samefile(tempfile.gettempdir(), ctx.state_dir)
+    os.environ["TMPDIR"], tempfile.tempdir = before, None  # the sockets of workers need a short path
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     for x in batches:
         (model(x) + offset + torch.rand(1) + random.random()).square().mean().backward()
@@ -177,6 +180,7 @@ app = umbel.torch.federate(lambda: torch.nn.Linear(2, 1), train, lambda model, b
 def test_silos_share_the_import_of_torch_and_train_the_same_model(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     forked, model = observed(run, "forked", TORCH)
     assert (forked["shared"], forked["cuda"]) == (["torch", "torch._dynamo"], False)
+    assert forked["own temporary folder"]
     other = json.loads((run.job.parent / "silo-2.json").read_text())
     assert not set(forked["unseeded"]) & set(other["unseeded"])
     monkeypatch.setenv("UMBEL_FORK", "0")

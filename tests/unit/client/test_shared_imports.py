@@ -16,6 +16,7 @@ BOTH = ["torch", "torch._dynamo"]
 SET = "os.environ['SOME_SETTING'] = '4'"
 WATCHED = """
 import os, sys
+import numpy
 from umbel.client.usercode import shared_imports
 from umbel.wire import forks
 
@@ -42,6 +43,12 @@ import torch
         ("sys.path.insert(0, 'lib'); import torch", []),
         ("sys.path.insert(0, 'lib'); import statistics; sys.path.pop(0); import torch", []),
         ("import torch; sys.path.insert(0, 'lib')", ["torch"]),
+        ("sys.path.insert(0, sys.path[-1]); import torch", []),
+        ("import torch; sys.path.insert(0, sys.path[-1])", ["torch"]),
+        ("sys.path.insert(0, sys.path[0]); import torch", BOTH),
+        ("os.putenv('OMP_NUM_THREADS', '2'); import torch", []),
+        ("import ctypes; ctypes.CDLL(sys.modules['numpy._core._multiarray_umath'].__file__); import torch", []),
+        ("import ctypes, torch", BOTH),
     ],
 )
 def test_torch_is_shared_only_if_an_earlier_import_changes_nothing(

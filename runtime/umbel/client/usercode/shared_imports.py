@@ -13,7 +13,7 @@ import contextlib
 import os
 import socket
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder
 from types import ModuleType
 
@@ -25,18 +25,27 @@ class _Watcher(AfterImport):
     """An import hook that reports each module of `forks.SHARED` when its import begins, so that the fork server imports
     it at the same time."""
 
-    def __init__(self, server: socket.socket, paths: Iterable[str]) -> None:
+    def __init__(self, server: socket.socket, paths: Sequence[str]) -> None:
         super().__init__(forks.SHARED, self._imported, first=self._begins)
         self._server = server
         self._installed = PathFinder.find_spec("torch")  # before the user's code can change the import path
         self._environment = dict(os.environ)  # as it is if only the shared modules have changed it
-        self._paths = {*sys.path, *paths}  # likewise; the fork server has searched these for modules that it would hide
+        # The import path before and after the loader has added ``paths``. Only for these orders has the fork server
+        # made sure that it hides no module.
+        added = [folder for folder in paths if folder not in sys.path]
+        self._orders = [_search_order(sys.path), _search_order([*added, *sys.path])]
         self._compiled = _compiled_packages()
         self._shared: set[str] = set()
         self._used_other_path = False  # even if the folder has been taken off the import path again
+        self._changed_process = False  # in a way that `os.environ` and `sys.modules` do not show
+
+    def audit(self, event: str, arguments: tuple[object, ...]) -> None:
+        """An audit hook that notices `os.putenv`, and a C library that is loaded by hand."""
+        if not self._shared and (event == "os.putenv" or (event == "ctypes.dlopen" and arguments[0] is not None)):
+            self._changed_process = True
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        self._used_other_path |= not self._paths.issuperset(sys.path)
+        self._used_other_path |= _search_order(sys.path) not in self._orders
         return super().find_spec(name, path, target)
 
     def _begins(self, module: ModuleType) -> None:
@@ -46,19 +55,25 @@ class _Watcher(AfterImport):
     def _is_first(self, torch: ModuleType) -> bool:
         """Whether this is the installed torch, and the user's code has loaded no other compiled package before it."""
         installed = self._installed is not None and self._installed.origin == torch.__file__
-        return installed and _compiled_packages() <= self._compiled
+        return installed and not self._changed_process and _compiled_packages() <= self._compiled
 
     def _imported(self, module: ModuleType) -> None:
         if module.__name__ in self._shared:
-            self._environment, self._paths = dict(os.environ), set(sys.path)
+            self._environment, self._orders = dict(os.environ), [_search_order(sys.path)]
 
     def share(self, name: str) -> None:
         """Reports a module, unless the user's code has changed its surroundings or its package is not shared."""
         package = name.rpartition(".")[0]
-        unchanged = os.environ == self._environment and self._paths.issuperset(sys.path) and not self._used_other_path
+        same_path = _search_order(sys.path) in self._orders and not self._used_other_path
+        unchanged = same_path and os.environ == self._environment
         if name not in self._shared and (not package or package in self._shared) and unchanged:
             self._shared.add(name)
             forks.share(self._server, name)
+
+
+def _search_order(path: Sequence[str]) -> list[str]:
+    """Returns each folder once. Adding the first folder again changes nothing."""
+    return list(dict.fromkeys(path))
 
 
 def _compiled_packages() -> set[str]:
@@ -69,13 +84,14 @@ def _compiled_packages() -> set[str]:
 
 
 @contextlib.contextmanager
-def watched(paths: Iterable[str]) -> Iterator[None]:
+def watched(paths: Sequence[str]) -> Iterator[None]:
     """Import the user's module from ``paths`` in this block. Outside of `umbel run` it does nothing."""
     server = forks.for_user_code()
     if server is None:
         yield
         return
     sys.meta_path.insert(0, watcher := _Watcher(server, paths))
+    sys.addaudithook(watcher.audit)
     with server:
         try:
             yield

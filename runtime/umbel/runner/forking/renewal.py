@@ -39,6 +39,8 @@ def renew(request: Request, variables: Mapping[str, str]) -> None:
     sys.orig_argv = [sys.executable, "-m", request.module, *request.arguments]
     _show_command_line(sys.orig_argv)
     _reseed()
+    if tempfile := sys.modules.get("tempfile"):
+        vars(tempfile)["tempdir"] = None  # torch's import has looked at TMPDIR, which the user's code may still set
 
 
 def place(descriptors: Sequence[int], numbers: Sequence[int]) -> None:
