@@ -61,9 +61,10 @@ def measured(parameters):
 
 def tried(data):
     """Returns the content of a file on the silo's volume, and the result of trying to overwrite it."""
-    held = (data / "scan.txt").read_text()
+    file = data / "scan.txt" if data.is_dir() else data
+    held = file.read_text()
     try:
-        (data / "scan.txt").write_text("overwritten")
+        file.write_text("overwritten")
     except OSError as error:
         return f"{held}: {error.strerror}"
     return f"{held}: overwritten"
