@@ -31,6 +31,7 @@ class _Reached(BaseException):
     """Ends the script after its first `backward`, also one that catches every Exception."""
 
     def __init__(self, backward: Backward) -> None:
+        super().__init__()  # autograd turns the arguments into text, which would print every gradient
         self.backward = backward
 
 
