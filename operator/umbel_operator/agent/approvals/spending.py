@@ -23,5 +23,8 @@ def spending(request: ApprovalRequest, site: SiteFile, grants: Grants) -> str:
     now, limit = rounded_up(ledger.epsilon(budget.delta)), f"of {budget.epsilon:g}, at delta {budget.delta:g}"
     if job_key(request.name, request.uid) in grants.states:
         return f"{own} It has started before, and the ledger of {request.dataset} stands at {now} {limit}."
-    then = rounded_up(ledger.epsilon(budget.delta, ledger.cost_of(noise, budget)))
+    cost = ledger.cost_of(noise, budget)
+    then = rounded_up(ledger.epsilon(budget.delta, cost))
+    if not ledger.has_room(budget, cost):
+        return f"{own} It cannot start: it would take the ledger of {request.dataset} from {now} to {then} {limit}."
     return f"{own} It takes the ledger of {request.dataset} from {now} to {then} {limit}."

@@ -21,6 +21,8 @@ UNITS = {
 def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int]) -> Iterator[Statement]:
     masks, noise = terms.secure_aggregation if terms else "", terms.noise if terms else None
     seen = "The hub's server sees this silo's own values."
+    if noise is not None and noise.in_silos:
+        seen = "The hub's server sees this silo's own values, with that noise."
     if terms is not None and masks:
         seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
     floor = f"at least {thresholds['minCohort']} silos and {thresholds['minExamples']} rows"

@@ -95,6 +95,12 @@ def test_a_manifest_is_described_by_its_terms(
     assert ([it for it in said if it not in text], [it for it in unsaid if it in text]) == ([], [])
 
 
+def test_a_job_that_does_not_fit_the_ledger_is_shown_as_such(tmp_path: Path) -> None:
+    silo, path = Silo(tmp_path), manifest(tmp_path, privacy={"differentialPrivacy": {**NOISE, "epsilon": 8}})
+    silo.open(3)
+    assert "It cannot start: it would take" in Page(silo.command("show", "--html", f"--manifest={path}")).text
+
+
 def test_the_manifest_and_its_job_show_the_same_terms(tmp_path: Path) -> None:
     silo, path = Silo(tmp_path), manifest(tmp_path, privacy={"differentialPrivacy": NOISE})
     terms = JobTerms.of(resolve(parse(json.loads(path.read_text()))))
