@@ -6,15 +6,14 @@ have the reference of ``unit: Example``. The noise within a training is checked 
 
 from __future__ import annotations
 
-import random
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 from reference import problem
-from reference.cases import AXES, REFUSED, Case, pairs_of
-from reference.test_combinations import check, no_waiting_for_the_disk  # noqa: F401
+from reference.cases import Case
+from reference.test_combinations import CASES, check, no_waiting_for_the_disk  # noqa: F401
 
 SETTINGS = {"Person": {"unit": "Person"}, "PLD": {"accounting": "PLD"}}
 
@@ -32,17 +31,13 @@ class WithSetting(Case):
 
 
 def cases_with(setting: str) -> list[WithSetting]:
-    """Each value that is still missing gets a job whose other values are random."""
-    noise, choose, cases = ("noise", "Example"), random.Random(setting).choice, []
-    axes = {**AXES, "noise": ("Example",)}
-    for axis, values in axes.items():
-        for value in (it for it in values if {((axis, it), noise), (noise, (axis, it))}.isdisjoint(REFUSED)):
-            while not any(getattr(case, axis) == value for case in cases):
-                case = WithSetting(
-                    **{name: choose(them) for name, them in axes.items()} | {axis: value}, setting=setting
-                )
-                if pairs_of(case).isdisjoint(REFUSED):
-                    cases.append(case)
+    """Returns those of the cases under DP-SGD that bring a new value of some axis, with the setting added."""
+    cases: list[WithSetting] = []
+    seen: set[tuple[str, Any]] = set()
+    for case in CASES:
+        if case.noise == "Example" and not seen.issuperset(vars(case).items()):
+            cases.append(WithSetting(**vars(case), setting=setting))
+            seen.update(vars(case).items())
     return cases
 
 
