@@ -1,6 +1,7 @@
 """The reference's result also comes out with several tensors and dtypes, few members, and extreme parameters.
 
-Lossy codecs and noise work on the blocks of a single tensor in the reference, so these axes have cases of their own.
+In the reference, TopK and the server's noise work on the blocks of a single tensor, so these axes have cases of their
+own. `PROTECTED` combines them with the other codecs, with masks, and with the silos' noise.
 """
 
 from __future__ import annotations
@@ -83,9 +84,17 @@ class Extreme(Case):
 
 
 CASES = [*draw(kind=Extreme, axes=AXES), *(Extreme("FedAsync", mode="Buffered", level=it) for it in AXES["level"])]
+PROTECTED = [
+    Extreme("FedNova", "straggler", masks="Quorum", level="low", weights=True),
+    Extreme("q-FedAvg", masks="Quorum", buffers=True),
+    Extreme("SCAFFOLD", "server restart after the checkpoint", masks="Quorum", sampled=True),
+    Extreme("FedAdam", codec="Int8", model_codec="BFloat16", sampled=True),
+    Extreme("Ditto", codec="BFloat16", model_codec="Int8", level="low", weights=True),
+    Extreme("FedYogi", noise="Example", keep=True, sampled=True),
+]
 
 
-@pytest.mark.parametrize("case", CASES, ids=str)
+@pytest.mark.parametrize("case", [*CASES, *PROTECTED], ids=str)
 def test_a_job_gives_the_result_of_the_reference(case: Extreme, tmp_path: Path) -> None:
     check(case, tmp_path)
 
