@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.flower import federate
+from umbel.flower import FlowerError, federate
 
 from .reference import flower
 
@@ -38,9 +38,9 @@ class Reporting(flower.client.NumPyClient):
         return 0.1, 5, METRICS
 
 
-def legacy(**functions: Any) -> Any:
+def legacy(means: Any = None, **functions: Any) -> Any:
     components = flower.server.ServerAppComponents(strategy=flower.server.strategy.FedAvg(**functions))
-    return federate(Reporting(), flower.serverapp.ServerApp(server_fn=lambda context: components))
+    return federate(Reporting(), flower.serverapp.ServerApp(server_fn=lambda context: components), means=means)
 
 
 def with_messages() -> Any:
@@ -69,7 +69,8 @@ def test_what_the_app_does_not_average_is_left_out_with_a_notice(make: Any) -> N
     ctx = context()
     assert make().fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8, "other": 1.0}
     notices = dict(ctx._progress.remarks)
-    assert notices.keys() == {"train epsilon", "train worst", "train correct"}
+    assert notices.keys() == {"train epsilon", "train worst", "train correct", "train accuracy"}
+    assert "is shown as a weighted mean" in notices["train accuracy"]
     assert "takes its maximum" in notices["train epsilon"]
 
 
@@ -78,3 +79,13 @@ def test_each_phase_has_its_own_function() -> None:
     assert client.evaluate(model, ctx).metrics == {"loss": 0.1, "accuracy": 0.8, "other": 1.0}
     assert client.fit(model, ctx).metrics == METRICS
     assert "evaluate epsilon" in dict(ctx._progress.remarks)
+
+
+def test_declared_means_are_sent_without_a_trial_of_the_apps_function() -> None:
+    calls: list[Any] = []
+    client, ctx = legacy(["accuracy"], evaluate_metrics_aggregation_fn=calls.append), context()
+    assert client.evaluate({"0": np.zeros(1)}, ctx).metrics == {"loss": 0.1, "accuracy": 0.8}
+    assert client.fit({"0": np.zeros(1)}, ctx).metrics == {"accuracy": 0.8}
+    assert (calls, ctx._progress.remarks) == ([], ())
+    with pytest.raises(FlowerError, match="give a list of names"):
+        legacy("accuracy")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -13,7 +13,7 @@ from typing import Any
 from umbel.flower import node, project, support
 from umbel.flower.library import FlowerError, flwr
 from umbel.flower.messages import EVALUATE, GET_PARAMETERS, TRAIN, Arrays, Reply, Style, numbered
-from umbel.flower.own_aggregation import not_averaged
+from umbel.flower.own_aggregation import Doubt, not_averaged
 from umbel.flower.plan import Plan, Schedule, plan_of
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update, buffer
 from umbel.sdk.arrays import as_array
@@ -30,7 +30,12 @@ Examples = Callable[[Context], int]
 
 
 def federate(
-    app: Any, server: Any = None, *, initial: Initial | None = None, examples: Examples | None = None
+    app: Any,
+    server: Any = None,
+    *,
+    initial: Initial | None = None,
+    examples: Examples | None = None,
+    means: Collection[str] | None = None,
 ) -> FlowerClient:
     """Makes a client from a Flower app's folder, a ``ClientApp``, a ``client_fn`` or a ``NumPyClient``.
 
@@ -38,6 +43,8 @@ def federate(
     ``initial``: returns the initial arrays, by name or as a list, in place of the ServerApp or ``get_parameters``.
     ``examples``: returns a silo's weight from its `umbel.Context`. Flower apps tell their weight only after training,
     so without it each silo trains once more when it starts.
+    ``means``: the names of the metrics that may be shown as weighted means, besides the loss; no others are sent.
+    Declare them if the app aggregates metrics with a function of its own.
 
     Raises FlowerError.
     """
@@ -50,8 +57,10 @@ def federate(
         raise FlowerError(f"umbel.flower.federate: {app!r} is not a Flower app; {words}")
     if server is not None and not isinstance(server, flwr().serverapp.ServerApp):
         raise FlowerError(f"umbel.flower.federate: the server is a {type(server).__name__}; give a ServerApp")
+    if means is not None and (isinstance(means, str) or not isinstance(means, Collection)):
+        raise FlowerError(f"umbel.flower.federate: means is {means!r}; give a list of names, such as ['accuracy']")
     support.check_mods(_client_app(app))
-    return FlowerClient(app, _Shared(server, defaults, initial, examples))
+    return FlowerClient(app, _Shared(server, defaults, initial, examples, means))
 
 
 def _client_app(app: Any) -> Any:
@@ -69,11 +78,12 @@ class _Shared:
     defaults: dict[str, Any] | None
     initial: Initial | None
     examples: Examples | None
+    means: Collection[str] | None
     plans: dict[str, tuple[Plan, Schedule]] = field(default_factory=dict)
     weights: dict[str, int] = field(default_factory=dict)
     order: list[str] = field(default_factory=list)
     dropped_state: bool = False
-    left_out: dict[tuple[str, ...], dict[str, str]] = field(default_factory=dict)  # by phase and the metrics' names
+    doubts: dict[tuple[str, ...], dict[str, Doubt]] = field(default_factory=dict)  # by phase and the metrics' names
 
     def __deepcopy__(self, memo: object) -> _Shared:
         return self
@@ -106,8 +116,8 @@ class FlowerClient(Client):
         if self._shared.dropped_state:  # only a training can give a notice
             ctx._progress.remarks += (Remark("context.state", STATE_DROPPED),)
         metrics = self._averaged(TRAIN, reply, ctx)
-        for (kind, *_), notices in self._shared.left_out.items():
-            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", text) for name, text in notices.items())
+        for (kind, *_), doubts in self._shared.doubts.items():
+            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", it.sentence) for name, it in doubts.items())
         return Update(reply.arrays, metrics)
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:
@@ -120,10 +130,13 @@ class FlowerClient(Client):
 
     def _averaged(self, kind: str, reply: Reply, ctx: Context) -> dict[str, float]:
         """Returns the reply's metrics without those of which the app takes something else than a mean."""
-        (plan, _), known, key = self._planned(ctx), self._shared.left_out, (kind, *reply.metrics)
+        if (means := self._shared.means) is not None:
+            return {name: value for name, value in reply.metrics.items() if name == "loss" or name in means}
+        (plan, _), known, key = self._planned(ctx), self._shared.doubts, (kind, *reply.metrics)
         if key not in known:
             known[key] = {} if plan is None else not_averaged(plan, kind, reply.metrics)
-        return {name: value for name, value in reply.metrics.items() if name not in known[key]}
+        left_out = {name for name, doubt in known[key].items() if doubt.left_out}
+        return {name: value for name, value in reply.metrics.items() if name not in left_out}
 
     def trial(self, ctx: Context) -> Iterator[Reply]:
         """Yields the reply to a training of the initial model, then to an evaluation. Nothing of them is kept."""

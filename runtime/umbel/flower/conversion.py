@@ -101,9 +101,9 @@ def _add_metrics(made: Conversion, folder: Path, plan: Plan) -> None:
         )
     averaged = set()
     for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
-        left_out = not_averaged(plan, kind, reply.metrics)
-        made.differences.extend(f"The metric {text}." for name, text in left_out.items() if name in names)
-        averaged |= reply.metrics.keys() - left_out.keys()
+        doubts = not_averaged(plan, kind, reply.metrics)
+        made.differences.extend(f"The metric {it.sentence}." for name, it in doubts.items() if name in names)
+        averaged |= reply.metrics.keys() - {name for name, doubt in doubts.items() if doubt.left_out}
     names = [name for name in names if name in averaged]
     made.spec["metrics"] = kept = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
     if lost := [name for name in names if name not in kept]:

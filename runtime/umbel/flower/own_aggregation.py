@@ -1,15 +1,15 @@
-"""Finds the metrics that a Flower app's own function does not average, such as the largest ``epsilon``.
+"""Checks the metrics that a Flower app aggregates with a function of its own, such as the largest ``epsilon``.
 
-Umbel's server releases only means, and a mean under the name of a maximum or a sum would be a wrong number. So the
-app's function is given two made-up replies, and a metric for which it returns their maximum, minimum or sum is not
-sent.
+Umbel's server releases only weighted means, and a mean under the name of a maximum or a sum would be a wrong number.
+The user declares which metrics are means with ``federate(…, means=…)``. Without that, the app's function is given two
+made-up replies. This trial never changes a number: it withholds a metric, or asks for the declaration.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from umbel.flower.library import flwr
 from umbel.flower.messages import EVALUATE, LOSS, TRAIN
@@ -21,10 +21,18 @@ FUNCTIONS = {  # the strategy's attribute in the message API, and in the legacy 
 }
 WEIGHTS, VALUES = (30, 70), (0.2718, 0.6931)  # of the two replies
 RESULTS = {"maximum": max(VALUES), "minimum": min(VALUES), "sum": sum(VALUES)}
+MEAN = sum(weight * value for weight, value in zip(WEIGHTS, VALUES, strict=True)) / sum(WEIGHTS)
 
 
-def not_averaged(plan: Plan, kind: str, metrics: Mapping[str, float]) -> dict[str, str]:
-    """Returns a sentence for each of a reply's metrics that has to be left out, by name."""
+class Doubt(NamedTuple):
+    """A ``sentence`` on a metric of which the app does not take the weighted mean. ``left_out``: it is not sent."""
+
+    sentence: str
+    left_out: bool
+
+
+def not_averaged(plan: Plan, kind: str, metrics: Mapping[str, float]) -> dict[str, Doubt]:
+    """Returns the metrics of a reply for which the app's function gives another number than the weighted mean."""
     attribute = FUNCTIONS[kind][plan.style.legacy]
     function = getattr(plan.strategy, attribute, None)
     if function is None or getattr(function, "__module__", "").startswith("flwr."):
@@ -33,8 +41,14 @@ def not_averaged(plan: Plan, kind: str, metrics: Mapping[str, float]) -> dict[st
     found = {}
     for name in sorted(metrics.keys() - {"loss"}):
         result = _aggregated(plan, function, given, name)
-        for word in (word for word, value in RESULTS.items() if math.isclose(result, value, rel_tol=1e-6)):
-            found[name] = f"{name} is left out: the app's {attribute} takes its {word}, and Umbel releases only means"
+        word = next((word for word, value in RESULTS.items() if math.isclose(result, value, rel_tol=1e-6)), None)
+        if word is not None:
+            reason = f"the app's {attribute} takes its {word}, and Umbel releases only means"
+            found[name] = Doubt(f"{name} is left out: {reason}", left_out=True)
+        elif not (math.isnan(result) or math.isclose(result, MEAN, rel_tol=1e-6)):
+            remedy = "list the metrics for which that is right in umbel.flower.federate(…, means=[…])"
+            sentence = f"{name} is shown as a weighted mean, but the app's {attribute} computes it in another way"
+            found[name] = Doubt(f"{sentence}; {remedy}", left_out=False)
     return found
 
 
