@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import os
 import sys
-from types import ModuleType
 
 import numpy as np
 import pytest
@@ -16,25 +15,7 @@ from umbel.sdk.gradient_terms import GradientTerms
 
 from ..silo import Silo
 from ..test_contract import LOADER, ROUNDS, HuggingFace, Lightning, Net, Torch, unfreezing
-
-DEVICE = "second:0"
-
-
-def install(library: str) -> None:
-    torch.ops.load_library(library)
-    torch.utils.rename_privateuse1_backend("second")
-    backend = ModuleType("second")
-    vars(backend).update(
-        is_available=lambda: True,
-        is_initialized=lambda: True,
-        device_count=lambda: 1,
-        current_device=lambda: 0,
-        _is_in_bad_fork=lambda: False,
-        manual_seed_all=lambda seed: None,
-        get_amp_supported_dtype=lambda: [torch.float16, torch.bfloat16],
-    )
-    torch._register_device_module("second", backend)
-    torch.accelerator.empty_cache = lambda: None  # the stand-in has no cache, and accelerate asks to empty it
+from .device import DEVICE, install
 
 
 def moved(batches):

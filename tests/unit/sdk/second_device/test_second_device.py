@@ -11,18 +11,16 @@ import sys
 from pathlib import Path
 
 import pytest
-import torch
+
+from .device import compiled
 
 pytestmark = [pytest.mark.system, pytest.mark.frameworks]  # a C++ compiler
 
-HERE, TORCH = Path(__file__).parent, Path(torch.__file__).parent
+HERE = Path(__file__).parent
 
 
 def test_the_adapters_train_on_a_second_device(tmp_path: Path) -> None:
-    library = tmp_path / "backend.so"
-    abi = f"-D_GLIBCXX_USE_CXX11_ABI={int(torch.compiled_with_cxx11_abi())}"
-    options = ["-std=c++20", "-shared", "-fPIC", abi, f"-I{TORCH}/include", f"-L{TORCH}/lib"]
-    subprocess.run(["c++", *options, HERE / "backend.cpp", "-lc10", "-ltorch_cpu", "-o", library], check=True)
+    library = compiled(tmp_path)
     path = os.pathsep.join([str(HERE.parents[1]), os.environ.get("PYTHONPATH", "")])
     checks = subprocess.run(
         [sys.executable, "-m", "sdk.second_device.checks", library],

@@ -1,0 +1,62 @@
+"""How often a round of SCAFFOLD copies its correction to the device that trains.
+
+    python benchmarks/second_device.py [--steps N ...]
+
+The device is the stand-in of the tests, which computes in host memory and counts the bytes that are copied to it. A
+round with a correction is compared with one without. Needs a C++ compiler.
+"""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+import umbel
+from umbel.client.initial import make
+from umbel.sdk.gradient_terms import GradientTerms
+
+RATE = 0.01
+
+
+def uploaded(device: str, steps: int, corrected: bool) -> float:
+    """Returns what one round copies to the device, in models."""
+
+    def train(model: Any, batches: Any) -> None:
+        optimizer = torch.optim.SGD(model.to(device).parameters(), RATE)
+        for batch in batches:
+            optimizer.zero_grad()
+            model(batch).square().mean().backward()
+            optimizer.step()
+
+    batches = [torch.ones(8, 256).to(device)] * steps
+    app = umbel.torch.federate(lambda: torch.nn.Linear(256, 256), train, lambda *_: {}, lambda: (batches, None))
+    model = make(app, 0, {}, ()).arrays
+    correction = {name: np.full_like(array, 0.1) for name, array in model.items()} if corrected else None
+    terms = GradientTerms(correction=correction, plain_rate=RATE)
+    before = torch.ops.second_device.uploaded_bytes()
+    app.fit(model, umbel.Context(silo="a", round=1, _terms=terms))
+    return float(torch.ops.second_device.uploaded_bytes() - before) / sum(array.nbytes for array in model.values())
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--steps", type=int, nargs="+", default=[1, 200], help="of a round")
+    options = parser.parse_args()
+    sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "unit"))
+    stand_in = importlib.import_module("sdk.second_device.device")
+    with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
+        stand_in.install(str(stand_in.compiled(Path(folder))))
+    print("| steps of a round | copies of the correction (aim: 1) |\n|---|---|")
+    for steps in options.steps:
+        print(f"| {steps} | {uploaded(stand_in.DEVICE, steps, True) - uploaded(stand_in.DEVICE, steps, False):.2f} |")
+
+
+if __name__ == "__main__":
+    main()
