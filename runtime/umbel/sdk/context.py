@@ -125,6 +125,8 @@ class Context:
     def _seeded(self, loader: Any) -> Any:
         """Returns the user's own loader, whose random transforms now follow the seed, the round and the silo."""
         seed_transforms(own := unwrapped(loader), self.seed, self.round, self.silo, self._progress.seeded)
+        if getattr(own, "persistent_workers", None) is True:
+            self._progress.note_workers(own)
         return own
 
     def progress(self, done: int, planned: int | None = None) -> None:

@@ -33,6 +33,11 @@ SAME_ROWS = Remark(
     "each round reads only the first batches, which may be the same ones; give the loader shuffle=True, or shuffle a "
     "stream anew in each pass",
 )
+RUNNING_WORKERS = Remark(
+    "persistent workers",
+    "a loader has persistent_workers=True, so its workers are seeded when they start and not in each round. After a "
+    "restart they draw other random numbers, or repeat earlier ones; leave the option out if you need the same model",
+)
 
 
 class TimeUp(ReturnError):
@@ -66,6 +71,7 @@ class Progress:
     epochs_left: int = 1  # with the current one
     after_step: Callable[[], object] | None = None  # an algorithm looks at the weights
     seeded: dict[int, Any] = field(default_factory=dict)  # the random transforms of this call's loaders, by id
+    _with_workers: list[Any] = field(default_factory=list)  # this call's loaders whose workers outlive an epoch
     _reports: int = 0
     _reports_by_epoch: bool = False
     _empty_passes: int = 0
@@ -103,6 +109,13 @@ class Progress:
             self.plan(length_of(loader))
             if isinstance(loader, Window) and loader.repeats:
                 self.remarks += (SAME_ROWS,)
+
+    def note_workers(self, loader: Any) -> None:
+        """Gives a notice if the persistent workers of a DataLoader were started in an earlier call."""
+        if not any(loader is it for it in self._with_workers):
+            self._with_workers.append(loader)
+            if getattr(loader, "_iterator", None) is not None:
+                self.remarks += (RUNNING_WORKERS,)
 
     def begin_epoch(self, left: int) -> None:
         self.before_epoch, self.epochs_left, self.delegated = self.done, left, False

@@ -1,13 +1,13 @@
 """The contract of every adapter: R rounds give what the plain script gives in R epochs.
 
 Each row is a script. `plain` trains it without Umbel. The silo trains it once with one client object, and once with a
-new one in each round, as after a restart: then only the model and the committed state are passed on, as bytes.
+new one in each round: then only the model and the committed state are passed on, as bytes.
 """
 
 from __future__ import annotations
 
 import os
-from functools import partial
+from functools import cache, partial
 
 import numpy as np
 import pytest
@@ -18,6 +18,7 @@ from torch.utils.data import DataLoader
 import umbel
 from umbel.core import silo_state
 from umbel.core.working_copy import kept_arrays
+from umbel.sdk.gradient_terms import GradientTerms
 
 from .silo import Silo
 
@@ -76,16 +77,66 @@ class Torch:
         )
 
 
+class MadeInTrain(Torch):
+    """The first epoch makes the optimizer, unless it is made ``before``, and the scheduler. Those named in ``anew``
+    are made again in each epoch."""
+
+    def __init__(self, schedule=None, before=False, anew=()):
+        super().__init__(torch.optim.Adam)
+        self.schedule, self.anew, self.optimizer = schedule, anew, self.optimizer if before else None
+
+    def epoch(self, model, batches, number):
+        if self.optimizer is None or "optimizer" in self.anew:
+            self.optimizer = torch.optim.Adam(model.parameters(), lr=0.05)
+        if self.schedule and (self.scheduler is None or "scheduler" in self.anew):
+            self.scheduler = self.schedule(self.optimizer)
+        super().epoch(model, batches, number)
+
+
+class SteppedInEvaluate(Torch):
+    """The script evaluates after each epoch, and steps the scheduler there."""
+
+    def __init__(self, schedule):
+        super().__init__(torch.optim.Adam)
+        self.follower = schedule(self.optimizer)
+
+    def evaluate(self, model, batches):
+        loss = sum(model(**batch)["loss"].item() for batch in batches)
+        self.follower.step(*[loss] * isinstance(self.follower, lr_scheduler.ReduceLROnPlateau))
+        return {"loss": loss}
+
+    def plain(self):
+        for number in range(1, ROUNDS + 1):
+            self.epoch(self.model, LOADER, number)
+            self.evaluate(self.model, LOADER)
+        assert self.optimizer.param_groups[0]["lr"] < 0.05 / 2
+        return weights(self.model)
+
+    def app(self):
+        return umbel.torch.federate(
+            self.model, lambda m, b, ctx: self.epoch(m, b, ctx.round), self.evaluate, lambda: (LOADER, LOADER)
+        )
+
+
 class Lightning:
     """``callbacks`` makes them from Lightning's module of that name. ``schedules``: pairs of a function that makes a
-    scheduler, and its interval."""
+    scheduler, and its interval. ``kept``: the module makes its "optimizer" once, with momentum, or "both" that and
+    the schedulers; or it keeps the "schedulers" that `configure_optimizers` has first made for that optimizer."""
 
-    def __init__(self, callbacks=lambda shipped: [], schedules=(), at_epoch_start=None, **settings):
+    def __init__(self, callbacks=lambda shipped: [], schedules=(), at_epoch_start=None, kept=None, **settings):
         import lightning
 
         self.package, self.callbacks, self.settings = lightning.pytorch, callbacks, settings
 
         class Module(Net, lightning.LightningModule):
+            def __init__(self):
+                super().__init__()
+                self.optimizer = kept and torch.optim.SGD(self.parameters(), lr=0.05, momentum=0.5)
+                self.schedulers = self.made_for(self.optimizer) if kept == "both" else None
+
+            def made_for(self, optimizer):
+                return [{"scheduler": make(optimizer), "interval": unit} for make, unit in schedules]
+
             def training_step(self, batch):
                 return self(**batch)["loss"]
 
@@ -94,8 +145,10 @@ class Lightning:
                     at_epoch_start(self)
 
             def configure_optimizers(self):
-                optimizer = torch.optim.SGD([p for p in self.parameters() if p.requires_grad], lr=0.05)
-                return [optimizer], [{"scheduler": make(optimizer), "interval": unit} for make, unit in schedules]
+                optimizer = self.optimizer or torch.optim.SGD([p for p in self.parameters() if p.requires_grad], 0.05)
+                if kept == "schedulers":
+                    self.schedulers = self.schedulers or self.made_for(optimizer)
+                return [optimizer], self.schedulers or self.made_for(optimizer)
 
         self.module = Module
 
@@ -211,6 +264,7 @@ def warm_up_and_decay(optimizer):
 
 
 HALVING = partial(lr_scheduler.ExponentialLR, gamma=0.5)
+WARMING = partial(lr_scheduler.LinearLR, start_factor=0.5, total_iters=3)  # it sets the rate as soon as it is made
 SCHEDULERS = {
     "StepLR": partial(lr_scheduler.StepLR, step_size=2, gamma=0.9),
     "MultiStepLR": partial(lr_scheduler.MultiStepLR, milestones=[1, 3, 14], gamma=0.5),
@@ -233,6 +287,21 @@ SCRIPTS = {
     "torch, kept Adam": partial(Torch, torch.optim.Adam),
     "torch, a group that is added later": partial(Torch, add_group_in=2),
     **{f"torch, kept {name}": partial(Torch, schedule=make) for name, make in SCHEDULERS.items()},
+    "torch, an optimizer that the first epoch makes": MadeInTrain,
+    "torch, the first epoch makes both": partial(MadeInTrain, warm_up_and_decay),
+    "torch, a scheduler that the first epoch makes": partial(MadeInTrain, WARMING, before=True),
+    "torch, a new scheduler for the kept optimizer": partial(MadeInTrain, HALVING, before=True, anew=["scheduler"]),
+    "torch, both are new, and outlive the epoch": partial(MadeInTrain, WARMING, anew=["optimizer", "scheduler"]),
+    "torch, a step in evaluate": partial(SteppedInEvaluate, HALVING),
+    "torch, ReduceLROnPlateau in evaluate": partial(
+        SteppedInEvaluate, partial(lr_scheduler.ReduceLROnPlateau, factor=0.5, patience=0, threshold=0.95)
+    ),
+    **{
+        f"Lightning keeps {kept}": partial(
+            Lightning, schedules=[(WARMING, "epoch"), (SCHEDULERS["StepLR"], "step")], kept=kept
+        )
+        for kept in ("optimizer", "schedulers", "both")
+    },
     **{f"Lightning, {name}": partial(Lightning, schedules=[(make, "step")]) for name, make in SCHEDULERS.items()},
     "Lightning, two schedulers": partial(Lightning, schedules=[(SCHEDULERS["StepLR"], "step"), (HALVING, "epoch")]),
     "Lightning, accumulation": partial(Lightning, schedules=[(HALVING, "step")], accumulate_grad_batches=4),
@@ -261,18 +330,30 @@ def _in_a_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("script", SCRIPTS.values(), ids=SCRIPTS)
-def test_rounds_equal_the_epochs_of_the_plain_script(script):
-    expected = script().plain()
+@cache
+def plain(name):
+    return SCRIPTS[name]().plain()
+
+
+def one_round(silo, script):
+    silo.train()
+    assert not silo.notices
+    if isinstance(script, SteppedInEvaluate):
+        silo.evaluate()
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_rounds_equal_the_epochs_of_the_plain_script(name, tmp_path):
     for restarts in (False, True):
-        silo = Silo(script().app(), rounds=ROUNDS, state={})
+        (folder := tmp_path / str(restarts)).mkdir()
+        script = SCRIPTS[name]()
+        silo = Silo(script.app(), rounds=ROUNDS, state={}, state_dir=folder)
         for _ in range(ROUNDS):
-            silo.app = script().app() if restarts else silo.app
-            silo.train()
+            silo.app = SCRIPTS[name]().app() if restarts else silo.app
+            one_round(silo, script)
             silo.settings["state"] = silo_state.from_bytes(silo_state.to_bytes(kept_arrays(silo.settings["state"])))
-            assert not silo.notices
-        for name, values in expected.items():
-            np.testing.assert_allclose(silo.model[name], values, atol=1e-6, err_msg=f"{name}, {restarts=}")
+        for tensor, values in plain(name).items():
+            np.testing.assert_allclose(silo.model[tensor], values, atol=1e-6, err_msg=f"{tensor}, {restarts=}")
 
 
 def test_a_silo_that_has_missed_rounds_unfreezes_like_the_others():
@@ -324,3 +405,41 @@ def test_what_does_not_go_on_over_the_rounds_trains_with_a_notice(script, notice
     silo.train()
     assert silo.notices == [notice]
     assert any((silo.model[name] != array).any() for name, array in before.items())
+
+
+def test_keras_says_that_the_epochs_go_on_if_a_round_has_several():
+    script = Keras(rate=lambda epoch: 0.1 / (1 + epoch))
+    silo = Silo(
+        umbel.keras.federate(script.model, lambda m, d: script.fit(m, d, epochs=2), max, lambda: ((X, Y), None)),
+        state={},
+    )
+    assert [silo.train() and silo.notices for _ in range(2)] == [[], ["continued epochs"]]
+    assert float(script.model.optimizer.learning_rate) == pytest.approx(0.1 / 4)
+
+
+def test_keras_refuses_a_schedule_for_one_round_that_would_go_below_zero():
+    silo = Silo(Keras(rate=lambda epoch: 0.1 * (0.5 - epoch)).app(), state={})
+    silo.train()
+    with pytest.raises(umbel.Unsupported, match=r"has become -0.05, .* write fit\(…, initial_epoch=0\)"):
+        silo.train()
+
+
+def test_lightning_refuses_schedulers_of_one_optimizer_that_are_made_in_two_places():
+    module = Lightning(schedules=[(HALVING, "epoch")], kept="both").module()
+    module.configure_optimizers = lambda: ([module.optimizer], [*module.schedulers, WARMING(module.optimizer)])
+    silo = Silo(umbel.lightning.federate(module, lambda: Lightning().trainer(1), lambda: (LOADER, None)))
+    with pytest.raises(umbel.Unsupported, match="make all its schedulers in `configure_optimizers`"):
+        silo.train()
+
+
+@pytest.mark.parametrize(("correction", "notices"), [(0.1, ["frozen uncorrected"]), (0, [])])
+def test_a_layer_that_train_freezes_stays_with_a_notice_if_the_strategy_would_correct_it(correction, notices):
+    script = Torch()
+    script.epoch = lambda model, *rest: model.backbone.requires_grad_(False) and Torch.epoch(script, model, *rest)
+    silo = Silo(script.app())
+    before = {name: array.copy() for name, array in silo.model.items()}
+    corrections = {name: np.full_like(array, correction) for name, array in before.items()}
+    silo.settings["_terms"] = GradientTerms(correction=corrections, plain_rate=0.05)
+    silo.train()
+    assert silo.notices == notices
+    assert [name for name in before if (silo.model[name] != before[name]).any()] == ["head.weight", "head.bias"]

@@ -54,24 +54,133 @@ def test_plain_sgd_stores_nothing():
     assert ([trained(silo), trained(silo)], state) == ([1, 2], {})
 
 
-def test_an_optimizer_that_train_makes_and_keeps_goes_on_with_a_notice():
+def numbered(app, count):
+    """Returns clients that take turns with one module, as the numbered clients of a simulation do."""
+    silos = [Silo(copy.deepcopy(app), state={}) for _ in range(count)]
+    for silo in silos:
+        app.share_with(silo.app)
+    return silos
+
+
+def descend(model, batches, optimizer):
+    for _ in batches:
+        optimizer.zero_grad()
+        (-model["w"].sum()).backward()
+        optimizer.step()
+
+
+def federated(train, evaluate=lambda *_: {}, model=None):
+    source = (lambda: torch.nn.ParameterDict({"w": torch.zeros(1)})) if model is None else model
+    return umbel.torch.federate(source, train, evaluate, lambda: ([torch.zeros(2)],) * 2)
+
+
+def in_attribute(model, batches):
+    if not hasattr(model, "optimizer"):
+        model.optimizer = torch.optim.SGD(model.parameters(), lr=1, momentum=0.5)
+    descend(model, batches, model.optimizer)
+
+
+def test_an_optimizer_that_train_makes_and_keeps_goes_on_also_after_a_restart():
     silo = Silo(script(lazy=True), state={})
-    assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (2.5, ["optimizer in process"])]
+    assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (2.5, [])]
+    silo.app = script(lazy=True)
+    assert (trained(silo), silo.notices) == (4.25, [])
 
 
-def test_a_scheduler_that_train_makes_for_a_kept_optimizer_gets_a_notice():
+@pytest.mark.parametrize("make", [lambda: script(lazy=True), lambda: federated(in_attribute)])
+def test_numbered_clients_each_have_their_own_state_of_such_an_optimizer(make):
+    silos = numbered(make(), 2)
+    assert [trained(silo) for _ in range(3) for silo in silos] == [1, 1, 2.5, 2.5, 4.25, 4.25]
+
+
+def test_a_simulation_refuses_an_optimizer_that_would_train_another_silos_module():
+    app = script(lazy=True)
+    first, second = (Silo(copy.deepcopy(app), state={}) for _ in range(2))
+    first.train()
+    with pytest.raises(umbel.Unsupported, match="make it at the top of the file or in the module's __init__"):
+        second.train()
+
+
+def test_an_optimizer_that_each_call_replaces_is_stored_only_until_that_is_seen():
+    def train(model, batches):
+        model.optimizer = torch.optim.SGD(model.parameters(), lr=1, momentum=0.5)
+        descend(model, batches, model.optimizer)
+
+    silo = Silo(federated(train), state=(state := {}))
+    assert [(trained(silo), bool(state)) for _ in range(3)] == [(1, True), (2, False), (3, False)]
+    assert [trained(silo) for silo in numbered(federated(train), 2) * 2] == [1, 1, 2, 2]
+
+
+def with_late_scheduler():
+    """The scheduler is made after the first epoch's steps. The weight goes to 1, 1.5 and 1.75."""
     model = torch.nn.ParameterDict({"w": torch.zeros(1)})
     optimizer, made = torch.optim.SGD(model.parameters(), lr=1), []
 
     def train(model, batches):
+        descend(model, batches, optimizer)
         made[:] = made or [torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)]
-        for _ in batches:
-            (-model["w"].sum()).backward()
-            optimizer.step()
         made[0].step()
 
-    silo = Silo(umbel.torch.federate(model, train, lambda *_: {}, lambda: ([torch.zeros(2)], None)), state={})
-    assert (trained(silo), silo.notices) == (1, ["optimizer in process"])
+    return federated(train, model=model)
+
+
+@pytest.mark.filterwarnings("ignore:Detected call of")
+def test_a_scheduler_that_cannot_be_made_again_is_refused_after_a_restart():
+    silo = Silo(with_late_scheduler(), state={})
+    assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (1.5, [])]
+    silo.app = with_late_scheduler()
+    with pytest.raises(umbel.Unsupported, match="has not made its ExponentialLR before its first optimizer step"):
+        silo.train()
+
+
+@pytest.mark.filterwarnings("ignore:Detected call of")
+def test_a_simulation_refuses_a_scheduler_that_all_clients_would_step():
+    first, second = numbered(with_late_scheduler(), 2)
+    first.train()
+    with pytest.raises(umbel.Unsupported, match="makes a scheduler once and keeps it"):
+        second.train()
+
+
+def halving_in_evaluate():
+    model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+    optimizer = torch.optim.SGD(model.parameters(), lr=1)
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+    return federated(lambda m, b: descend(m, b, optimizer), lambda *_: scheduler.step() or {"loss": 0}, model)
+
+
+def test_each_rounds_evaluation_steps_the_silos_own_scheduler_once(tmp_path_factory):
+    app = halving_in_evaluate()
+    silo, other = (Silo(copy.deepcopy(app), state={}, state_dir=tmp_path_factory.mktemp("silo")) for _ in range(2))
+    assert (trained(silo), trained(other)) == (1, 1)
+    silo.evaluate()
+    silo.evaluate()  # as after a restart of the server
+    other.app.training_loss(other.model, other.context())
+    assert (trained(silo), trained(other)) == (1.5, 2)
+    silo.evaluate()
+    silo.round += 1  # it is not selected for this round, but evaluates
+    silo.evaluate()
+    assert (trained(silo), trained(silo), silo.notices) == (1.625, 1.75, [])
+
+
+def test_a_step_in_evaluate_is_refused_where_no_folder_could_keep_it():
+    silo = Silo(halving_in_evaluate(), state={})
+    silo.train()
+    silo.evaluate()
+    with pytest.raises(umbel.Unsupported, match=r"set clientState\.folders to true"):
+        silo.train()
+
+
+def test_workers_that_outlive_their_round_get_a_notice():
+    loader = torch.utils.data.DataLoader([0, 1], num_workers=1, persistent_workers=True)
+    notices = []
+    try:
+        for number in (1, 2):
+            ctx = umbel.Context(round=number)
+            assert [len(list(ctx.steps(loader))) for _ in range(2)] == [2, 2]
+            notices.append([remark.about for remark in ctx._progress.remarks])
+    finally:
+        loader._iterator._shutdown_workers()
+    assert notices == [[], ["persistent workers"]]
 
 
 def test_a_scheduler_that_is_stepped_between_trainings_gets_a_notice():

@@ -127,6 +127,7 @@ class Round:
         if TRAINABLE in self._state:
             for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
                 parameter.requires_grad_(bool(trainable))
+        self.undo.enter_context(course.rewound_afterwards(module))
         course.replay(past, module)
         self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))
         loop = trainer.fit_loop.epoch_loop

@@ -21,7 +21,7 @@ from umbel.sdk.adapters.arguments import build, takes_context
 from umbel.sdk.adapters.by_example.counting import by_example
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
-from umbel.sdk.adapters.lasting import torch_optimizers
+from umbel.sdk.adapters.lasting import made_in_train, torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_module import Module, refuse_sharded
@@ -91,6 +91,7 @@ class TorchClient(Adapter):
     how_frozen = "declared by requires_grad=False in the factory, and inferred for a buffer with infinities"
     how_buffers = "declared by register_buffer"
     _continues = False  # whether a trainer's schedule goes on over the rounds
+    _asked_for_loss = False  # `evaluate` is called for a strategy, so a scheduler's step in it does not count
     _persons: Callable[[Any], Any] | None = None  # see `federate_loss`
 
     def __init__(
@@ -205,8 +206,9 @@ class TorchClient(Adapter):
         anchor, correction = (made.by_tensor(arrays or {}) for arrays in (terms.anchor, terms.correction))
         ctx._progress.after_step = None  # the weights are in the module, and change with each optimiser step
         after_step = partial(made.show, terms.after_step) if terms.after_step else None
+        rehearse = partial(self._rehearse, parameters, ctx)
         with (
-            self._optimizers(ctx).carried(self._state, ctx),
+            self._optimizers(ctx).carried(self._state, ctx, rehearse, shared=self._guest is not None),
             OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps,
         ):
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
@@ -228,6 +230,22 @@ class TorchClient(Adapter):
             ctx._progress.recount(steps.deepest)
         ctx._progress.remarks += (*self._remarks(made, seed, ctx), *[FROZEN_UNCORRECTED] * steps.skipped_frozen)
         return Update(arrays | made.constants(parameters), metrics)
+
+    def _rehearse(self, parameters: Mapping[str, Any], ctx: Context) -> None:
+        """Runs `train` up to its first optimizer step, so that it makes the objects that it keeps. Afterwards the
+        weights, the silo's state and the random numbers are again those of the round's beginning."""
+        made, present = self._module(ctx), copy(ctx)
+        module = made.restored(self._guest)
+        ctx.turn_to(changed(ctx, {"_progress": Progress(), "state": deepcopy(ctx.state)}))
+        try:
+            with made_in_train.until_first_step(), self._trainers(module, ctx):
+                for epoch in self._epochs(ctx):
+                    self._call_train(_to_train(module), epoch, ctx)
+        finally:
+            ctx.turn_to(present)
+        made.restored(self._guest)
+        made.load(parameters)
+        seed_globals(ctx.seed, ctx.round, ctx.silo)
 
     def _train_epoch(
         self, module: torch.nn.Module, epoch: Batches[Any], steps: OptimizerSteps, ctx: Context
@@ -273,6 +291,13 @@ class TorchClient(Adapter):
             text = f"numbered clients share one module, so its attribute {names[0]} is put back after each training"
             yield Remark("attribute", f"{text}; make it a buffer, and name it in spec.model.localParameters")
 
+    def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
+        self._asked_for_loss = True
+        try:
+            return super().training_loss(parameters, ctx)
+        finally:
+            self._asked_for_loss = False
+
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
         return self._train(module, batches, ctx)
 
@@ -283,7 +308,8 @@ class TorchClient(Adapter):
         made = self._module(ctx)
         module = made.restored(self._guest).eval()
         made.load(parameters)
-        with torch.set_grad_enabled(self._measures_gradients):
+        counts = not (self._continues or self._asked_for_loss or ctx._dp_sgd)  # a trainer validates as it trains
+        with self._optimizers(ctx).evaluating(ctx, counts), torch.set_grad_enabled(self._measures_gradients):
             try:
                 if ctx._dp_sgd is not None:
                     evaluate = partial(self._call_evaluate, module, ctx=ctx)

@@ -7,13 +7,27 @@ number alone, also in a silo that has missed rounds. This file does not import L
 
 from __future__ import annotations
 
+import contextlib
 import math
 import warnings
 from collections.abc import Iterator
 from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 import torch
 from torch.optim.lr_scheduler import LRScheduler
+
+from umbel.sdk.adapters.lasting import optimizer_state
+from umbel.sdk.adapters.lasting.torch_optimizers import stored_schedulers
+from umbel.sdk.api import Unsupported
+
+TWO_PLACES = (
+    "one optimizer has a scheduler that is made once and another that `configure_optimizers` makes, so its schedule "
+    "cannot go on over the rounds; make all its schedulers in `configure_optimizers`"
+)
+
+# For a scheduler that `configure_optimizers` returns again: its state and its optimizer's groups when it was new.
+_when_new: WeakKeyDictionary[LRScheduler, tuple[Any, optimizer_state.Groups]] = WeakKeyDictionary()
 
 
 class Position(NamedTuple):
@@ -64,6 +78,28 @@ class Epochs:
                 epoch, rest = epoch + 1, rest - int(self.steps_of(epoch))
         return Position(epoch, total, rest)
 
+    @contextlib.contextmanager
+    def rewound_afterwards(self, module: Any) -> Iterator[None]:
+        """Takes a round's schedule out of the optimizers again. One that the module keeps would otherwise begin the
+        next round's replay with a learning rate that has already decayed. Raises Unsupported."""
+        groups = {}
+        for scheduler in (it.scheduler for it in self._trainer.lr_scheduler_configs if is_replayed(it, module)):
+            optimizer = scheduler.optimizer
+            if stored := stored_schedulers(optimizer):
+                if id(scheduler) not in stored:
+                    raise Unsupported(TWO_PLACES)
+                continue
+            if scheduler in _when_new:
+                scheduler.load_state_dict(_copied(_when_new[scheduler][0]))
+                optimizer_state.set_groups(optimizer, _when_new[scheduler][1])
+            groups[optimizer] = optimizer_state.groups_of(optimizer)
+            _when_new.setdefault(scheduler, (_copied(scheduler.state_dict()), groups[optimizer]))
+        try:
+            yield
+        finally:
+            for optimizer, first in groups.items():
+                optimizer_state.set_groups(optimizer, [it | {"lr": it.get("initial_lr", it["lr"])} for it in first])
+
     def replay(self, past: Position, module: Any) -> None:
         """Leaves the trainer's epoch at ``past``. The weights stay as they were received, even if a callback
         initializes a layer when it unfreezes it."""
@@ -98,6 +134,13 @@ class Epochs:
             yield from (it for it in by_step if batch % it.frequency == 0)
         if steps is None:
             yield from (it for it in configs if it.interval == "epoch" and (epoch + 1) % it.frequency == 0)
+
+
+def _copied(state: Any) -> Any:
+    """Copies the containers of a scheduler's state, but no other object: one may refer to the whole module."""
+    if type(state) is dict:
+        return {name: _copied(it) for name, it in state.items()}
+    return [_copied(it) for it in state] if type(state) is list else state
 
 
 def is_replayed(config: Any, module: Any) -> bool:

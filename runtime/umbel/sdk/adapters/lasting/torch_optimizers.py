@@ -3,19 +3,15 @@
 Such an optimizer is made before round 1: at import time, or in the factory. Left alone, it would lose its momentum
 and its place in the schedule when the process restarts, keep the steps of an attempt that did not count, and be shared
 by all clients of a simulation. So its state is stored in the silo's committed state after each training, and put back
-whenever the object holds another one.
-
-The script never hands these objects to Umbel. They are found among the live objects, by the parameters that they hold.
+whenever the object holds another one. `made_in_train` does the same for those that `train` makes and keeps.
 """
 
 from __future__ import annotations
 
 import contextlib
-import gc
 import hashlib
-import io
-import pickle
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from copy import deepcopy
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -25,20 +21,18 @@ from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_pre_hook
 
+from umbel.sdk.adapters.lasting import evaluation_steps
+from umbel.sdk.adapters.lasting import optimizer_state as saving
+from umbel.sdk.adapters.lasting.made_in_train import MadeInTrain
+from umbel.sdk.adapters.lasting.optimizer_state import IN_PROCESS, STEPPED_OUTSIDE, UNSTORABLE
+from umbel.sdk.adapters.lasting.state import PREFIX
+from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
-from umbel.sdk.reported_metrics import Remark
 
-IN_PROCESS = Remark(
-    "optimizer in process",
-    "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; make it and its "
-    "scheduler at the top of the file or in the module's __init__, or make new ones in each call",
+NO_FOLDER = (
+    "`evaluate` steps a scheduler, and a client without ctx.state_dir cannot keep that; set clientState.folders to "
+    "true in the simulation's settings, or step the scheduler in `train`"
 )
-STEPPED_OUTSIDE = Remark(
-    "scheduler outside train",
-    "a scheduler is stepped outside `train`, as in `evaluate`. Such steps are lost in a simulation and at a restart; "
-    "step it in `train`",
-)
-UNSTORABLE = (pickle.PicklingError, AttributeError, TypeError, KeyError)  # KeyError: an unknown parameter was added
 
 # Several silos of a simulation may use one optimizer. The first one to find it sees its initial state.
 _records: WeakKeyDictionary[Optimizer, Record] = WeakKeyDictionary()
@@ -46,37 +40,37 @@ _records: WeakKeyDictionary[Optimizer, Record] = WeakKeyDictionary()
 
 class Record:
     """What is known of one optimizer. ``initial``: its state before any round. ``holds``: a digest of the state that it
-    has now, or None if that is unknown."""
+    has now, or None if that is unknown. ``schedulers``: the ids of those that are stored with it."""
 
-    def __init__(self, initial: bytes) -> None:
-        self.initial = initial
+    def __init__(self, initial: bytes, schedulers: set[int]) -> None:
+        self.initial, self.schedulers = initial, schedulers
         self.holds: bytes | None = None
-        self.positions: list[int] = []  # of its schedulers, when it was last saved
+        self.positions: list[int] = []  # of its schedulers, when it got that state
 
 
 class KeptOptimizer:
     """An optimizer that outlives the calls of `train`, with its schedulers."""
 
     def __init__(self, optimizer: Optimizer, schedulers: list[LRScheduler], module: torch.nn.Module) -> None:
-        self.optimizer = optimizer
-        self.schedulers = sorted(schedulers, key=lambda it: (type(it).__name__, _numbers(vars(it))))
-        self._parameters = list(dict.fromkeys([*module.parameters(), *_held(optimizer)]))
-        self._places = {parameter: place for place, parameter in enumerate(self._parameters)}
+        self.optimizer, self.schedulers = optimizer, saving.in_order(schedulers)
+        self._parameters = saving.known_parameters(optimizer, module)
         if optimizer not in _records:
-            _records[optimizer] = Record(self._serialized())
+            _records[optimizer] = Record(self._serialized(), set(map(id, schedulers)))
         self._record = _records[optimizer]
         self.is_stored = True  # False once that has failed: then the state stays in the process
 
-    def sort_key(self) -> tuple[Any, ...]:
-        """Puts several optimizers into the same order in every process."""
-        places = [self._places[parameter] for parameter in _held(self.optimizer)]
-        return places, type(self.optimizer).__name__, _numbers(self.optimizer.defaults)
-
-    def restore(self, saved: Any | None, always: bool) -> None:
-        """Sets the state to a result of `save`. Unless ``always``, an optimizer that has this state is not touched."""
+    def restore(self, saved: Any | None, always: bool = False) -> bytes:
+        """Sets the state to a result of `save`, and returns its digest. Unless ``always``, an optimizer that has this
+        state is not touched."""
         data = self._record.initial if saved is None else saved.data
-        if always or self._record.holds != hashlib.sha256(data).digest():
-            self._load(data)
+        digest = hashlib.sha256(data).digest()
+        if always or self._record.holds != digest:
+            saving.load_with(self.optimizer, self.schedulers, self._parameters, data)
+            self._record.holds, self._record.positions = digest, self._positions()
+        return digest
+
+    def release(self) -> None:
+        """From now on the script changes the state."""
         self._record.holds = None
 
     def save(self) -> Any | None:
@@ -85,96 +79,126 @@ class KeptOptimizer:
         self._record.holds, self._record.positions = hashlib.sha256(data).digest(), self._positions()
         return None if data == self._record.initial else np.frombuffer(data, np.uint8)
 
+    def settings(self) -> Any:
+        """Returns all that a scheduler's step changes. It is small: the state of the parameters is no part of it."""
+        return saving.groups_of(self.optimizer), [deepcopy(it.state_dict()) for it in self.schedulers]
+
+    def apply(self, settings: Any) -> None:
+        saving.set_groups(self.optimizer, settings[0])
+        for scheduler, saved in zip(self.schedulers, settings[1], strict=True):
+            scheduler.load_state_dict(deepcopy(saved))
+
     def was_scheduled_outside(self) -> bool:
         """Whether a scheduler has been stepped since the last training ended."""
         return self._record.holds is not None and self._record.positions != self._positions()
 
-    def has_unknown_scheduler(self) -> bool:
-        """Whether a scheduler that was made during a training, and so is not stored, has set the learning rate."""
-        return not self.schedulers and any("initial_lr" in group for group in self.optimizer.param_groups)
-
     def _positions(self) -> list[int]:
-        return [getattr(scheduler, "last_epoch", 0) for scheduler in self.schedulers]
-
-    def follow_parameters(self) -> None:
-        """Moves restored state to its parameter's device. `train` may move the module after the state was restored."""
-        for group in self.optimizer.param_groups:
-            counts_on_host = not (group.get("fused") or group.get("capturable"))
-            for parameter in group["params"]:
-                state = self.optimizer.state.get(parameter, {})
-                for name in state.keys() - ({"step"} if counts_on_host else set()):
-                    state[name] = _moved(state[name], parameter.device)
+        return [saving.position(scheduler) for scheduler in self.schedulers]
 
     def _serialized(self) -> bytes:
-        places, optimizer = self._places, self.optimizer
-        groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
-        state = {places[key] if isinstance(key, torch.Tensor) else key: it for key, it in optimizer.state.items()}
-        state = _moved(state, torch.device("cpu"))
-        torch.save((groups, state, [scheduler.state_dict() for scheduler in self.schedulers]), file := io.BytesIO())
-        return file.getvalue()
-
-    def _load(self, data: Any) -> None:
-        """The groups and the table of states stay the same objects, because wrappers and scripts refer to them.
-
-        The bytes were written by this silo and never leave it, so they may be unpickled.
-        """
-        groups, state, schedules = torch.load(io.BytesIO(data), map_location="cpu", weights_only=False)
-        own = self.optimizer.param_groups
-        own[:] = [*own, *({} for _ in groups)][: len(groups)]  # `train` may have added groups
-        for group, saved in zip(own, groups, strict=True):
-            group.update(saved, params=[self._parameters[place] for place in saved["params"]])
-        self.optimizer.state.clear()
-        self.optimizer.state.update({self._parameters[k] if isinstance(k, int) else k: it for k, it in state.items()})
-        for scheduler, saved in zip(self.schedulers, schedules, strict=False):
-            scheduler.load_state_dict(saved)
+        return saving.serialized_with(self.optimizer, self.schedulers, self._parameters)
 
 
 class KeptOptimizers:
     """All optimizers that hold parameters of a module before its first training. ``search``: there may be some."""
 
     def __init__(self, module: torch.nn.Module, search: bool) -> None:
-        optimizers, schedulers = find(module) if search else ([], [])
+        optimizers, schedulers = saving.find(module) if search else ([], [])
         self._kept: list[KeptOptimizer] = []
-        for optimizer in optimizers:
+        for optimizer in sorted(optimizers, key=lambda it: saving.sort_key(it, module)):
+            own = [scheduler for scheduler in schedulers if getattr(scheduler, "optimizer", None) is optimizer]
+            if optimizer in _records:  # another silo's `train` may have added one
+                own = [scheduler for scheduler in own if id(scheduler) in _records[optimizer].schedulers]
             with contextlib.suppress(*UNSTORABLE):
-                own = [scheduler for scheduler in schedulers if getattr(scheduler, "optimizer", None) is optimizer]
                 self._kept.append(KeptOptimizer(optimizer, own, module))
-        self._kept.sort(key=KeptOptimizer.sort_key)
+        self._later = MadeInTrain(module, [it for kept in self._kept for it in (kept.optimizer, *kept.schedulers)])
         self._first_round: WeakKeyDictionary[Optimizer, int] = WeakKeyDictionary()  # of the other optimizers
+        self._lost_steps = False  # an evaluation had no folder in which to keep a scheduler's steps
 
     def __bool__(self) -> bool:
         return bool(self._kept)
 
+    def _named(self, ctx: Context) -> dict[str, KeptOptimizer]:
+        """Each of several ranks may have a state of its own, of which the silo would store one. So theirs is left."""
+        return {f"optimizer/{n}": it for n, it in enumerate(self._kept) if it.is_stored and ctx.world_size == 1}
+
     @contextlib.contextmanager
-    def carried(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
+    def carried(
+        self, state: dict[str, Any], ctx: Context, rehearse: Callable[[], None], shared: bool
+    ) -> Iterator[None]:
         """Gives the optimizers their part of the silo's ``state`` for one training, and stores the result there.
 
-        Each of several ranks may have a state of its own, of which the silo would store one. Theirs is left alone.
+        ``rehearse`` runs `train` up to its first step. ``shared``: numbered clients take turns with the module.
         """
-        named = {f"optimizer/{n}": it for n, it in enumerate(self._kept) if it.is_stored and ctx.world_size == 1}
-        for name, kept in named.items():
-            if ctx._dp_sgd is None and kept.was_scheduled_outside():
-                ctx._progress.remarks += (STEPPED_OUTSIDE,)
-            kept.restore(state.get(name), always=ctx._dp_sgd is not None)  # DP-SGD has tried `train` without noise
-        waiting = {kept.optimizer: kept for kept in named.values()}
+        if self._lost_steps and ctx.state_dir is None:
+            raise Unsupported(NO_FOLDER)
+        named, later = self._named(ctx), self._later if ctx.world_size == 1 and ctx._dp_sgd is None else None
+        self._restore(state, ctx, always=ctx._dp_sgd is not None)  # DP-SGD has tried `train` without noise
+        if later is not None:
+            if (rehearsed := later.make_again(state, rehearse, shared)) and state:
+                self._restore(state, ctx, always=True)
+            later.restore(state, ctx, rehearsed)
+        waiting, earlier = {kept.optimizer for kept in named.values()}, {kept.optimizer for kept in self._kept}
 
         def before_step(optimizer: Optimizer, *_: object) -> None:
             if optimizer in waiting:
-                waiting.pop(optimizer).follow_parameters()
+                waiting.remove(optimizer)
+                saving.follow_parameters(optimizer)
+            elif optimizer in earlier:
+                pass
+            elif later is not None:
+                later.before_step(optimizer)
             elif self._first_round.setdefault(optimizer, ctx.round) != ctx.round and optimizer.state:
                 self._first_round[optimizer] = ctx.round
-                if all(optimizer is not kept.optimizer for kept in self._kept):
-                    ctx._progress.remarks += (IN_PROCESS,)
+                ctx._progress.remarks += (IN_PROCESS,)
 
         with register_optimizer_step_pre_hook(before_step):
             yield
         for name, kept in named.items():
             if kept.schedulers or kept.optimizer not in waiting:
                 self._store(kept, name, state, ctx)
+        if later is not None:
+            later.store(state, ctx, shared)
+
+    @contextlib.contextmanager
+    def evaluating(self, ctx: Context, counts: bool) -> Iterator[None]:
+        """Gives the schedulers this silo's state for one call of `evaluate`, and takes the call's steps back.
+        ``counts``: the next training is to begin with these steps."""
+        before = {}
+        for name, kept in self._named(ctx).items():
+            if kept.schedulers:
+                base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
+                if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
+                    kept.apply(entry.settings)
+                before[name] = kept, base, committed, [saving.position(it) for it in kept.schedulers]
+        try:
+            yield
+            for name, (kept, base, _, positions) in before.items():
+                if counts and positions != [saving.position(it) for it in kept.schedulers]:
+                    if ctx.state_dir is None:
+                        self._lost_steps = True
+                    else:
+                        evaluation_steps.record(name, ctx, evaluation_steps.Entry(ctx.round, base, kept.settings()))
+        finally:
+            for kept, _, committed, _ in before.values():
+                kept.apply(committed)
+
+    def _restore(self, state: Mapping[str, Any], ctx: Context, always: bool) -> None:
+        for name, kept in self._named(ctx).items():
+            if not always and kept.was_scheduled_outside():
+                ctx._progress.remarks += (STEPPED_OUTSIDE,)
+            base = kept.restore(state.get(name), always)
+            kept.release()
+            entry = evaluation_steps.latest(name, ctx) if kept.schedulers else None
+            if entry is not None and entry.base == base:
+                kept.apply(entry.settings)
+            elif entry is not None and entry.round == ctx.round - 1:  # as in the training of a personal model
+                ctx._progress.remarks += (STEPPED_OUTSIDE,)
 
     def _store(self, kept: KeptOptimizer, name: str, state: dict[str, Any], ctx: Context) -> None:
         state.pop(name, None)
-        if kept.has_unknown_scheduler():
+        scheduled = any("initial_lr" in group for group in kept.optimizer.param_groups)
+        if ctx._dp_sgd is not None and scheduled and not kept.schedulers:  # `train` has made a scheduler
             ctx._progress.remarks += (IN_PROCESS,)
         try:
             if (saved := kept.save()) is not None:
@@ -184,37 +208,12 @@ class KeptOptimizers:
             ctx._progress.remarks += (IN_PROCESS,)
 
 
-def find(module: torch.nn.Module) -> tuple[list[Optimizer], list[LRScheduler]]:
-    """Returns the live optimizers that hold a parameter of the module, and all live schedulers."""
-    kinds = {*_with_subclasses(Optimizer), *_with_subclasses(LRScheduler)}
-    found = [it for it in gc.get_objects() if type(it) in kinds]
-    own = set(module.parameters())
-    optimizers = [it for it in found if isinstance(it, Optimizer) and not own.isdisjoint(_held(it))]
-    return optimizers, [it for it in found if isinstance(it, LRScheduler)]
-
-
 def is_referred_to(module: torch.nn.Module) -> bool:
     """Whether an optimizer outside the module holds its parameters, and so would not train a copy of it."""
     attributes = {id(value) for part in module.modules() for value in vars(part).values()}
-    return any(id(optimizer) not in attributes for optimizer in find(module)[0])
+    return any(id(optimizer) not in attributes for optimizer in saving.find(module)[0])
 
 
-def _with_subclasses(kind: type) -> list[type]:
-    subclasses: list[type] = kind.__subclasses__()
-    return [kind, *(below for subclass in subclasses for below in _with_subclasses(subclass))]
-
-
-def _held(optimizer: Optimizer) -> list[torch.Tensor]:
-    return [parameter for group in getattr(optimizer, "param_groups", ()) for parameter in group["params"]]
-
-
-def _numbers(settings: Mapping[str, Any]) -> list[tuple[str, float]]:
-    return sorted((name, value) for name, value in settings.items() if isinstance(value, int | float))
-
-
-def _moved(value: Any, device: torch.device) -> Any:
-    if isinstance(value, dict):
-        return {name: _moved(item, device) for name, item in value.items()}
-    if isinstance(value, list):
-        return [_moved(item, device) for item in value]
-    return value.to(device) if isinstance(value, torch.Tensor) else value
+def stored_schedulers(optimizer: Optimizer) -> set[int]:
+    """Returns the ids of the schedulers whose state is stored with this optimizer's."""
+    return _records[optimizer].schedulers if optimizer in _records else set()

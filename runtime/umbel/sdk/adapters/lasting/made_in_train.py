@@ -1,0 +1,223 @@
+"""Carries the optimizers and schedulers that `train` makes in one call and keeps for the next ones.
+
+Most scripts make a new optimizer in each call, and nothing has to be stored for them. So Umbel looks at what is still
+alive when a training has ended, and stores that in the silo's committed state. It stops doing so once it has seen that
+the next training replaces the object. A new process does not have these objects yet. There, `train` is first run up to
+its first optimizer step, which makes them, and then they get the stored state.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import hashlib
+import weakref
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from torch.optim import Optimizer
+from torch.optim.lr_scheduler import LRScheduler
+from torch.optim.optimizer import register_optimizer_step_pre_hook
+
+from umbel.sdk.adapters.lasting import optimizer_state as saving
+from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
+
+PREFIX = "made-in-train/"  # of the names in the silo's state
+REUSED = "made-in-train"  # is in the state once a later training has used these objects again
+FALSE_ALARMS = 2  # after so many objects that were not kept after all, only their use in a later training counts
+WHERE = "make it at the top of the file or in the module's __init__"
+SHARED = (
+    "`train` makes {} once and keeps it outside the module, so all silos of a simulation would use the first one's; "
+    f"{WHERE}"
+)
+NOT_MADE_AGAIN = (
+    f"after a restart, `train` has not made its {{}} before its first optimizer step, so it cannot be restored; {WHERE}"
+)
+
+_owners: weakref.WeakKeyDictionary[Optimizer, object] = weakref.WeakKeyDictionary()  # one for each silo's module
+
+
+@dataclass
+class Survivor:
+    """An optimizer or a scheduler that has outlived a call of `train`. The reference is weak, so that Umbel sees when
+    the script drops it. ``holds``: the digest of the state that it has, if that is known. ``position``: a scheduler's
+    ``last_epoch`` when Umbel last looked. ``reused``: it has lasted through a later training."""
+
+    reference: weakref.ref[Any]
+    holds: bytes | None = None
+    position: int = 0
+    reused: bool = False
+
+
+class _FirstStep(BaseException):
+    """Ends a rehearsal. It is no Exception, so that the script's handlers let it pass."""
+
+
+@contextlib.contextmanager
+def until_first_step() -> Iterator[None]:
+    """Leaves the block just before any optimizer makes a step."""
+
+    def leave(*_: object) -> None:
+        raise _FirstStep
+
+    with contextlib.suppress(_FirstStep), register_optimizer_step_pre_hook(leave):
+        yield
+
+
+class MadeInTrain:
+    """The survivors of one module's trainings. ``earlier``: the optimizers and schedulers that existed before the
+    first training, which are carried elsewhere."""
+
+    def __init__(self, module: torch.nn.Module, earlier: list[Any]) -> None:
+        self._module, self._earlier, self._identity = module, earlier, object()
+        self._survivors: dict[str, Survivor] = {}
+        self._first_groups: weakref.WeakKeyDictionary[Optimizer, saving.Groups] = weakref.WeakKeyDictionary()
+        self._stepped: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # in this training
+        self._stepped_again: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # and also in an earlier one
+        self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
+        self._false_alarms, self._trained, self._scheduled = 0, False, 0
+
+    def make_again(self, state: dict[str, Any], rehearse: Callable[[], None], shared: bool) -> bool:
+        """Lets `train` make the objects that this process lacks. Returns whether it was called.
+
+        ``shared``: numbered clients take turns with the module, whose attributes are put back for each of them.
+        """
+        alive = self._alive()
+        wanted = {name for name in state if name.startswith(PREFIX)} | self._survivors.keys()
+        if wanted <= alive.keys() or (self._trained and not shared):
+            return False
+        if self._false_alarms >= FALSE_ALARMS and not any(it.reused for it in self._survivors.values()):
+            return False
+        del alive
+        rehearse()
+        self._survivors = {}
+        self._note(self._search(schedulers=True), only=wanted)
+        return True
+
+    def restore(self, state: dict[str, Any], ctx: Context, rehearsed: bool) -> None:
+        """Gives each survivor its part of the silo's state. Raises Unsupported if one that is needed is missing."""
+        alive = self._alive()
+        for name in [name for name in state if rehearsed and name.startswith(PREFIX) and name not in alive]:
+            if REUSED in state:
+                raise Unsupported(NOT_MADE_AGAIN.format(name.split("/")[1]))
+            ctx._progress.remarks += (saving.IN_PROCESS,)
+        self._stale = []
+        for name, it in alive.items():
+            survivor, saved = self._survivors[name], state.get(name)
+            if saved is not None and survivor.holds != hashlib.sha256(saved.data).digest():
+                saving.load(it, saved.data, self._module)
+            elif isinstance(it, LRScheduler) and saved is None:
+                self._stale += [] if rehearsed else [survivor]
+            elif isinstance(it, LRScheduler) and saving.position(it) != survivor.position:
+                ctx._progress.remarks += (saving.STEPPED_OUTSIDE,)
+            elif saved is None and it in self._first_groups and not rehearsed:
+                it.state.clear()
+                saving.set_groups(it, self._first_groups[it])
+            survivor.holds, survivor.position = None, saving.position(it)
+        self._stepped.clear()
+        self._stepped_again.clear()
+        self._scheduled = self._scheduled_groups()
+
+    def before_step(self, optimizer: Optimizer) -> None:
+        """Notes a step of an optimizer that is none of the earlier ones. Raises Unsupported if it is another silo's."""
+        if optimizer in self._stepped:
+            return
+        self._stepped.add(optimizer)
+        if set(self._module.parameters()).isdisjoint(saving.held(optimizer)):
+            if _owners.get(optimizer, self._identity) is not self._identity:
+                raise Unsupported(SHARED.format("an optimizer"))
+            return
+        _owners[optimizer] = self._identity
+        if optimizer in self._first_groups:
+            self._stepped_again.add(optimizer)
+        else:
+            self._first_groups[optimizer] = saving.groups_of(optimizer)
+        if any(survivor.reference() is optimizer for survivor in self._survivors.values()):
+            saving.follow_parameters(optimizer)
+
+    def store(self, state: dict[str, Any], ctx: Context, shared: bool) -> None:
+        """Puts the state of all that has outlived this training into the silo's ``state``."""
+        if any((it := stale.reference()) and saving.position(it) != stale.position for stale in self._stale):
+            if shared:
+                raise Unsupported(SHARED.format("a scheduler"))
+            ctx._progress.remarks += (saving.IN_PROCESS,)
+        self._forget_replaced()
+        self._discover(by_trainer=ctx._progress.delegated)
+        for name in [name for name in state if name.startswith(REUSED)]:
+            del state[name]
+        for name, it in self._alive().items():
+            survivor = self._survivors[name]
+            try:
+                data = saving.serialized(it, self._module)
+            except saving.UNSTORABLE:
+                ctx._progress.remarks += (saving.IN_PROCESS,)
+                del self._survivors[name]
+                continue
+            state[name] = np.frombuffer(data, np.uint8)
+            survivor.holds, survivor.position = hashlib.sha256(data).digest(), saving.position(it)
+            if survivor.reused:
+                state[REUSED] = np.ones((), np.uint8)
+        self._trained = True
+
+    def _alive(self) -> dict[str, Any]:
+        return {name: it for name, survivor in self._survivors.items() if (it := survivor.reference()) is not None}
+
+    def _optimizers(self) -> list[Optimizer]:
+        return [it for it in (*self._earlier, *self._alive().values()) if isinstance(it, Optimizer)]
+
+    def _scheduled_groups(self) -> int:
+        """A scheduler marks the groups of its optimizer when it is made."""
+        return sum("initial_lr" in group for optimizer in self._optimizers() for group in optimizer.param_groups)
+
+    def _forget_replaced(self) -> None:
+        for name, survivor in list(self._survivors.items()):  # the optimizers come before their schedulers
+            it = survivor.reference()
+            if isinstance(it, Optimizer):
+                lasts = survivor.reused or it in self._stepped
+            else:
+                lasts = it is not None and it.optimizer in self._optimizers()
+            if not lasts:
+                del self._survivors[name]
+                self._false_alarms += 0 if survivor.reused else FALSE_ALARMS
+            survivor.reused = lasts
+
+    def _discover(self, by_trainer: bool) -> None:
+        """Looks for new survivors if there is a sign of one, because the search goes through all live objects.
+
+        A framework's trainer always outlives the call, with its optimizer. It puts its schedulers in place itself.
+        """
+        known = set(map(id, self._optimizers()))
+        reused = any(id(it) not in known for it in self._stepped_again)
+        expects = not by_trainer and self._false_alarms < FALSE_ALARMS
+        left = expects and any(it in self._first_groups and id(it) not in known for it in self._stepped)
+        new_scheduler = self._scheduled_groups() > self._scheduled or bool(self._earlier and not self._trained)
+        if not (reused or left or (new_scheduler and not by_trainer)):
+            return
+        if left:
+            gc.collect()  # a reference cycle is no sign that the script keeps the optimizer
+        stepped = {*self._stepped_again, *(self._stepped if left else ())}
+        before = len(self._survivors)
+        self._note([it for it in self._search(not by_trainer) if it in stepped or isinstance(it, LRScheduler)])
+        self._false_alarms += left and len(self._survivors) == before
+
+    def _search(self, schedulers: bool) -> list[Any]:
+        optimizers, found = saving.find(self._module)
+        parts = {id(part) for it in found for part in getattr(it, "_schedulers", ())}  # their parent stores them
+        found = [it for it in found if schedulers and id(it) not in parts]
+        return [*sorted(optimizers, key=lambda it: saving.sort_key(it, self._module)), *saving.in_order(found)]
+
+    def _note(self, found: list[Any], only: set[str] | None = None) -> None:
+        """Names new survivors by their type and by the first parameter that they train, as each process would."""
+        known = {id(it) for it in (*self._earlier, *self._alive().values())}
+        for it in (it for it in found if id(it) not in known):
+            optimizer = it if isinstance(it, Optimizer) else getattr(it, "optimizer", None)
+            if optimizer is it or optimizer in self._optimizers():
+                name = f"{PREFIX}{type(it).__name__}/{saving.sort_key(optimizer, self._module)[0][0]}"
+                while name in self._survivors:
+                    name += "+"
+                if only is None or name in only:
+                    self._survivors[name] = Survivor(weakref.ref(it), reused=it in self._stepped_again)

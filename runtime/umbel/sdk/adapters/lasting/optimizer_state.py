@@ -1,0 +1,157 @@
+"""Finds torch's optimizers and learning-rate schedulers, and turns their state into bytes and back.
+
+A script never hands these objects to Umbel. They are found among the live objects, by the parameters that they hold.
+The bytes are written by a silo and never leave it, so they may be unpickled.
+"""
+
+from __future__ import annotations
+
+import gc
+import io
+import pickle
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import torch
+from torch.optim import Optimizer
+from torch.optim.lr_scheduler import LRScheduler
+
+from umbel.sdk.reported_metrics import Remark
+
+Groups = list[dict[str, Any]]
+
+IN_PROCESS = Remark(
+    "optimizer in process",
+    "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; make it and its "
+    "scheduler at the top of the file or in the module's __init__, or make new ones in each call",
+)
+STEPPED_OUTSIDE = Remark(
+    "scheduler outside train",
+    "a scheduler is stepped outside `train`, where Umbel cannot store it. Such steps are lost in a simulation and at a "
+    "restart; step it in `train`",
+)
+UNSTORABLE = (pickle.PicklingError, AttributeError, TypeError, KeyError)  # KeyError: an unknown parameter was added
+
+
+def find(module: torch.nn.Module) -> tuple[list[Optimizer], list[LRScheduler]]:
+    """Returns the live optimizers that hold a parameter of the module, and all live schedulers."""
+    kinds = {*_with_subclasses(Optimizer), *_with_subclasses(LRScheduler)}
+    found = [it for it in gc.get_objects() if type(it) in kinds]
+    own = set(module.parameters())
+    optimizers = [it for it in found if isinstance(it, Optimizer) and not own.isdisjoint(held(it))]
+    return optimizers, [it for it in found if isinstance(it, LRScheduler)]
+
+
+def held(optimizer: Optimizer) -> list[torch.Tensor]:
+    return [parameter for group in getattr(optimizer, "param_groups", ()) for parameter in group["params"]]
+
+
+def known_parameters(optimizer: Optimizer, module: torch.nn.Module) -> list[torch.Tensor]:
+    """Returns the parameters of both, in an order that is the same in every process."""
+    return list(dict.fromkeys([*module.parameters(), *held(optimizer)]))
+
+
+def sort_key(optimizer: Optimizer, module: torch.nn.Module) -> tuple[Any, ...]:
+    """Puts several optimizers into the same order in every process."""
+    places = {parameter: place for place, parameter in enumerate(known_parameters(optimizer, module))}
+    settings = _numbers(getattr(optimizer, "defaults", {}))
+    return [places[parameter] for parameter in held(optimizer)], type(optimizer).__name__, settings
+
+
+def in_order(schedulers: Iterable[LRScheduler]) -> list[LRScheduler]:
+    """Puts schedulers into the same order in every process."""
+    return sorted(schedulers, key=lambda it: (type(it).__name__, _numbers(vars(it))))
+
+
+def position(scheduler: object) -> int:
+    return getattr(scheduler, "last_epoch", 0)
+
+
+def groups_of(optimizer: Optimizer) -> Groups:
+    """Returns a copy of the groups' settings, such as the learning rate, without their parameters."""
+    return [{name: _own(it) for name, it in group.items() if name != "params"} for group in optimizer.param_groups]
+
+
+def set_groups(optimizer: Optimizer, groups: Groups) -> None:
+    """Adds or removes groups as needed. The list and the groups stay the same objects, because wrappers and scripts
+    refer to them."""
+    own = optimizer.param_groups
+    own[:] = [*own, *({} for _ in groups)][: len(groups)]
+    for group, saved in zip(own, groups, strict=True):
+        group.update({name: _own(it) for name, it in saved.items()})
+
+
+def serialized(it: Optimizer | LRScheduler, module: torch.nn.Module) -> bytes:
+    """Returns the state of an optimizer or a scheduler. Raises one of UNSTORABLE."""
+    if isinstance(it, Optimizer):
+        return serialized_with(it, [], known_parameters(it, module))
+    return to_bytes(it.state_dict())
+
+
+def load(it: Optimizer | LRScheduler, data: Any, module: torch.nn.Module) -> None:
+    """Sets the state to a result of `serialized`."""
+    if isinstance(it, Optimizer):
+        load_with(it, [], known_parameters(it, module), data)
+    else:
+        it.load_state_dict(from_bytes(data))
+
+
+def serialized_with(optimizer: Optimizer, schedulers: Sequence[LRScheduler], parameters: list[torch.Tensor]) -> bytes:
+    """Returns the state of an optimizer and its schedulers. A parameter is stored as its place in ``parameters``."""
+    places = {parameter: place for place, parameter in enumerate(parameters)}
+    groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
+    state = {places[key] if isinstance(key, torch.Tensor) else key: it for key, it in optimizer.state.items()}
+    return to_bytes((groups, _moved(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers]))
+
+
+def load_with(
+    optimizer: Optimizer, schedulers: Sequence[LRScheduler], parameters: list[torch.Tensor], data: Any
+) -> None:
+    """Sets the state to a result of `serialized_with`."""
+    groups, state, schedules = from_bytes(data)
+    set_groups(optimizer, [group | {"params": [parameters[place] for place in group["params"]]} for group in groups])
+    optimizer.state.clear()
+    optimizer.state.update({parameters[key] if isinstance(key, int) else key: it for key, it in state.items()})
+    for scheduler, saved in zip(schedulers, schedules, strict=False):
+        scheduler.load_state_dict(saved)
+
+
+def to_bytes(value: object) -> bytes:
+    torch.save(value, file := io.BytesIO())
+    return file.getvalue()
+
+
+def from_bytes(data: Any) -> Any:
+    return torch.load(io.BytesIO(data), map_location="cpu", weights_only=False)
+
+
+def follow_parameters(optimizer: Optimizer) -> None:
+    """Moves restored state to its parameter's device. `train` may move the module after the state was restored."""
+    for group in optimizer.param_groups:
+        counts_on_host = not (group.get("fused") or group.get("capturable"))
+        for parameter in group["params"]:
+            state = optimizer.state.get(parameter, {})
+            for name in state.keys() - ({"step"} if counts_on_host else set()):
+                state[name] = _moved(state[name], parameter.device)
+
+
+def _own(setting: Any) -> Any:
+    """A scheduler changes a learning rate in place if it is a tensor."""
+    return setting.detach().clone() if isinstance(setting, torch.Tensor) else setting
+
+
+def _with_subclasses(kind: type) -> list[type]:
+    subclasses: list[type] = kind.__subclasses__()
+    return [kind, *(below for subclass in subclasses for below in _with_subclasses(subclass))]
+
+
+def _numbers(settings: Mapping[str, Any]) -> list[tuple[str, float]]:
+    return sorted((name, value) for name, value in settings.items() if isinstance(value, int | float))
+
+
+def _moved(value: Any, device: torch.device) -> Any:
+    if isinstance(value, dict):
+        return {name: _moved(item, device) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_moved(item, device) for item in value]
+    return value.to(device) if isinstance(value, torch.Tensor) else value
