@@ -82,6 +82,8 @@ def job(welcome: pb.Welcome) -> JoinedJob:
         replies=tuple(welcome.algorithm.replies),
         codec=welcome.update_codec if welcome.update_codec in CODECS else "",  # a newer server may allow others
         max_abs=welcome.max_abs,
+        weight=welcome.weight,
+        single_updates=welcome.single_updates,
     )
 
 

@@ -233,6 +233,9 @@ class Caller(ABC):
             "_terms": terms or GradientTerms(),
             "_local_parameters": self.job.local_parameters,
         }
+        if self.job.weight or self.job.weights or self.job.single_updates:
+            fields["_weight"] = self.job.weights.get(work.silos[place], self.job.weight)
+            fields["_single_updates"] = self.job.single_updates
         if self.job.noise is not None and not work.central:
             fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)

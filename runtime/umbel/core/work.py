@@ -26,7 +26,9 @@ class JoinedJob:
     ``local_parameters``: patterns for the names that stay in the silo. ``ranges``: the range of each metric that the
     server uses. ``algorithm``: its name, if it has a half in the silo, with its ``parameters`` and the names of its
     vectors. ``codec``: that of updates. Older servers tell neither ``ranges`` nor ``max_abs``. ``noise``: set if the
-    silo has approved differential privacy for examples.
+    silo has approved differential privacy for examples. ``weight``: the silo's weight in the mean; 0: its number of
+    examples. ``weights``: those of virtual silos that have their own. ``single_updates``: the strategy picks among
+    single updates.
     """
 
     uid: str
@@ -42,6 +44,9 @@ class JoinedJob:
     codec: str = ""
     max_abs: float = 0.0
     noise: Noise | None = None
+    weight: int = 0
+    weights: Mapping[str, int] = field(default_factory=dict)
+    single_updates: bool = False
 
     @cached_property
     def query(self) -> Query:

@@ -77,6 +77,8 @@ class Context:
     state: dict[str, Any] = field(default_factory=dict, repr=False)
     _dp_sgd: DpSgd | None = field(default=None, repr=False)
     _local_parameters: Sequence[str] = field(default=(), repr=False)  # patterns of the names that stay in the silo
+    _weight: int = field(default=0, repr=False)  # the silo's weight in the mean of buffers; 0: its number of examples
+    _single_updates: bool = field(default=False, repr=False)  # the strategy picks among updates, and takes no mean
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "config", copied(self.config))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms import with_forces
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client import initial
@@ -101,6 +102,9 @@ def _federated(job: JoinedJob, plan: Plan, server: GlobalModel) -> JoinedJob:
         replies=server.query.replies,
         codec=codecs.named(spec.compression.updates),
         max_abs=spec.limits.max_abs,
+        weight=int(server.strategy.uniform),
+        weights=dict(server.weights or {}),
+        single_updates=isinstance(server.strategy, SingleUpdateStrategy),
         noise=server.noise if server.noise and server.noise.terms.in_silos else None,
     )
 

@@ -143,7 +143,7 @@ class Hello(_message.Message):
     def __init__(self, protocol_versions: _Optional[_Iterable[int]] = ..., features: _Optional[_Iterable[str]] = ..., software: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "algorithm", "noise_json", "program")
+    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
@@ -158,6 +158,8 @@ class Welcome(_message.Message):
     METRICS_FIELD_NUMBER: _ClassVar[int]
     MAX_ABS_FIELD_NUMBER: _ClassVar[int]
     UPDATE_CODEC_FIELD_NUMBER: _ClassVar[int]
+    WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    SINGLE_UPDATES_FIELD_NUMBER: _ClassVar[int]
     ALGORITHM_FIELD_NUMBER: _ClassVar[int]
     NOISE_JSON_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
@@ -175,10 +177,12 @@ class Welcome(_message.Message):
     metrics: _containers.RepeatedCompositeFieldContainer[Metric]
     max_abs: float
     update_codec: str
+    weight: int
+    single_updates: bool
     algorithm: Algorithm
     noise_json: str
     program: Program
-    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ...) -> None: ...
+    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ...) -> None: ...
 
 class Algorithm(_message.Message):
     __slots__ = ("name", "parameters", "broadcasts", "replies")

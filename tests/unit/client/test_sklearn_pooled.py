@@ -21,7 +21,7 @@ import umbel
 import umbel.sklearn
 from umbel import Buffer, Context
 from umbel.errors import UmbelError
-from umbel.sdk.api import ReturnError
+from umbel.sdk.api import ReturnError, Unsupported
 
 pytestmark = pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
 
@@ -46,11 +46,12 @@ def federate(model, data, train=lambda model, data: model.fit(*data), **shape):
 def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options):
     """Returns the model after so many rounds of FedAvg, and the notices."""
     apps, notices = [federate(model, data, **options) for data in silos], set()
+    states = [{} for _ in silos]
     arrays = {name: it.array if isinstance(it, Buffer) else it for name, it in apps[0].initial(Context()).items()}
     for number in range(1, rounds + 1):
         present, updates = [place for place in range(len(apps)) if place not in absent(number)], []
         for place in present:
-            ctx = Context(round=number, _local_parameters=private)
+            ctx = Context(round=number, rounds=rounds, state=states[place], _local_parameters=private)
             updates.append(apps[place].fit({name: it.copy() for name, it in arrays.items()}, ctx).parameters)
             notices |= {remark.text for remark in ctx._progress.remarks}
         sizes = [len(silos[place][1]) for place in present]
@@ -142,17 +143,47 @@ def test_a_model_of_an_earlier_release_keeps_its_scale(tmp_path):
     assert (loaded(model, earlier, tmp_path)[0].scale_ == earlier["standardscaler.scale_"]).all()
 
 
+def test_a_scale_that_is_only_averaged_gets_a_notice():
+    model = make_pipeline(StandardScaler(), SGDClassifier())
+    (notice,) = fedavg(model, WARDS, 2, train=lambda model, data: clone(model).fit(*data))[1]
+    assert "the pipeline that `train` gets" in notice
+
+
 @pytest.mark.parametrize(
-    ("step", "train", "said"),
+    ("step", "name", "rounds", "said"),
     [
-        (RobustScaler(), lambda model, data: model.fit(*data), "FrozenEstimator"),
-        (SimpleImputer(strategy="median"), lambda model, data: model.fit(*data), "FrozenEstimator"),
-        (StandardScaler(), lambda model, data: clone(model).fit(*data), "the pipeline that `train` gets"),
+        (RobustScaler(), "center_", 2, "FrozenEstimator"),
+        (SimpleImputer(strategy="median"), "statistics_", 2, "FrozenEstimator"),
+        (MaxAbsScaler(), "scale_", 1, "spec.rounds.total"),
     ],
 )
-def test_a_scale_that_is_only_averaged_gets_a_notice(step, train, said):
-    (notice,) = fedavg(make_pipeline(step, SGDClassifier()), WARDS, 2, train=train)[1]
-    assert said in notice
+def test_what_cannot_be_pooled_is_refused_unless_it_is_private_or_declared(step, name, rounds, said):
+    model = make_pipeline(step, SGDClassifier(max_iter=2))
+    with pytest.raises(Unsupported, match=f"{said}.*pool_scalers=False"):
+        fedavg(model, WARDS, rounds)
+    assert not fedavg(model, WARDS[:1], rounds, private=[f"{model.steps[0][0]}.*"])[1]
+    arrays, notices = fedavg(model, WARDS, rounds, pool_scalers=False)
+    own = [getattr(clone(step).fit(x), name) for x, _ in WARDS]
+    assert arrays[f"{model.steps[0][0]}.{name}"] == pytest.approx(np.average(own, 0, [len(y) for _, y in WARDS]))
+    assert not notices
+
+
+@pytest.mark.parametrize("scaler", [StandardScaler(), MinMaxScaler()], ids=str)
+def test_a_scaler_that_is_fitted_in_one_round_only_ends_with_the_pooled_scale(scaler):
+    def train(model, data, ctx):
+        if ctx.round == 1:
+            model[0].fit(data[0])
+        model[-1].fit(model[0].transform(data[0]), data[1])
+
+    model = make_pipeline(scaler, SGDClassifier(max_iter=2))
+    arrays, notices = fedavg(model, WARDS, 4, train=train)
+    assert arrays[f"{model.steps[0][0]}.scale_"] == pytest.approx(clone(scaler).fit(X).scale_, rel=1e-6)
+    assert not notices
+
+
+def test_a_range_that_is_not_reached_by_the_last_round_gets_a_notice():
+    (notice,) = fedavg(make_pipeline(MinMaxScaler(), SGDClassifier(max_iter=2)), WARDS, 2)[1]
+    assert "has not reached the range" in notice
 
 
 CLIENT = """
@@ -171,16 +202,42 @@ app = umbel.sklearn.federate(
 """
 
 
-@pytest.mark.parametrize("private", [[], ["*.mean_", "*.scale_"]], ids=["shared", "private"])
-def test_a_job_writes_the_pooled_scale_unless_it_is_private(private, tmp_path):
+def job_file(tmp_path, **settings):
     (tmp_path / "client.py").write_text(CLIENT)
     for name, (x, y) in zip("abc", WARDS, strict=True):
         np.save(tmp_path / name, np.c_[y, x])
     silos = [{"name": name, "dataset": "d"} for name in "abc"]
-    spec = {"app": {"client": "client:app"}, "rounds": {"total": 2}, "model": {"localParameters": private}}
+    spec = {"app": {"client": "client:app"}, "rounds": {"total": 2}, **settings}
     job = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}}
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job | {"spec": spec | {"silos": silos}}))
-    run = umbel.simulate(tmp_path / "job.yaml", out=tmp_path / "out", quiet=True, workers=1)
+    return tmp_path / "job.yaml"
+
+
+@pytest.mark.parametrize(
+    ("start", "strategy"),
+    [
+        (umbel.simulate, {"weighting": "Uniform"}),
+        (umbel.simulate, {"weights": {"a": 9, "b": 1, "c": 4}}),
+        pytest.param(umbel.run, {"weights": {"a": 9, "b": 1, "c": 4}}, marks=pytest.mark.process),
+    ],
+    ids=["uniform", "own", "processes"],
+)
+def test_the_scale_is_pooled_by_examples_whatever_the_weights_are(start, strategy, tmp_path):
+    run = start(job_file(tmp_path, strategy=strategy), out=tmp_path / "out", quiet=True)
+    assert run.model["standardscaler.scale_"] == pytest.approx(StandardScaler().fit(X).scale_, rel=1e-6)
+
+
+@pytest.mark.parametrize("name", ["Median", "FedAsync"])
+def test_a_strategy_without_a_mean_trains_no_round_with_a_scaler(name, tmp_path, capsys):
+    run = umbel.simulate(job_file(tmp_path, strategy={"name": name}), out=tmp_path / "out")
+    assert run.outcome == "Failed"
+    assert f"pooled data under {name}" in " ".join("".join(capsys.readouterr()).split())
+
+
+@pytest.mark.parametrize("private", [[], ["*.mean_", "*.scale_"]], ids=["shared", "private"])
+def test_a_job_writes_the_pooled_scale_unless_it_is_private(private, tmp_path):
+    job = job_file(tmp_path, model={"localParameters": private})
+    run = umbel.simulate(job, out=tmp_path / "out", quiet=True, workers=1)
     arrays = load_file(run.path / "model.safetensors")
     if private:
         assert not arrays["standardscaler.pooled_statistics_"].any()

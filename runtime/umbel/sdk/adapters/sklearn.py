@@ -40,6 +40,7 @@ def federate(
     steps: Steps = None,
     num_examples: Count = None,
     stops_early: bool | None = None,
+    pool_scalers: bool = True,
 ) -> Client:
     """Makes a client from the functions of a training script.
 
@@ -60,9 +61,14 @@ def federate(
     ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
     held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
     stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+
+    ``pool_scalers``: a pipeline's scalers and imputers get the values of the pooled data, and a job in which they
+    cannot is refused. With False, each silo fits them once, and the strategy combines these values.
     """
-    client = SklearnClient(Estimators(model, features, classes, outputs, dtype), train, evaluate, examples, steps)
-    return client.declare(num_examples, stops_early)
+    estimators = Estimators(model, features, classes, outputs, dtype)
+    return SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers).declare(
+        num_examples, stops_early
+    )
 
 
 def load(
@@ -98,15 +104,24 @@ class SklearnClient(Adapter):
     how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"
 
     def __init__(
-        self, estimators: Estimators, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None
+        self,
+        estimators: Estimators,
+        train: Train,
+        evaluate: Evaluate,
+        examples: ExamplesOf,
+        steps: Steps = None,
+        *,
+        pool_scalers: bool = True,
     ) -> None:
         super().__init__(train, evaluate, examples, steps)
         self._estimators = estimators
+        self._pool_scalers = pool_scalers
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         model = self._estimators.allocated(self._same_context(ctx))
         arrays = {name: self._initial_value(name, array) for name, array in state.arrays(model).items()}
-        return arrays | {name: Buffer(array) for name, array in scalers.initial(model).items()}
+        statistics = scalers.initial(model) if self._pool_scalers else {}
+        return arrays | {name: Buffer(array) for name, array in statistics.items()}
 
     def _initial_value(self, name: str, array: Any) -> Any:
         """Returns the initial value of one array. A linear model starts at zero. Layers keep the estimator's random
@@ -123,7 +138,9 @@ class SklearnClient(Adapter):
         refuse_proximal(ctx)
         model = self._loaded(parameters, ctx)
         last = state.parts(model)[-1][1]
-        scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
+        if self._pool_scalers:
+            scalers.check(model, ctx)
+            scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
         missing_classes.tolerate(last)
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
@@ -137,12 +154,21 @@ class SklearnClient(Adapter):
             trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
-        ctx._progress.remarks += tuple(scalers.remarks(model, ctx._local_parameters))
         if missing_classes.had_one_class(last):
             ctx._progress.remarks += (ONE_CLASS,)
         arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
-        arrays |= scalers.contributions(model, parameters, ctx.round)
+        arrays |= self._statistics(model, parameters, ctx)
         return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)
+
+    def _statistics(self, model: Any, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
+        """Returns what the silo sends for the scalers of a trained model. They count by examples with any weights."""
+        factor = self.num_examples(ctx) / ctx._weight if ctx._weight and len(state.parts(model)) > 1 else 1.0
+        sent = scalers.contributions(model, parameters, ctx.round, self._state, factor)
+        if self._pool_scalers:
+            ctx._progress.remarks += tuple(scalers.remarks(model, ctx._local_parameters))
+        if ctx.round == ctx.rounds:
+            ctx._progress.remarks += tuple(scalers.last_remarks(model, parameters, self._state))
+        return sent
 
     def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
         """Raises ReturnError if the model was fitted to other classes than the job's. Its weights would then belong to

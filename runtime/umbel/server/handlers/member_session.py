@@ -12,6 +12,7 @@ import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
 
 from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
+from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
@@ -110,6 +111,8 @@ class MemberSession:
             version, self._job, self._uid, epoch, config, self._layouts, strategy.scalars, self._features
         )
         if any(tensor.buffer for tensor in self._layouts[0].tensors):
+            message.welcome.weight = (self._job.spec.strategy.weights or {}).get(self._silo, int(strategy.uniform))
+            message.welcome.single_updates = isinstance(strategy, SingleUpdateStrategy)
             message.welcome.features.append(BUFFER_VALUES)
         if isinstance(strategy, Algorithm):
             message.welcome.algorithm.CopyFrom(messages.algorithm(self._job.spec.strategy.name, strategy))

@@ -13,12 +13,15 @@ from typing import Any
 import numpy as np
 
 from umbel.sdk.adapters import sklearn_state as state
-from umbel.sdk.adapters.scikit.statistics import Floats, Statistics, statistics_for
+from umbel.sdk.adapters.scikit.statistics import Extremes, Floats, Statistics, statistics_for
+from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 from umbel.tensors.layout import matches
 
 BUFFER = "pooled_statistics_"  # the name in the model, after that of the step
 COLLECTED = "_umbel_statistics"  # the attribute of a scaler that collects them
+NOT_POOLED = "or write federate(…, pool_scalers=False) to combine the silos' own values like any other buffer"
 
 
 def initial(model: Any) -> dict[str, Floats]:
@@ -38,6 +41,27 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
     for prefix, step, statistics in _poolable(model):
         if prefix + BUFFER in parameters and _rounds(parameters[prefix + BUFFER]) == 1:
             _set_scale(step, statistics, parameters[prefix + BUFFER][1:])
+
+
+def check(model: Any, ctx: Context) -> None:
+    """Raises Unsupported if a step of a loaded model is about to learn values that cannot be the pooled data's."""
+    for prefix, step in state.parts(model)[:-1]:
+        arrays = dict(state.of_scaler(step))
+        private = any(matches(prefix + name, ctx._local_parameters) for name in arrays)
+        given = any(np.any(array) for array in arrays.values())
+        if not arrays or private or given or getattr(step, "strategy", "") == "constant":
+            continue
+        statistics, remedy = statistics_for(step), state.FITTED
+        if statistics is None:
+            fault = "cannot get the values of the pooled data, which follow from no sums"
+            remedy = f"use StandardScaler or an imputer of means, or {remedy}"
+        elif ctx._single_updates:
+            fault = f"cannot get the values of the pooled data under {ctx.strategy}, which takes no mean of all silos"
+        elif isinstance(statistics, Extremes) and ctx.rounds == 1:
+            fault, remedy = "needs several rounds to find the range of the pooled data", "raise spec.rounds.total"
+        else:
+            continue
+        raise Unsupported(f"{type(step).__name__} {fault}; {remedy}, {NOT_POOLED}")
 
 
 def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
@@ -60,17 +84,25 @@ def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str], r
         step.fit_transform = partial(_collect_and_transform, step)
 
 
-def contributions(model: Any, parameters: Mapping[str, Any], round_: int) -> dict[str, Floats]:
-    """Returns the statistics that a silo sends after its training, by their names in the model."""
+def contributions(
+    model: Any, parameters: Mapping[str, Any], round_: int, kept: dict[str, Any], factor: float
+) -> dict[str, Floats]:
+    """Returns the statistics that a silo sends after its training, by their names in the model.
+
+    ``kept``: the silo's state. It keeps what each scaler has seen last, which also counts in later rounds in which
+    `train` does not fit that scaler. ``factor``: as in `Statistics.contribution`.
+    """
     found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
     found |= {name: np.zeros_like(array) for name, array in found.items() if _is_inherited(array, round_)}
     for position, (prefix, step, _) in enumerate(_poolable(model)):
         statistics: Statistics | None = getattr(step, COLLECTED, None)
         if statistics is not None and statistics.examples:
+            kept[prefix + BUFFER] = statistics.observed()
+        if statistics is not None and prefix + BUFFER in kept:
             received = found[prefix + BUFFER]
             rounds = _rounds(received)
             # What a step has seen before the steps in front of it were agreed on is forgotten.
-            rows = statistics.contribution(received[1:], max(0, rounds - position))
+            rows = statistics.contribution(kept[prefix + BUFFER], received[1:], max(0, rounds - position), factor)
             found[prefix + BUFFER] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
     return found
 
@@ -84,6 +116,17 @@ def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
         remedy = "train the pipeline that `train` gets" if statistics_for(step) else state.FITTED
         text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"
         yield Remark(f"{prefix} mean", f"{text}; {remedy}")
+
+
+def last_remarks(model: Any, parameters: Mapping[str, Any], kept: Mapping[str, Any]) -> Iterator[Remark]:
+    """Yields a notice for each scaler whose range in the job's last round does not cover this silo's values yet."""
+    for prefix, step, _ in _poolable(model):
+        statistics, name = getattr(step, COLLECTED, None), prefix + BUFFER
+        if not (isinstance(statistics, Extremes) and name in kept):
+            continue
+        if statistics.is_beyond(kept[name], parameters[name][1:]):
+            text = f"{type(step).__name__} has not reached the range of the pooled data by the last round"
+            yield Remark(f"{prefix} range", f"{text}; raise spec.rounds.total")
 
 
 def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
@@ -113,7 +156,8 @@ def _collect(step: Any, agreed: bool, inputs: Any, y: Any = None, **options: Any
     statistics: Statistics = getattr(step, COLLECTED)
     statistics.observe(inputs, **options)
     if not agreed:
-        _set_scale(step, statistics, statistics.contribution(np.zeros((statistics.height, step.n_features_in_)), 0))
+        nothing = np.zeros((statistics.height, step.n_features_in_))
+        _set_scale(step, statistics, statistics.contribution(statistics.observed(), nothing, 0))
     return step
 
 

@@ -36,8 +36,13 @@ class Statistics(ABC):
         self.examples += inputs.shape[0] if hasattr(inputs, "shape") else len(inputs)
 
     @abstractmethod
-    def contribution(self, rows: Floats, rounds: int) -> Floats:
-        """Returns the rows that this silo sends. ``rows``: the received ones, which stand for so many ``rounds``."""
+    def observed(self) -> Floats:
+        """Returns what `contribution` needs to know of the observed inputs."""
+
+    @abstractmethod
+    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+        """Returns the rows that this silo sends. ``own``: from `observed`. ``rows``: the received ones, which stand for
+        so many ``rounds``. ``factor``: the silo's number of examples, divided by its weight in the server's mean."""
 
     @abstractmethod
     def arrays(self, step: Any, rows: Floats) -> dict[str, Floats]:
@@ -57,11 +62,15 @@ class Moments(Statistics):
         super().__init__(StandardScaler(with_mean=False))
         self._variances = variances  # an imputer needs none, so they stay in the silo
 
-    def contribution(self, rows: Floats, rounds: int) -> Floats:
+    def observed(self) -> Floats:
         mean, variance = (np.nan_to_num(it).astype(np.float64) for it in (self._measuring.mean_, self._measuring.var_))
         share = self._measuring.n_samples_seen_ / self.examples
-        own = share * np.array([np.ones_like(mean), mean, mean**2 * self._variances, variance * self._variances])
-        running: Floats = rows + (own - rows) / (rounds + 1) if rounds else own
+        own: Floats = np.array([np.ones_like(mean), mean, mean**2 * self._variances, variance * self._variances])
+        own *= share
+        return own
+
+    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+        running: Floats = rows + (own * factor - rows) / (rounds + 1) if rounds else own * factor
         return running
 
     def arrays(self, step: Any, rows: Floats) -> dict[str, Floats]:
@@ -82,9 +91,17 @@ class Extremes(Statistics):
 
     height = 6
 
-    def contribution(self, rows: Floats, rounds: int) -> Floats:
-        seen, agreed = self._measuring, self._agreed(rows)
-        own = np.array([seen.max_abs_] * 2 if isinstance(seen, MaxAbsScaler) else [seen.data_max_, -seen.data_min_])
+    def observed(self) -> Floats:
+        seen = self._measuring
+        return np.array([seen.max_abs_] * 2 if isinstance(seen, MaxAbsScaler) else [seen.data_max_, -seen.data_min_])
+
+    def is_beyond(self, own: Floats, rows: Floats) -> bool:
+        """Whether the silo has a value outside the agreed range, by more than the rounding error of a mean."""
+        agreed = self._agreed(rows)
+        return bool((own > agreed + ROUNDING * abs(agreed)).any())
+
+    def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
+        agreed = self._agreed(rows)
         exceeds = own > agreed if rounds else ~np.isnan(own)
         return np.concatenate([agreed, exceeds, np.where(exceeds, own, 0)])
 
