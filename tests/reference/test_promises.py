@@ -177,6 +177,9 @@ import torch, umbel
 def train(model, batches, ctx):
     first, second = {"s0": (1.0, 4.0), "s1": (2.0, 6.0), "s2": (3.0, None)}[ctx.silo]
     used = model["shared"] if second is None and ctx.config["unused"] == "left out" else model
+    model["head"].requires_grad_(second is not None or ctx.config["unused"] != "frozen")
+    if ctx.round > ctx.config.get("droppedAfter", ctx.round):
+        used = model["shared"]
     optimizer = torch.optim.SGD(used.parameters(), lr=0.1)
     for _ in batches:
         model.zero_grad()
@@ -191,18 +194,37 @@ def train(model, batches, ctx):
 def two_tasks():
     return torch.nn.ModuleDict({"shared": torch.nn.Embedding(1, 1), "head": torch.nn.Embedding(2, 1, sparse=True)})
 
-batches = [torch.zeros(8, 1)] * 3
-app = umbel.torch.federate(two_tasks, train, lambda model, batches: {"loss": 0.0}, lambda ctx: (batches, batches))
+def examples(ctx):
+    return [torch.zeros(8, 1)] * ctx.config.get("batches", 3), [torch.zeros(24, 1)]
+
+app = umbel.torch.federate(two_tasks, train, lambda model, batches: {"loss": 0.0}, examples)
 """
 
 
 @pytest.mark.frameworks
-@pytest.mark.parametrize("unused", ["no gradient", "left out", "other row"])
+@pytest.mark.parametrize("unused", ["no gradient", "left out", "other row", "frozen"])
 def test_scaffold_trains_a_head_that_one_silo_does_not_use(tmp_path: Path, unused: str) -> None:
     (tmp_path / "client.py").write_text(TWO_TASKS)
     silos = [{"unused": unused}] * 3
-    model = simulate(tmp_path, silos, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=40).model
+    slower = unused in ("left out", "frozen")  # only two of the three updates move the head
+    model = simulate(tmp_path, silos, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=60 if slower else 40).model
     assert (model["shared.weight"][0, 0], model["head.weight"][0, 0]) == pytest.approx((2, 5), abs=0.01)
+
+
+@pytest.mark.frameworks
+def test_scaffold_moves_no_parameter_that_all_silos_have_dropped_from_their_optimizers(tmp_path: Path) -> None:
+    (tmp_path / "client.py").write_text(TWO_TASKS)
+    silos = [{"unused": "no gradient", "batches": 2 + 2 * n, "droppedAfter": 2} for n in range(3)]
+    before, after = (simulate(tmp_path, silos, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=n).model for n in (2, 4))
+    assert (before["head.weight"] == after["head.weight"]).all()
+    assert before["shared.weight"] != after["shared.weight"]
+
+
+def test_scaffold_reaches_the_optimum_of_the_silos_that_train_a_tensor(tmp_path: Path) -> None:
+    """The second silo makes its steps without touching the weights. The others' optimum is (2·6 − 1) / (2 + 1)."""
+    (tmp_path / "client.py").write_text(NUMPY.replace("            w -= ", '            if ctx.silo != "s1": w -= '))
+    run = simulate(tmp_path, UNEQUAL_WORK, "SCAFFOLD", {"clientLearningRate": 0.1}, rounds=60)
+    assert run.model["w"] == pytest.approx([11 / 3] * 2, abs=1e-3)
 
 
 KEPT_MOMENTUM = """

@@ -27,12 +27,15 @@ class Fit:
     """One call of the client's `fit`. ``change``: the trained weights minus those at the start. ``steps``: a column
     with the steps that were done; 0 if the client does not count them. ``gradients``: a column that says whether it
     returned a gradient, which counts as one step of ``serverLearningRate``. ``paths``: if they were recorded,
-    each client's weights after each step; none for a client whose steps are hidden or too many."""
+    each client's weights after each step; none for a client whose steps are hidden or too many. ``untrained``:
+    true for the weights of each tensor that a client has neither corrected nor changed, as if it is frozen there; only
+    known if the training had a ``correction``."""
 
     change: Floats
     steps: Floats
     gradients: NDArray[np.bool_]
     paths: Sequence[Sequence[Floats]] = ()
+    untrained: NDArray[np.bool_] | bool = False
 
 
 class Silo(Protocol):

@@ -9,6 +9,9 @@ gradients: y ← y − lr·(g − c_k + c). After K steps from the model x:
 
 K is the number of steps that were done. The clients must take plain gradient steps with the learning rate lr. With
 momentum, for instance, the controls are too large.
+
+A client that does not train a tensor leaves it as it is, and its c_k there is 0, its gradient. So the tensor reaches
+the optimum of the other clients, and does not move if none of them trains it.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ class Scaffold(Algorithm):
         common, own = silo.received["control"], silo.get("control")
         fit = silo.fit(correction=common - own)
         rate = np.where(fit.gradients, self.rate, self.parameters["clientLearningRate"])
-        change = -common - fit.change / (fit.steps * rate)
+        change = np.where(fit.untrained, -own, -common - fit.change / (fit.steps * rate))
         silo.keep("control", own + change)
         return {"change": change}
 

@@ -125,6 +125,8 @@ class Caller(ABC):
             with contextlib.suppress(ReturnError):
                 self._copy.take(update, silo_state.private(work.state(place)))
         into.done[place], into.planned[place] = progress.done, progress.planned
+        if terms.correction and not into.gradients[place]:
+            into.uncorrected[place] = terms.uncorrected
         if progress.partial and not progress.planned:
             into.cut_short.add(place)
 

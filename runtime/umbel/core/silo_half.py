@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
 from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
@@ -169,7 +170,19 @@ class SiloHalf:
         gradients, steps = np.array(trained.gradients), np.array(trained.done, np.float64)
         change[gradients] *= self._algorithm.rate
         steps[gradients] = 1
-        return Fit(change, steps[:, np.newaxis], gradients[:, np.newaxis])
+        untrained = self._left_alone(trained, change)
+        return Fit(change, steps[:, np.newaxis], gradients[:, np.newaxis], untrained=untrained)
+
+    def _left_alone(self, trained: Trained, change: Floats) -> NDArray[np.bool_] | bool:
+        """Returns `Fit.untrained`. No change alone is not enough: at the optimum a trained tensor has none either."""
+        places = self.tensors
+        found = [(n, places[name]) for n, names in trained.uncorrected.items() for name in names & places.keys()]
+        if not found:
+            return False
+        untrained = np.zeros(change.shape, np.bool_)
+        for place, where in found:
+            untrained[place, where] = not change[place, where].any()
+        return untrained
 
     def _personal_models(self, weights: Floats) -> Bytes:
         """A personal model has buffers of its own, once it has been trained."""

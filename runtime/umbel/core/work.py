@@ -107,7 +107,8 @@ class Trained:
     ``done``, ``planned``: numbers of steps. ``scalars``: the metrics that each client sends with its update.
     ``gradients``: whether its row holds gradients and not a model. ``states``: what each keeps if its update is
     committed. ``failed``: why a client has no update, by its row. ``remarks``: for the person who runs a simulation.
-    ``cut_short``: the rows whose training the deadline ended, and whose plan is unknown.
+    ``cut_short``: the rows whose training the deadline ended, and whose plan is unknown. ``uncorrected``: by row, the
+    tensors to whose gradients the training has not added `Work.correction`.
     """
 
     models: Bytes
@@ -120,6 +121,7 @@ class Trained:
     remarks: list[str] = field(default_factory=list)
     replies: Bytes | None = None
     cut_short: set[int] = field(default_factory=set)
+    uncorrected: dict[int, set[str]] = field(default_factory=dict)
 
     @classmethod
     def before(cls, work: Work, models: Bytes) -> Trained:

@@ -29,6 +29,7 @@ class Proximal:
         terms = ctx._terms
         terms.used = True
         self._correction = terms.correction or {}
+        self._corrected = terms.corrected
         self.active = bool(self.mu or self._correction)
         trained = [name for name, array in parameters.items() if is_float(array.dtype)] if self.mu else []
         source = parameters if terms.anchor is None else terms.anchor
@@ -38,6 +39,7 @@ class Proximal:
         """Returns what to add to the gradient of one tensor before each step: μ·(w − x). Returns 0.0 for a tensor that
         is not trained."""
         term = self._correction.get(name, 0.0)
+        self._corrected.add(name)
         if name in self._received:
             term = term + self.mu * (np.asarray(value) - self._received[name])
         return term

@@ -64,7 +64,8 @@ class Batched(OneByOne):
         states = [*work.states] or [{}] * count
         if private:
             states = [{**it, **{name: rows[n, ...] for name, rows in private.items()}} for n, it in enumerate(states)]
-        return Trained(models, done, planned, metrics, [False] * count, states)
+        uncorrected = dict.fromkeys(range(count), terms.uncorrected) if terms.uncorrected else {}
+        return Trained(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
 
     def _copy_back(self, returned: Mapping[str, Any], into: Mapping[str, Any]) -> None:
         """Copy the returned parameters into the models, except those that were trained in place."""

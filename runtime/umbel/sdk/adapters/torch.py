@@ -45,11 +45,6 @@ SAME_SEED = Remark(
     "`train` sets the same seed in each round, so it shuffles the same way each time; remove that line, because Umbel "
     "seeds each call",
 )
-FROZEN_UNCORRECTED = Remark(
-    "frozen uncorrected",
-    "`train` has frozen a parameter, so the strategy's correction is not applied to it. That is right if all silos "
-    "freeze it; if others train it, leave it out of this silo's optimizer instead",
-)
 
 
 def federate(
@@ -228,7 +223,8 @@ class TorchClient(Adapter):
             raise Unsupported(f"`train` changed the weights itself, so {ctx.strategy} {NO_OPTIMIZER}")
         if steps.done and (terms.plain_rate is not None or rules.has(ctx.strategy, Trait.STEP_COUNTS)):
             ctx._progress.recount(steps.deepest)
-        ctx._progress.remarks += (*self._remarks(made, seed, ctx), *[FROZEN_UNCORRECTED] * steps.skipped_frozen)
+        terms.corrected.update(made.received_names(steps.corrected))
+        ctx._progress.remarks += tuple(self._remarks(made, seed, ctx))
         return Update(arrays | made.constants(parameters), metrics)
 
     def _rehearse(self, parameters: Mapping[str, Any], ctx: Context) -> None:

@@ -170,6 +170,10 @@ class Module:
         keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
         return {t: _as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
 
+    def received_names(self, tensors: set[torch.Tensor]) -> set[str]:
+        """Returns the names under which these tensors of the module were received."""
+        return {key for name, it in self._tensors.items() if it in tensors and (key := self._keys[name]) is not None}
+
     def show(self, to: Callable[[Mapping[str, Any]], bool], settable: bool) -> None:
         """Passes on the values that `load` has set, and takes them back if they were written to. Unless they are
         ``settable``, it passes on none."""

@@ -85,13 +85,12 @@ class OptimizerSteps:
         self.done = 0
         self._by_first: Counter[int] = Counter()
         self.foreign: set[torch.Tensor] = set()
-        self.skipped_frozen = False  # whether a frozen parameter had a correction
         self._mu = mu
         self._parameters = set(module.parameters())
         trained = [p for p in self._parameters if p.requires_grad]
         self._received = {p: (anchor or {}).get(p, p).detach().clone() for p in trained} if mu else {}
         self._correction = dict(correction or {})
-        self._stepped_parameters: set[torch.Tensor] = set()  # those that have got the terms in some step
+        self.corrected: set[torch.Tensor] = set()  # those that have got the terms in some step
         self._during_step = ExitStack()
         self._after_last_step: dict[torch.Tensor, torch.Tensor] = {}  # only for ``after_step``
 
@@ -111,26 +110,9 @@ class OptimizerSteps:
         self._during_step.close()
         for handle in self._handles:
             handle.remove()
-        self._correct_unused()
         unchanged = all(torch.equal(p, then.to(p)) for p, then in self._after_last_step.items())
         if self._after_step is not None and not unchanged:
             self._after_step(False)
-
-    def _correct_unused(self) -> None:
-        """Applies the correction to parameters that this silo has left out of its optimizer. Their gradient counts
-        as zero, so each step of plain SGD moves them by the correction alone.
-
-        Frozen parameters stay as they are: if all silos have frozen one, it must not move.
-        """
-        if self._plain_rate is None or not self.deepest:
-            return
-        for parameter in self._parameters - self._stepped_parameters:
-            if parameter in self._correction and parameter.is_floating_point():
-                correction = _on_device(self._correction, parameter)
-                if parameter.requires_grad:
-                    parameter.detach().sub_(correction, alpha=self._plain_rate * self.deepest)
-                else:
-                    self.skipped_frozen |= bool(correction.any())
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
         """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
@@ -193,7 +175,7 @@ class OptimizerSteps:
             if parameter.grad is not None:
                 self._add_to(parameter.grad, parameter, scale)
             if parameter.requires_grad or parameter.grad is not None:
-                self._stepped_parameters.add(parameter)
+                self.corrected.add(parameter)
 
     def _needs_dense_gradient(self, optimizer: torch.optim.Optimizer, parameter: torch.Tensor) -> bool:
         """Whether the terms apply to values that the loss has not touched, and that the optimizer would skip.
