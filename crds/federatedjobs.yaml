@@ -3222,6 +3222,41 @@ spec:
                     value:
                       description: Its value.
                       type: number
+              curve:
+                description: The released metrics of some rounds, spread over the whole job.
+                type: array
+                maxItems: 33
+                x-kubernetes-list-type: atomic
+                items:
+                  description: One round.
+                  type: object
+                  required: [round]
+                  properties:
+                    round:
+                      description: Its number.
+                      type: integer
+                      format: int64
+                      minimum: 0
+                    train:
+                      description: The values of its training, by name.
+                      type: object
+                      maxProperties: 32
+                      additionalProperties:
+                        type: number
+                    evaluate:
+                      description: The values of its evaluation, by name.
+                      type: object
+                      maxProperties: 32
+                      additionalProperties:
+                        type: number
+              silosNotReady:
+                description: The number of silos whose client should run and does not, by cause.
+                type: object
+                maxProperties: 32
+                additionalProperties:
+                  type: integer
+                  format: int64
+                  minimum: 0
               silos:
                 description: The participants.
                 type: object

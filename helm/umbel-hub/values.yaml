@@ -197,7 +197,7 @@ tracing:
 serviceMonitor:
   # Whether the chart makes it; its CustomResourceDefinition must be there.
   enabled: false
-  # More labels, by which a Prometheus selects it.
+  # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
   # How often it is scraped.
   interval: "30s"
@@ -206,7 +206,7 @@ serviceMonitor:
 prometheusRule:
   # Whether the chart makes it; its CustomResourceDefinition must be there.
   enabled: false
-  # More labels, by which a Prometheus selects it.
+  # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
 
 # The Grafana dashboards, as ConfigMaps that Grafana's sidecar finds.

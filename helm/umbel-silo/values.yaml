@@ -189,7 +189,18 @@ networkPolicy:
 podMonitor:
   # Whether the chart makes it; its CustomResourceDefinition must be there.
   enabled: false
-  # More labels, by which a Prometheus selects it.
+  # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
   # How often it is scraped.
   interval: "30s"
+
+# The silo's Grafana dashboard, as a ConfigMap that Grafana's sidecar finds.
+dashboards:
+  # Whether the chart makes it. One is enough for all silos that share a Grafana.
+  enabled: false
+  # Labels by which the sidecar finds it.
+  labels: {grafana_dashboard: '1'}
+  # Annotations, such as the folder.
+  annotations: {}
+  # Where it is made; empty: the release's namespace.
+  namespace: ""

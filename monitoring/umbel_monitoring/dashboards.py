@@ -1,4 +1,4 @@
-"""The names, variables and links that both dashboards share."""
+"""The names, variables and links that the dashboards share."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from grafana_foundation_sdk.models import dashboard as models
 
 from umbel_monitoring.panels import SOURCE, Panel
 
-JOBS, JOB = "umbel-jobs", "umbel-job"  # Grafana's uids, which appear in the dashboards' addresses
-TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job"}
+JOBS, JOB, SILO = "umbel-jobs", "umbel-job", "umbel-silo"  # Grafana's uids, which appear in the dashboards' addresses
+TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job", SILO: "Umbel: silo"}
 TAG = "umbel"
 KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
 SELECTED = 'fl_namespace=~"$namespace", fl_job=~"$job"'
@@ -23,6 +23,18 @@ def by_job(metric: str, how: str = "max", *labels: str, where: str = "") -> str:
     """Returns a query with one series for each job and each value of ``labels``, whichever pod reported it."""
     selector = f"{SELECTED}, {where}" if where else SELECTED
     return f"{how} by ({', '.join(('fl_namespace', 'fl_job', *labels))}) ({metric}{{{selector}}})"
+
+
+def either(first: str, second: str, *labels: str, where: str = "", per_job: bool = False) -> str:
+    """Like `by_job`, for two metrics of the same thing: the second stands in for series that the first lacks. With
+    ``per_job``, it does so only for jobs of which the first has no series at all."""
+    one, other = (by_job(metric, "max", *labels, where=where) for metric in (first, second))
+    return f"({one} or {'on (fl_namespace, fl_job) ' if per_job else ''}{other})"
+
+
+def with_label(query: str, label: str, value: str, source: str = "") -> str:
+    """Returns a query whose series have one more label. In ``value``, ``$1`` stands for the label ``source``."""
+    return f'label_replace({query}, "{label}", "{value}", "{source}", "(.*)")'
 
 
 def per_interval(metric: str, *labels: str, where: str = "") -> str:
@@ -55,7 +67,15 @@ def to_job_of_row() -> dashboard.DashboardLink:
     return dashboard.DashboardLink("The job's dashboard").url(address).target_blank(False)
 
 
-def new_dashboard(uid: str, description: str, span: str, content: Rows, *, one_job: bool) -> dashboard.Dashboard:
+def new_dashboard(
+    uid: str,
+    description: str,
+    span: str,
+    content: Rows,
+    variables: Sequence[dashboard.QueryVariable],
+    collapsed: Rows = (),
+) -> dashboard.Dashboard:
+    """Returns a dashboard with the open rows of ``content``, followed by the ``collapsed`` ones."""
     made = (
         dashboard.Dashboard(TITLES[uid])
         .uid(uid)
@@ -74,24 +94,37 @@ def new_dashboard(uid: str, description: str, span: str, content: Rows, *, one_j
             .keep_time(True)
         )
     )
-    for variable in _variables(one_job):
+    for variable in (_data_source(), *variables):
         made = made.with_variable(variable)
     number = itertools.count(1)  # Grafana addresses a single panel by this id
     for title, panels in content:
         made = made.with_row(dashboard.Row(title).id(next(number)))
         for panel in panels:
             made = made.with_panel(panel.id(next(number)))
+    for title, panels in collapsed:
+        row = dashboard.Row(title).id(next(number))
+        for panel in panels:
+            row = row.with_panel(panel.id(next(number)))  # a row that holds its panels is collapsed
+        made = made.with_row(row)
     return made
 
 
-def _variables(one_job: bool) -> list[dashboard.DatasourceVariable | dashboard.QueryVariable]:
-    source = dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus")
-    namespace = _values("namespace", "Namespace", f"label_values({KNOWN}, fl_namespace)", one_job)
+def _data_source() -> dashboard.DatasourceVariable:
+    """The value "default" selects Grafana's default data source. Without it, the first one by name is selected."""
+    default = models.VariableOption(selected=True, text="default", value="default")
+    return dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus").current(default)
+
+
+def job_variables(*, one: bool) -> list[dashboard.QueryVariable]:
+    """Returns the variables that select one job, or any number of them."""
     within = KNOWN.removesuffix("}") + ', fl_namespace=~"$namespace"}'
-    return [source, namespace, _values("job", "Job", f"label_values({within}, fl_job)", one_job)]
+    return [
+        label_variable("namespace", "Namespace", f"label_values({KNOWN}, fl_namespace)", one=one),
+        label_variable("job", "Job", f"label_values({within}, fl_job)", one=one),
+    ]
 
 
-def _values(name: str, label: str, query: str, one: bool) -> dashboard.QueryVariable:
+def label_variable(name: str, label: str, query: str, *, one: bool) -> dashboard.QueryVariable:
     made = (
         dashboard.QueryVariable(name)
         .label(label)

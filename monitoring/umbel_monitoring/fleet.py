@@ -11,7 +11,9 @@ from umbel_monitoring.dashboards import (
     JOBS,
     SELECTED,
     by_job,
+    either,
     increments,
+    job_variables,
     new_dashboard,
     per_interval,
     to_job,
@@ -23,12 +25,20 @@ A_JOB = "{{fl_namespace}}/{{fl_job}}"
 EARLIEST = "fl_federatedjob_certificate_earliest_expiry_timestamp_seconds"
 PROGRESSING = by_job("fl_federatedjob_status_phase", where='phase="Progressing"') + " == 1"
 HOUR, DAY = 3600, 86400
+LONG_ENDED = f"time() - {by_job('fl_federatedjob_completion_timestamp_seconds')} > {HOUR}"
 
 
 def build() -> dashboard.Dashboard:
     description = "All jobs of an Umbel hub. Numbers derived from members move only when a round is released."
-    content = [("Now", _now()), ("Rounds", _rounds()), ("Model", _model()), ("Servers", _servers()), ("Hub", _hub())]
-    return new_dashboard(JOBS, description, "6h", content, one_job=False)
+    content = [("Now", _now()), ("Rounds", _rounds()), ("Model", _model())]
+    details = [("Refused and withheld", _refusals()), ("Servers", _servers()), ("Hub", _hub())]
+    return new_dashboard(JOBS, description, "6h", content, job_variables(one=False), details)
+
+
+def _of_recent_jobs(server: str, operator: str, *labels: str, where: str = "") -> str:
+    """Returns a query for a server's metric. The operator's continues it for an hour after the job's end, so that a
+    job that was never scraped appears too, and old jobs do not fill the graph."""
+    return f"({either(server, operator, *labels, where=where)} unless on (fl_namespace, fl_job) {LONG_ENDED})"
 
 
 def _now() -> Sequence[Panel]:
@@ -94,17 +104,19 @@ def _now() -> Sequence[Panel]:
             ],
             to_job_of_row(),
             leads="fl_job",
-        ),
+        ).height(7),
     ]
 
 
 def _rounds() -> Sequence[Panel]:
+    committed = _of_recent_jobs("fl_job_round", "fl_federatedjob_round")
+    total = either("fl_job_rounds_target", "fl_federatedjob_rounds_target")
     return [
         graph(
             "Progress",
             "Committed rounds, of spec.rounds.total.",
             "percentunit",
-            Query(f"{by_job('fl_job_round')} / {by_job('fl_job_rounds_target')}", A_JOB),
+            Query(f"{committed} / {total}", A_JOB),
             link=to_job(),
         ),
         graph(
@@ -129,13 +141,7 @@ def _rounds() -> Sequence[Panel]:
             "none",
             Query(per_interval("fl_client_updates_total", "outcome"), "{{outcome}}"),
             stacked=True,
-        ),
-        graph(
-            "Updates refused",
-            "By reason. Not a share of the above: a transfer may be refused and come again.",
-            "none",
-            Query(per_interval("fl_client_updates_rejected_total", "reason"), "{{reason}}"),
-            stacked=True,
+            width=12,
         ),
         graph(
             "Members connected",
@@ -143,27 +149,46 @@ def _rounds() -> Sequence[Panel]:
             "none",
             Query(by_job("fl_silos", where='state="connected"'), A_JOB),
             link=to_job(),
+            width=12,
         ),
     ]
 
 
 def _model() -> Sequence[Panel]:
+    evaluated = 'phase="evaluate"'
+    loss = _of_recent_jobs("fl_model_loss", "fl_federatedjob_model_loss", where=evaluated)
+    metrics = _of_recent_jobs("fl_model_metric", "fl_federatedjob_model_metric", "metric", where=evaluated)
     return [
         graph(
             "Loss",
             "Released mean loss of evaluation.",
             "short",
-            Query(by_job("fl_model_loss", where='phase="evaluate"'), A_JOB),
+            Query(loss, A_JOB),
             minimum=None,
             link=to_job(),
+            width=12,
         ),
         graph(
             "Metrics",
             "Released means of evaluation, as spec.metrics declares them.",
             "short",
-            Query(by_job("fl_model_metric", "max", "metric", where='phase="evaluate"'), f"{A_JOB} {{{{metric}}}}"),
+            Query(metrics, f"{A_JOB} {{{{metric}}}}"),
             minimum=None,
             link=to_job(),
+            width=12,
+        ),
+    ]
+
+
+def _refusals() -> Sequence[Panel]:
+    return [
+        graph(
+            "Updates refused",
+            "By reason. A transfer may be refused and then sent again.",
+            "none",
+            Query(per_interval("fl_client_updates_rejected_total", "reason"), "{{reason}}"),
+            stacked=True,
+            width=12,
         ),
         graph(
             "Metrics withheld",
@@ -171,6 +196,7 @@ def _model() -> Sequence[Panel]:
             "none",
             Query(per_interval("fl_metrics_withheld_total", "reason"), "{{reason}}"),
             stacked=True,
+            width=12,
         ),
     ]
 

@@ -1,4 +1,4 @@
-"""The dashboard of one job."""
+"""The dashboard of one job. `job_summary` has its first screen; here are the collapsed rows below it."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders import dashboard
 
+from umbel_monitoring import job_summary
 from umbel_monitoring.alerts import CERTIFICATE_HOURS
-from umbel_monitoring.dashboards import JOB, SELECTED, by_job, new_dashboard, per_interval
+from umbel_monitoring.dashboards import JOB, SELECTED, by_job, either, job_variables, new_dashboard, per_interval
 from umbel_monitoring.panels import BAD, GOOD, Panel, Query, graph, number, states
 
 HOUR = 3600
@@ -16,14 +17,13 @@ OF_SERVER = f"on (job, instance) (fl_job_round{{{SELECTED}}})"  # matches the pr
 
 def build() -> dashboard.Dashboard:
     description = "One FederatedJob. Numbers derived from members move only when a round is released."
-    content = [
-        ("Now", _now()),
-        ("Rounds", _rounds()),
-        ("Model", _model()),
+    details = [
+        ("Rounds", [_phase(), *_rounds()]),
+        ("Model over time", _model()),
         ("Members", _members()),
-        ("Server", _server()),
+        ("Server", [*_server(), _certificates()]),
     ]
-    return new_dashboard(JOB, description, "3h", content, one_job=True)
+    return new_dashboard(JOB, description, "3h", job_summary.rows(), job_variables(one=True), details)
 
 
 def _quantile(share: float, histogram: str, label: str = "") -> str:
@@ -38,57 +38,25 @@ def _mean(histogram: str, label: str = "") -> str:
     return f"{total} / {count}"
 
 
-def _now() -> Sequence[Panel]:
-    return [
-        number(
-            "Job",
-            "The phase that the job's status shows, from the operator: it stays when the server is gone.",
-            "none",
-            Query(by_job("fl_federatedjob_status_phase", "max", "phase") + " == 1", "{{phase}}"),
-            names=True,
-        ),
-        number(
-            "Round",
-            "The last committed one, and spec.rounds.total.",
-            "none",
-            Query(by_job("fl_job_round"), "committed"),
-            Query(by_job("fl_job_rounds_target"), "total"),
-        ),
-        number(
-            "Round's deadline in",
-            "The time left for the open round's training or evaluation. Empty while no round is open.",
-            "s",
-            Query(f"({by_job('fl_round_deadline_timestamp_seconds')} > 0) - time()"),
-            steps=[(None, BAD), (0, "text")],
-        ),
-        number(
-            "Job's deadline in",
-            "Until spec.activeDeadlineSeconds have passed since its start.",
-            "s",
-            Query(f"{by_job('fl_federatedjob_deadline_timestamp_seconds')} - time()"),
-            steps=[(None, BAD), (HOUR, "text")],
-        ),
-        number(
-            "Checkpoint age",
-            "Since the model was last written to disk.",
-            "s",
-            Query(f"time() - {by_job('fl_checkpoint_last_success_timestamp_seconds')}"),
-        ),
-        number(
-            "First certificate expires in",
-            "Covers the connected silos and the server. Certificates are renewed at two thirds of their life.",
-            "s",
-            Query(f"{by_job('fl_silo_certificate_earliest_expiry_timestamp_seconds', 'min')} - time()", "silos"),
-            Query(f"{by_job('fl_server_certificate_expiry_timestamp_seconds', 'min')} - time()", "server"),
-            steps=[(None, BAD), (CERTIFICATE_HOURS * HOUR, GOOD)],
-        ),
-        states(
-            "Phase",
-            "What the server does.",
-            Query(by_job("fl_job_status_phase", "max", "phase"), "{{phase}}"),
-            {"0": ("no", "transparent"), "1": ("yes", "blue")},
-        ),
-    ]
+def _phase() -> Panel:
+    return states(
+        "Phase",
+        "What the server does.",
+        Query(by_job("fl_job_status_phase", "max", "phase"), "{{phase}}"),
+        {"0": ("no", "transparent"), "1": ("yes", "blue")},
+    )
+
+
+def _certificates() -> Panel:
+    return number(
+        "First certificate expires in",
+        "Covers the connected silos and the server. Certificates are renewed at two thirds of their life.",
+        "s",
+        Query(f"{by_job('fl_silo_certificate_earliest_expiry_timestamp_seconds', 'min')} - time()", "silos"),
+        Query(f"{by_job('fl_server_certificate_expiry_timestamp_seconds', 'min')} - time()", "server"),
+        steps=[(None, BAD), (CERTIFICATE_HOURS * HOUR, GOOD)],
+        width=8,
+    ).no_value("n/a")
 
 
 def _rounds() -> Sequence[Panel]:
@@ -97,8 +65,8 @@ def _rounds() -> Sequence[Panel]:
             "Rounds committed",
             "And spec.rounds.total, which may be changed while the job runs.",
             "none",
-            Query(by_job("fl_job_round"), "committed"),
-            Query(by_job("fl_job_rounds_target"), "total"),
+            Query(either("fl_job_round", "fl_federatedjob_round"), "committed"),
+            Query(either("fl_job_rounds_target", "fl_federatedjob_rounds_target"), "total"),
         ),
         graph(
             "Attempts closed",
@@ -143,14 +111,17 @@ def _model() -> Sequence[Panel]:
             "Loss",
             "Released means, of training and of evaluation.",
             "short",
-            Query(by_job("fl_model_loss", "max", "phase"), "{{phase}}"),
+            Query(either("fl_model_loss", "fl_federatedjob_model_loss", "phase"), "{{phase}}"),
             minimum=None,
         ),
         graph(
             "Metrics",
             "Released means, as spec.metrics declares them.",
             "short",
-            Query(by_job("fl_model_metric", "max", "phase", "metric"), "{{metric}} ({{phase}})"),
+            Query(
+                either("fl_model_metric", "fl_federatedjob_model_metric", "phase", "metric"),
+                "{{metric}} ({{phase}})",
+            ),
             minimum=None,
         ),
         graph(
@@ -163,8 +134,8 @@ def _model() -> Sequence[Panel]:
             "Privacy budget",
             "The ε that the job has spent, and that of spec.privacy.differentialPrivacy. Other jobs have none.",
             "short",
-            Query(by_job("fl_privacy_epsilon"), "spent"),
-            Query(by_job("fl_privacy_epsilon_budget"), "budget"),
+            Query(either("fl_privacy_epsilon", "fl_federatedjob_privacy_epsilon"), "spent"),
+            Query(either("fl_privacy_epsilon_budget", "fl_federatedjob_privacy_epsilon_budget"), "budget"),
         ),
     ]
 

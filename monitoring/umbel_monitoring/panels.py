@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Literal, Protocol, Self, TypeVar
 
-from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, statetimeline, table, timeseries
+from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, statetimeline, table, timeseries, trend
 from grafana_foundation_sdk.models import common as common_models
 from grafana_foundation_sdk.models import dashboard as models
 from grafana_foundation_sdk.models.prometheus import PromQueryFormat
@@ -14,14 +14,17 @@ from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 SOURCE = common_models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 GOOD, SOON, BAD = "green", "orange", "red"
 COLORS = {  # these names have the same colour in every graph
-    **dict.fromkeys(("full", "committed", "Ready", "connected", "Complete", "accepted"), GOOD),
-    **dict.fromkeys(("partial", "declined", "Progressing"), "blue"),
-    **dict.fromkeys(("timed_out", "absent", "Suspended", "refused"), SOON),
-    **dict.fromkeys(("lost", "abandoned", "Unknown", "Failed", "unidentified"), BAD),
+    **dict.fromkeys(("full", "committed", "Ready", "connected", "Complete", "accepted", "Running"), GOOD),
+    **dict.fromkeys(("partial", "declined", "Progressing", "Finished"), "blue"),
+    **dict.fromkeys(("timed_out", "absent", "Suspended", "refused", "NotAccepted"), SOON),
+    **dict.fromkeys(("lost", "abandoned", "Unknown", "Failed", "unidentified", "Failing"), BAD),
+    "Waiting": "purple",
 }
+COLORED = ("{{outcome}}", "{{state}}", "{{stage}}")  # the legends that can be such a name
 COLUMNS = 24  # the width of Grafana's grid
+POINT, LINE, ROUND = "point", "line", "round"  # see `curve`
 
-Panel = timeseries.Panel | stat.Panel | table.Panel | statetimeline.Panel
+Panel = timeseries.Panel | stat.Panel | table.Panel | statetimeline.Panel | trend.Panel
 Step = tuple[float | None, str]  # a threshold and the colour above it; None for the base colour
 
 
@@ -77,9 +80,8 @@ def graph(
 ) -> timeseries.Panel:
     """Returns a graph over time. ``stacked`` draws stacked bars. ``steps`` are thresholds, drawn as dashed lines."""
     panel = _headed(timeseries.Panel(), title, description, unit, width, 8).targets(_targets(queries))
-    panel = panel.legend(common.VizLegendOptions().show_legend(True).placement(common_models.LegendPlacement.BOTTOM))
-    panel = panel.tooltip(common.VizTooltipOptions().mode(common_models.TooltipDisplayMode.MULTI))
-    panel = panel.show_points(common_models.VisibilityMode.NEVER).fill_opacity(8)
+    panel = panel.legend(_legend()).tooltip(_tooltip())
+    panel = panel.show_points(common_models.VisibilityMode.AUTO).fill_opacity(8)  # a lone sample has no line
     if minimum is not None:
         panel = panel.min(minimum)
     if stacked:
@@ -88,9 +90,30 @@ def graph(
     if steps:
         lines = common.GraphThresholdsStyleConfig().mode(common_models.GraphThresholdsStyleMode.DASHED)
         panel = panel.thresholds(_thresholds(steps)).thresholds_style(lines)
-    for name, color in COLORS.items():
-        panel = panel.override_by_name(name, [_color(color)])
+    if any(query.legend in COLORED for query in queries):
+        for name, color in COLORS.items():
+            panel = panel.override_by_name(name, [_color(color)])
     return panel.data_links([link]) if link is not None else panel
+
+
+def curve(title: str, description: str, expr: str) -> trend.Panel:
+    """Returns a graph over rounds. Each series of ``expr`` is one cell of a table: the label `POINT` names its row,
+    and the label `LINE` its column. The column `ROUND` is the x axis, and every other column is a line."""
+    (target,) = _targets([Query(expr)], instant=True)
+    panel = _headed(trend.Panel(), title, description, "short", 8, 8).targets([target.format(PromQueryFormat.TABLE)])
+    matrix = {"rowField": POINT, "columnField": LINE, "valueField": "Value", "emptyValue": "null"}
+    for name, options in (("groupingToMatrix", matrix), ("sortBy", {"sort": [{"field": ROUND}]})):
+        panel = panel.with_transformation(models.DataTransformerConfig(id_val=name, options=options))
+    panel = panel.x_field(ROUND).legend(_legend()).tooltip(_tooltip()).no_value("None released")
+    return panel.show_points(common_models.VisibilityMode.ALWAYS).span_nulls(True)  # not every round is evaluated
+
+
+def _legend() -> common.VizLegendOptions:
+    return common.VizLegendOptions().show_legend(True).placement(common_models.LegendPlacement.BOTTOM)
+
+
+def _tooltip() -> common.VizTooltipOptions:
+    return common.VizTooltipOptions().mode(common_models.TooltipDisplayMode.MULTI)
 
 
 def _color(name: str) -> models.DynamicConfigValue:
@@ -103,13 +126,19 @@ def number(
     unit: str,
     *queries: Query,
     steps: Sequence[Step] = ((None, "text"),),
-    names: bool = False,
+    text: Literal["auto", "name", "value_and_name"] = "auto",
+    words: Mapping[int, str] | None = None,
     width: int = 4,
+    height: int = 4,
 ) -> stat.Panel:
-    """Returns a panel that shows the latest value in large type. With ``names``, it shows the legend instead."""
-    mode = common_models.BigValueTextMode.NAME if names else common_models.BigValueTextMode.AUTO
+    """Returns a panel that shows the latest value in large type. ``text``: whether it shows the legend instead, or
+    both; with "auto", only several values have their legends. ``words`` replace certain values."""
+    mode = common_models.BigValueTextMode(text)
     latest = common.ReduceDataOptions().calcs(["lastNotNull"]).values(False)
-    panel = _headed(stat.Panel(), title, description, unit, width, 4).targets(_targets(queries, instant=True))
+    panel = _headed(stat.Panel(), title, description, unit, width, height).targets(_targets(queries, instant=True))
+    if words:
+        texts = {str(value): models.ValueMappingResult(text=word) for value, word in words.items()}
+        panel = panel.mappings([models.ValueMap(options=texts)])
     panel = panel.reduce_options(latest).text_mode(mode).graph_mode(common_models.BigValueGraphMode.NONE)
     return panel.thresholds(_thresholds(steps)).color_mode(common_models.BigValueColorMode.VALUE)
 
@@ -141,8 +170,8 @@ def rows(
     description: str,
     keys: dict[str, str],
     columns: Sequence[Column],
-    link: dashboard.DashboardLink,
-    leads: str,
+    link: dashboard.DashboardLink | None = None,
+    leads: str = "",
 ) -> table.Panel:
     """Returns a table with one row for each combination of labels. ``keys`` maps these labels to their headings.
     ``leads`` is the label whose cells carry the link."""
@@ -160,6 +189,8 @@ def rows(
     panel = panel.with_transformation(models.DataTransformerConfig(id_val="organize", options=organise))
     for column in filter(lambda column: column.name, columns):
         panel = panel.override_by_name(column.name, _properties(column))
+    if link is None:
+        return panel
     return panel.override_by_name(keys[leads], [models.DynamicConfigValue(id_val="links", value=[link.build()])])
 
 

@@ -6,9 +6,11 @@ python -m umbel_monitoring.preview http://127.0.0.1:9090 --start 1790000000 --en
 from __future__ import annotations
 
 import argparse
+import itertools
 import json
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,29 +22,40 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import FuncFormatter, MaxNLocator
 
-from umbel_monitoring.queries import Line, Source
+from umbel_monitoring.queries import Line, Source, curve_lines, stat_texts
 from umbel_monitoring.units import size, written
 
-CHART = Path(__file__).parents[2] / "helm/umbel-hub/dashboards"
+CHARTS = Path(__file__).parents[2] / "helm"
 COLUMNS = 24
 WIDTH, ROW = 15.0, 0.42  # the dashboard's width, and one unit of Grafana's height, in inches
 PALETTE = ("#3f9b4f", "#e0a800", "#4a90d9", "#d9534f", "#8e6bbf", "#e67e22", "#17a2b8", "#7f8c8d")
-NAMED = {"green": "#3f9b4f", "orange": "#e67e22", "red": "#d9534f", "blue": "#4a90d9", "text": "#222222"}
+NAMED = {
+    "green": "#3f9b4f",
+    "orange": "#e67e22",
+    "red": "#d9534f",
+    "blue": "#4a90d9",
+    "text": "#222222",
+    "purple": "#8e6bbf",
+}
 NOTE = "Preview, drawn from the data of a Prometheus; Grafana draws it in its own way."
 Panel = Mapping[str, Any]
 Place = tuple[float, float, float, float]  # left, bottom, width, height
 
 
 def draw(dashboard: Mapping[str, Any], source: Source) -> Figure:
-    height = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in dashboard["panels"]) + 2
-    figure = Figure(figsize=(WIDTH, height * ROW), dpi=75, facecolor="#f4f5f5")
+    panels = list(_closed_up(dashboard["panels"]))
+    height = max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in panels) + 2
+    figure = Figure(figsize=(WIDTH, height * ROW), dpi=90, facecolor="#f4f5f5")
     figure.text(0.01, 1 - 0.9 / height, dashboard["title"], size=15, weight="bold", va="center")
     figure.text(0.99, 1 - 0.9 / height, NOTE, size=9, color="#666666", va="center", ha="right")
-    for panel in dashboard["panels"]:
+    for panel in panels:
         place = panel["gridPos"]
         top = 1 - (place["y"] + 2) / height
         if panel["type"] == "row":
-            figure.text(0.01, top - 0.55 / height, f"⌄ {panel['title']}", size=11, weight="bold", va="center")
+            title = (
+                f"▸ {panel['title']} ({len(panel['panels'])} panels)" if panel["collapsed"] else f"▾ {panel['title']}"
+            )
+            figure.text(0.01, top - 0.55 / height, title, size=11, weight="bold", va="center")
             continue
         left, width, tall = place["x"] / COLUMNS, place["w"] / COLUMNS, place["h"] / height
         box = figure.add_axes((left + 0.003, top - tall + 0.1 / height, width - 0.006, tall - 0.2 / height))
@@ -50,11 +63,26 @@ def draw(dashboard: Mapping[str, Any], source: Source) -> Figure:
         for spine in box.spines.values():
             spine.set_color("#dddddd")
         box.text(
-            0.012, 1 - 0.5 / place["h"], panel["title"], transform=box.transAxes, size=9, weight="bold", va="center"
+            0.1 / place["w"],
+            1 - 0.5 / place["h"],
+            panel["title"],
+            transform=box.transAxes,
+            size=9,
+            weight="bold",
+            va="center",
         )
         inner = (left + 0.043, top - tall + 1.6 / height, width - 0.053, tall - 2.9 / height)
         DRAWN[panel["type"]](figure, box, inner, panel, source)
     return figure
+
+
+def _closed_up(panels: list[Panel]) -> Iterator[Panel]:
+    """Moves each collapsed row up to what is above it, since its own panels are hidden."""
+    bottom = 0
+    for panel in panels:
+        place = {**panel["gridPos"], "y": bottom} if panel.get("collapsed") else panel["gridPos"]
+        bottom = max(bottom, place["y"] + place["h"])
+        yield {**panel, "gridPos": place}
 
 
 def _lines(panel: Panel, source: Source) -> list[Line]:
@@ -97,14 +125,18 @@ def _graph(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source
         if custom.get("thresholdsStyle") and threshold > float("-inf"):
             axes.axhline(threshold, color=NAMED["red"], linestyle="--", linewidth=0.9)
     _scale(axes, lines, panel["fieldConfig"]["defaults"].get("min"), unit)
-    axes.set_axisbelow(True)
     _clock(axes, source)
-    axes.tick_params(labelsize=6.5, length=2, color="#999999")
+    _frame(axes)
+    if any(line.name for line in lines):
+        _legend(axes, lines, stacked=custom.get("drawStyle") == "bars")
+
+
+def _frame(axes: Axes) -> None:
+    axes.set_axisbelow(True)
+    axes.tick_params(labelsize=7, length=2, color="#999999")
     axes.grid(color="#eeeeee")
     for spine in axes.spines.values():
         spine.set_visible(False)
-    if any(line.name for line in lines):
-        _legend(axes, lines, stacked=custom.get("drawStyle") == "bars")
 
 
 def _scale(axes: Axes, lines: list[Line], minimum: float | None, unit: str) -> None:
@@ -157,17 +189,30 @@ def _stack(axes: Axes, lines: list[Line], colors: list[str], source: Source) -> 
         below.update({at: bottom + value for at, bottom, value in zip(line.times, bottoms, line.values, strict=True)})
 
 
+def _curve(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source) -> None:
+    axes, lines = figure.add_axes(inner), curve_lines(panel, source)
+    for color, (name, points) in zip(itertools.cycle(PALETTE), lines.items()):
+        axes.plot(*zip(*points, strict=True), color=color, linewidth=1.3, marker="o", markersize=2.5, label=name)
+    axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
+    _frame(axes)
+    if lines:
+        axes.legend(loc="upper left", bbox_to_anchor=(-0.08, -0.1), ncols=4, frameon=False, fontsize=8)
+
+
 def _number(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source) -> None:
-    lines, names = _lines(panel, source), panel["options"]["textMode"] == "name"
-    for index, line in enumerate(lines):
-        x = (index + 0.5) / len(lines)
-        value = line.values[-1]
-        text = line.name if names else written(value, _unit(panel))
-        size = (15 if len(text) < 12 else 12) if len(lines) < 3 else 11
-        color = _color(panel, value)
-        box.text(x, 0.45, text, transform=box.transAxes, ha="center", va="center", size=size, color=color)
-        if len(lines) > 1:
-            box.text(x, 0.15, line.name, transform=box.transAxes, ha="center", va="center", size=7, color="#666666")
+    """Several values stand side by side in a wide panel, and one below the other in a tall one."""
+    shown, mode = stat_texts(panel, source), panel["options"]["textMode"]
+    tall = panel["gridPos"]["h"] > max(4, panel["gridPos"]["w"])
+    centered: dict[str, Any] = {"xycoords": "axes fraction", "textcoords": "offset points", "ha": "center"}
+    if not shown:
+        empty = panel["fieldConfig"]["defaults"].get("noValue", "No data")
+        box.annotate(empty, (0.5, 0.45), (0, 0), size=15, color="#666666", **centered)
+    for index, (line, text) in enumerate(shown):
+        share = (index + 0.5) / len(shown)
+        place = (0.5, 0.9 - 0.85 * share) if tall else (share, 0.42)
+        box.annotate(text, place, (0, 0), size=15, color=_color(panel, line.values[-1]), **centered)
+        if mode == "value_and_name" or (mode == "auto" and len(shown) > 1):
+            box.annotate(line.name, place, (0, -13), size=8 if len(shown) < 4 else 6.5, color="#666666", **centered)
 
 
 def _states(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source) -> None:
@@ -188,7 +233,7 @@ def _states(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Sourc
 
 
 def _table(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source) -> None:
-    """Draws a table. The results for one job are merged into one row, as Grafana does it."""
+    """Draws a table. Results with the same first two labels are merged into one row, as Grafana does it."""
     (organise,) = (t["options"] for t in panel["transformations"] if t["id"] == "organize")
     order = sorted(organise["indexByName"], key=organise["indexByName"].__getitem__)
     headings = {name: organise["renameByName"][name] for name in order if name not in organise["excludeByName"]}
@@ -198,24 +243,33 @@ def _table(figure: Figure, box: Axes, inner: Place, panel: Panel, source: Source
         heading = headings.get(f"Value #{target['refId']}", "")
         unit = next((p["value"] for p in units.get(heading, []) if p["id"] == "unit"), "none")
         for line in source.lines(target):
-            row = found.setdefault((line.labels["fl_namespace"], line.labels["fl_job"]), {})
+            row = found.setdefault(tuple(line.labels[key] for key in order[:2]), {})
             row |= {headings[label]: value for label, value in line.labels.items() if label in headings}
             row[heading] = written(line.values[-1], unit)
     for column, heading in enumerate(headings.values()):
         x = 0.012 + column * 0.985 / len(headings)
-        box.text(x, 0.80, heading, transform=box.transAxes, size=8, color="#4a7fc0", va="center")
+        box.text(x, 0.76, heading, transform=box.transAxes, size=8, color="#4a7fc0", va="center")
         for number, row in enumerate(found.values()):
             text = textwrap.shorten(row.get(heading, ""), 24, placeholder="…")
-            box.text(x, 0.68 - number * 0.1, text, transform=box.transAxes, size=8, va="center")
+            box.text(
+                x,
+                0.76 - (number + 1.2) / panel["gridPos"]["h"] * 0.9,
+                text,
+                transform=box.transAxes,
+                size=8,
+                va="center",
+            )
 
 
-DRAWN = {"timeseries": _graph, "stat": _number, "state-timeline": _states, "table": _table}
+DRAWN = {"timeseries": _graph, "trend": _curve, "stat": _number, "state-timeline": _states, "table": _table}
 
 
 def write(source: Source, folder: Path) -> None:
     """Writes a picture of each dashboard into the folder."""
-    for path in sorted(CHART.glob("*.json")):
-        draw(json.loads(path.read_text("utf-8")), source).savefig(folder / f"{path.stem}.png")
+    for path in sorted(CHARTS.glob("*/dashboards/*.json")):
+        dashboard = json.loads(path.read_text("utf-8"))
+        to_all = {entry["name"]: entry["allValue"] for entry in dashboard["templating"]["list"] if "allValue" in entry}
+        draw(dashboard, replace(source, variables={**source.variables, **to_all})).savefig(folder / f"{path.stem}.png")
 
 
 def main() -> None:
@@ -225,11 +279,12 @@ def main() -> None:
     parser.add_argument("--end", type=float, required=True)
     parser.add_argument("--step", type=float, default=1.0)
     parser.add_argument("--namespace", default="default")
-    parser.add_argument("--job", default="steered")
+    parser.add_argument("--job", default="classifier")
+    parser.add_argument("--agent", default="agent", help="the label `job` of a silo's agent")
     parser.add_argument("--out", type=Path, required=True)
     asked = parser.parse_args()
     interval = f"{max(4, int(4 * asked.step))}s"
-    variables = {"namespace": asked.namespace, "job": asked.job, "__rate_interval": interval}
+    variables = {"namespace": asked.namespace, "job": asked.job, "agent": asked.agent, "__rate_interval": interval}
     source = Source(asked.prometheus, asked.start, asked.end, asked.step, variables)
     write(source, asked.out)
 

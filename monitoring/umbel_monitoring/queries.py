@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from umbel_monitoring.units import written
+
 LABEL = re.compile(r"{{\s*(\w+)\s*}}")
 
 
@@ -60,3 +62,23 @@ def _line(labels: Mapping[str, str], points: list[Any], legend: str) -> Line:
     kept = [(at, value) for at, value in whole if math.isfinite(value)]
     name = LABEL.sub(lambda match: labels.get(match[1], ""), legend)
     return Line(labels, name, [at for at, _ in kept], [value for _, value in kept])
+
+
+def curve_lines(panel: Mapping[str, Any], source: Source) -> dict[str, list[tuple[float, float]]]:
+    """Returns the (x, y) points of each line of a trend panel, as the panel's transformations arrange them."""
+    (matrix,) = (step["options"] for step in panel["transformations"] if step["id"] == "groupingToMatrix")
+    columns: dict[str, dict[str, float]] = {}
+    for cell in source.lines(panel["targets"][0]):
+        columns.setdefault(cell.labels[matrix["columnField"]], {})[cell.labels[matrix["rowField"]]] = cell.values[-1]
+    x = columns.pop(panel["options"]["xField"], {})
+    return {name: sorted((x[row], y) for row, y in cells.items()) for name, cells in sorted(columns.items())}
+
+
+def stat_texts(panel: Mapping[str, Any], source: Source) -> list[tuple[Line, str]]:
+    """Returns each series of a stat panel with the large text that is shown for it."""
+    defaults = panel["fieldConfig"]["defaults"]
+    words = {float(key): to["text"] for entry in defaults.get("mappings", ()) for key, to in entry["options"].items()}
+    lines = [line for target in panel["targets"] for line in source.lines(target)]
+    if panel["options"]["textMode"] == "name":
+        return [(line, line.name) for line in lines]
+    return [(line, words.get(line.values[-1]) or written(line.values[-1], defaults["unit"])) for line in lines]

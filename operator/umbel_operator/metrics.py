@@ -24,6 +24,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from umbel.errors import UmbelError
+from umbel.server.curve import MOST_POINTS
 
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", "Suspended", "Complete", "Failed")
@@ -42,6 +43,11 @@ FAILURES = (
 RELEASED = ("train", "evaluate")
 ERRORS = ("ApplyFailed", "Unreachable", "AccessError", "Fault")
 MAX_JOBS = 500  # the most jobs that have metrics of their own
+MAX_CURVE_SERIES = 20_000  # the most series that the learning curves of all jobs have together
+NOT_READY = ("ApprovalPending", "Refused", "NotAdmitted", "AgentSilent", "Queued", "Starting", "Failing")
+STAGES = ("invited", "full", "partial", "declined", "timed_out", "lost")
+# A point's round is a value and not a label, so that a job does not make new series in every round.
+POINTS = tuple(str(place) for place in range(MOST_POINTS))
 
 
 @dataclass(frozen=True)
@@ -77,6 +83,23 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_model_loss": MetricDeclaration("Last released mean loss.", {"phase": RELEASED}),
     "fl_federatedjob_model_metric": MetricDeclaration(
         "Last released mean of a declared metric.", {"phase": RELEASED, "metric": ()}
+    ),
+    "fl_federatedjob_curve_round": MetricDeclaration("The round of a point of the learning curve.", {"point": POINTS}),
+    "fl_federatedjob_curve_loss": MetricDeclaration(
+        "Released mean loss in the round of a point.", {"point": POINTS, "phase": RELEASED}
+    ),
+    "fl_federatedjob_curve_metric": MetricDeclaration(
+        "Released mean of a declared metric in the round of a point.",
+        {"point": POINTS, "phase": RELEASED, "metric": ()},
+    ),
+    "fl_federatedjob_privacy_epsilon": MetricDeclaration("The epsilon that the job has spent, at its delta."),
+    "fl_federatedjob_privacy_epsilon_budget": MetricDeclaration("spec.privacy.differentialPrivacy.epsilon."),
+    "fl_federatedjob_round_duration_seconds": MetricDeclaration(
+        "Time per committed round over the last 20 attempts, without the time in which no round could open."
+    ),
+    "fl_federatedjob_round_clients": MetricDeclaration("Members of the last released round.", {"stage": STAGES}),
+    "fl_federatedjob_silos_not_ready": MetricDeclaration(
+        "Silos whose client should run and does not.", {"reason": NOT_READY}
     ),
 }
 

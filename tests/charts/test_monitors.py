@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,7 @@ from umbel_operator.hub.manifests import server
 from umbel_operator.hub.manifests.common import JobIdentity
 
 from .conftest import ROOT
-from .test_values import EVERYTHING
+from .test_values import EVERYTHING, SITE
 
 pytestmark = pytest.mark.api
 
@@ -81,7 +82,7 @@ def test_helm_installs_all_that_is_optional(api: _api.Api) -> None:
     ]
     listed = json.loads(api.kubectl("get", "configmap", *where[:2], "-l", "grafana_dashboard=1", "-o", "json"))
     pages = {name: text for item in listed["items"] for name, text in item["data"].items()}
-    committed = {path.name: path.read_text("utf-8") for path in (ROOT / "helm/umbel-hub/dashboards").glob("*.json")}
+    committed = {path.name: path.read_text("utf-8") for path in ROOT.glob("helm/*/dashboards/*.json")}
     assert pages.keys() == committed.keys()
     assert {name: json.loads(text) for name, text in pages.items()} == {
         name: json.loads(text) for name, text in committed.items()
@@ -137,6 +138,21 @@ def test_the_pod_monitor_finds_the_agent() -> None:
     assert monitor["spec"]["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     ports = {port["name"] for container in pod["spec"]["containers"] for port in container["ports"]}
     assert {endpoint["port"] for endpoint in monitor["spec"]["podMetricsEndpoints"]} <= ports
+
+
+def test_the_manuals_values_are_what_kube_prometheus_stack_selects(tmp_path: Path) -> None:
+    """The stack is not installed here. By default it takes monitors and rules of all namespaces that have the label
+    `release` with its release's name, and ConfigMaps of all namespaces that have `grafana_dashboard: "1"`."""
+    section = (ROOT / "docs/install.md").read_text("utf-8").partition("\n## Monitoring\n")[2].partition("\n## ")[0]
+    blocks = re.findall(r"```yaml\n(.*?)```", section, re.DOTALL)
+    selectors = {("release", "kube-prometheus-stack"), ("grafana_dashboard", "1")}
+    found = []
+    for chart, block, more in zip((charts.HUB, charts.SILO), blocks, ((), SITE), strict=True):
+        (tmp_path / "values.yaml").write_text(block)
+        objects = charts.rendered(chart, f"--values={tmp_path / 'values.yaml'}", *more)
+        found.append(sorted(obj["kind"] for obj in objects if selectors & obj["metadata"].get("labels", {}).items()))
+    at_hub = ["ConfigMap", "ConfigMap", "PrometheusRule", "ServiceMonitor", "ServiceMonitor"]
+    assert found == [at_hub, ["ConfigMap", "PodMonitor"]]
 
 
 def _monitored(monitor: Object, service: Object) -> bool:

@@ -50,7 +50,7 @@ def test_a_strict_parser_takes_the_chart_and_its_own_labels_win(chart: Path, tmp
     """`charts.rendered` refuses a key that stands twice, as kustomize does. Each value repeats what the chart says."""
     repeated = {f"app.kubernetes.io/{name}": "another" for name in OWN} | {"team": "ml"}
     notes = {"umbel.dev/site": "another", "helm.sh/hook": "another", "sidecar.istio.io/inject": "false"}
-    monitors = {"podMonitor": {"labels": repeated}}
+    monitors = {name: {"labels": repeated} for name in ("podMonitor", "dashboards")}
     if chart == charts.HUB:
         monitors = {name: {"labels": repeated} for name in ("serviceMonitor", "prometheusRule", "dashboards")}
     said = values(tmp_path, {"podLabels": repeated, "podAnnotations": notes, **monitors})

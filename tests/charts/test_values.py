@@ -28,7 +28,7 @@ EVERYTHING = {
         *("--set=prometheusRule.enabled=true", "--set=dashboards.enabled=true"),
         "--set=tracing.endpoint=http://collector:4318",
     ],
-    charts.SILO: [*SITE, "--set=podMonitor.enabled=true"],
+    charts.SILO: [*SITE, "--set=podMonitor.enabled=true", "--set=dashboards.enabled=true"],
 }
 
 

@@ -42,8 +42,9 @@ FAULTS = {
 # What may be the same through a whole job: the rounds that it is to have, the examples of its silos, and what encoding
 # saves in whole updates.
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind the last round A", "Bytes moved B"}
+STEADY |= {"Silos of the job B", "Last round A"}  # the number of its silos, which all deliver in every round
 # What says that there is a job, and that it has ended.
-COURSE = {"Job A", "Jobs A", "Jobs by phase A"}
+COURSE = {"Job A", "Jobs A", "Jobs by phase A", "Active for A"}
 # Panels whose changes Prometheus may miss, because they are brief or come before its first scrape.
 EASILY_MISSED = {"Updates held A", "How long an update is held A", "How long an update is held B"}
 

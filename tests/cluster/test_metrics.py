@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 
 LABELS = {
     *("fl_namespace", "fl_job", "phase", "stage", "outcome", "reason", "state", "kind", "metric", "method", "code"),
-    *("direction", "le", "version", "grpc_version", "python_version"),
+    *("direction", "point", "le", "version", "grpc_version", "python_version"),
 }
 SERVER = {
     *("fl_job_status_phase", "fl_job_round", "fl_job_rounds_target", "fl_round_start_timestamp_seconds"),

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import json
 import time
-import urllib.request
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,8 +16,10 @@ from typing import Any
 from process.harness import manifest, processes, wait_for
 from umbel_cluster import charts
 
+from . import healthy
 from . import hub as hubs
 from . import prometheus as prometheuses
+from .healthy import Moments
 from .leaking import leaking
 from .prometheus import PATIENCE, Prometheus
 
@@ -49,7 +50,7 @@ SHORTER = {
 @dataclass
 class Scene:
     """``middle``: a moment at which a round trained and others had been released; ``late``: one in the last round,
-    after all of the job's faults. ``fired``: alerts, in order.
+    after all of the job's faults. ``fired``: alerts, in order. ``healthy``: the moments of the jobs without faults.
     """
 
     prometheus: Prometheus
@@ -59,6 +60,7 @@ class Scene:
     end: float = 0.0
     texts: dict[str, bytes] = field(default_factory=dict)  # the text of /metrics, by process
     fired: list[str] = field(default_factory=list)
+    healthy: Moments = field(init=False)
 
     def alarm(self, name: str) -> None:
         """Returns once that alert fires."""
@@ -88,6 +90,8 @@ def played(folder: Path) -> Iterator[Scene]:
             prometheus.until('fl_silos{state="Ready"}', len(SILOS))
             _course(scene, hub, folder)
             _hanging(scene, hub, folder)
+            scene.healthy = healthy.play(hub, prometheus, folder / "healthy")
+            scene.texts["agent"] = scene.healthy.agent_text
             _away(scene, hub, folder)
             scene.end = time.time()
         yield scene
@@ -142,7 +146,7 @@ def _course(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
     scene.late = time.time()
     job.control.end(f"fit.{MORE}")
     job.control.await_all(SILOS, "evaluate", MORE)
-    scene.texts = {"operator": text(hub.plain), "server": text(job.metrics)}
+    scene.texts = {"operator": hubs.text(hub.plain), "server": hubs.text(job.metrics)}
     job.control.end(f"evaluate.{MORE}")
     prometheus.until('fl_federatedjob_status_phase{phase="Complete"}', 1)
     with leaking(scene.texts["server"], job.name) as address:
@@ -205,9 +209,3 @@ def _away(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
         scene.alarm("UmbelOperatorDeaf")
         going.control.end("fit.1")
         scene.alarm("UmbelReconcileErrors")  # its status cannot be written
-
-
-def text(address: str) -> bytes:
-    """Returns the text of a process's /metrics."""
-    with urllib.request.urlopen(f"http://{address}/metrics", timeout=30) as answer:
-        return bytes(answer.read())

@@ -1,4 +1,4 @@
-"""Draws the previews of docs/monitoring.md, from the course that the tests play: `make pictures`."""
+"""Draws the previews of docs/monitoring.md, from the healthy jobs that the tests play: `make pictures`."""
 
 from __future__ import annotations
 
@@ -8,18 +8,33 @@ from pathlib import Path
 
 from . import conftest as _paths  # noqa: F401  # isort: skip
 
+from process.harness import processes
+
 from umbel_monitoring import preview
 from umbel_monitoring.queries import Source
 
-from .course import played
+from . import healthy
+from . import hub as hubs
+from . import prometheus as prometheuses
+from .course import from_the_chart
 
-VARIABLES = {"namespace": "default", "job": "steered", "__rate_interval": "4s"}
+VARIABLES = {"namespace": "default", "job": "classifier", "agent": "agent", "__rate_interval": "8s"}
+ROUND_SECONDS = 2.0
 
 
-def main() -> None:
-    with tempfile.TemporaryDirectory() as folder, played(Path(folder)) as scene:
-        preview.write(Source(scene.prometheus.url, scene.start, scene.late, 1.0, VARIABLES), Path(sys.argv[1]))
+def draw(folder: Path, pictures: Path) -> None:
+    with (
+        prometheuses.running(folder / "prometheus", from_the_chart({}, folder)) as prometheus,
+        processes() as started,
+        hubs.running(folder / "hub", started, healthy.PLAYED) as hub,
+    ):
+        hub.start_operator()
+        hub.agents(*healthy.PLAYED)
+        prometheus.target("operator", hub.plain)
+        moments = healthy.play(hub, prometheus, folder, ROUND_SECONDS)
+        preview.write(Source(prometheus.url, moments.start, moments.running, 2.0, VARIABLES), pictures)
 
 
 if __name__ == "__main__":
-    main()
+    with tempfile.TemporaryDirectory() as temporary:
+        draw(Path(temporary), Path(sys.argv[1]))

@@ -13,6 +13,7 @@ import signal
 import subprocess
 import threading
 import time
+import urllib.request
 from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,6 +30,7 @@ from umbel.wire import pki
 from umbel_operator import names
 from umbel_operator.agent.heartbeat import lease
 
+OWN_APP = Path(__file__).parent / "app"
 SERVICES = "127.96.0.0/16"
 BEAT_SECONDS = 5.0
 LONG = 3 * PATIENCE
@@ -42,6 +44,12 @@ GROUPS = {
 
 def path(kind: str, namespace: str, name: str) -> str:
     return f"{GROUPS.get(kind, CORE)}/namespaces/{namespace}/{kind}/{name}"
+
+
+def text(address: str) -> bytes:
+    """Returns the text of a process's /metrics."""
+    with urllib.request.urlopen(f"http://{address}/metrics", timeout=30) as answer:
+        return bytes(answer.read())
 
 
 class Hub:
@@ -106,7 +114,7 @@ class Hub:
 
 
 class Job:
-    """A FederatedJob of the `controlled` client, once the operator has made what belongs to it."""
+    """A FederatedJob once the operator has made what belongs to it."""
 
     def __init__(self, hub: Hub, manifest: dict[str, Any], folder: Path) -> None:
         self.name = manifest["metadata"]["name"]
@@ -121,6 +129,11 @@ class Job:
     @property
     def status(self) -> dict[str, Any]:
         return self._hub.get("federatedjobs", self.name).get("status") or {}
+
+    def history(self) -> list[dict[str, Any]]:
+        """Returns the records of all rounds, from the server's own file."""
+        (file,) = (self._folder / "state").rglob("history.jsonl")
+        return [json.loads(line) for line in file.read_text().splitlines()]
 
     # ---- what a node does
 
@@ -139,7 +152,7 @@ class Job:
         self.metrics = f"{admin}:9090"
         arguments = [
             *("server", "--job", job, "--state", state, "--uid", self.uid, "--tls", tls),
-            *("--path", APP, "--path", Path(__file__).parent / "app"),
+            *("--path", APP, "--path", OWN_APP),
             *("--listen", f"grpcs://{federation}:8443", "--admin", f"{admin}:9443", "--http", self.metrics),
             *("--operator", pki.operator_id(pki.TRUST_DOMAIN)),
         ]
@@ -179,10 +192,13 @@ class Job:
 
     def start_clients(self, silos: list[str]) -> None:
         hub = self._hub
-        until(lambda: len(hub.listed("federatedclients", self.name)) >= len(silos), "the FederatedClients", LONG)
-        for client in hub.listed("federatedclients", self.name):
-            if client["spec"]["silo"] in silos:
-                self._start_client(client)
+
+        def wanted() -> list[dict[str, Any]]:
+            return [client for client in hub.listed("federatedclients", self.name) if client["spec"]["silo"] in silos]
+
+        until(lambda: len(wanted()) == len(silos), "the FederatedClients", LONG)
+        for client in wanted():
+            self._start_client(client)
 
     def _start_client(self, client: dict[str, Any]) -> None:
         silo, meta = client["spec"]["silo"], client["metadata"]
@@ -205,7 +221,8 @@ class Job:
             (folder / "tls" / name).write_text(text)
         arguments = [
             *("client", "--server", spec["server"]["url"], "--server-name", spec["server"]["name"]),
-            *("--tls", folder / "tls", "--path", APP, "--client", "controlled:app", "--silo", silo),
+            *("--tls", folder / "tls", "--path", APP, "--path", OWN_APP),
+            *("--client", spec["app"]["client"], "--silo", silo),
             *("--dataset", spec["dataset"], "--state", folder / "state"),
         ]
         self._begin(silo, arguments)

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-CHART = Path(__file__).parents[2] / "helm/umbel-hub"
-FILES = sorted((CHART / "dashboards").glob("*.json"))
+CHARTS = Path(__file__).parents[2] / "helm"
+FILES = sorted((CHARTS / "umbel-hub/dashboards").glob("*.json"))
+JOB_FILE, SILO_FILE = CHARTS / "umbel-hub/dashboards/umbel-job.json", CHARTS / "umbel-silo/dashboards/umbel-silo.json"
 
 
 @dataclass(frozen=True)
@@ -38,7 +39,12 @@ def read(path: Path) -> dict[str, Any]:
 
 
 def panels(page: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the page's panels, without the row headers."""
+    """Returns the page's panels, also those of collapsed rows, without the row headers."""
+    return [*open_panels(page), *(panel for row in page["panels"] for panel in row.get("panels", ()))]
+
+
+def open_panels(page: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the panels that are seen without opening a row."""
     return [panel for panel in page["panels"] if panel["type"] != "row"]
 
 
@@ -79,8 +85,9 @@ def values_of_variables(page: dict[str, Any]) -> Iterator[tuple[str, str, str]]:
 
 
 def substituted(text: str, **variables: str) -> str:
-    """Substitutes variables as Grafana does before a query. Every variable must have a value."""
+    """Substitutes variables as Grafana does before a query. Every variable must have a value. `$1` is
+    PromQL's own."""
     for name, value in variables.items():
         text = text.replace(f"${name}", value)
-    assert "$" not in text, f"a variable without a value: {text}"
+    assert "$" not in text.replace("$1", ""), f"a variable without a value: {text}"
     return text

@@ -15,22 +15,25 @@ from prometheus_client import CollectorRegistry, ProcessCollector
 from umbel.server.telemetry.metric_names import METRICS
 from umbel_monitoring import alerts
 from umbel_monitoring.__main__ import files
-from umbel_operator.metrics import OF_A_JOB, HubMetrics
+from umbel_operator.agent.metrics import AgentMetrics
+from umbel_operator.metrics import OF_A_JOB, POINTS, HubMetrics
 
 from .conftest import ROOT
-from .pages import CHART, FILES, panels, queries, read
+from .pages import CHARTS, FILES, JOB_FILE, SILO_FILE, open_panels, panels, queries, read
 
-PAGES = [read(path) for path in FILES]
+PAGES = [read(path) for path in (*FILES, SILO_FILE)]
+AGENT_METRICS = {metric.name for metric in AgentMetrics("1").registry.collect()}
 PANELS = [pytest.param(panel, id=f"{page['uid']}: {panel['title']}") for page in PAGES for panel in panels(page)]
 
 
 @pytest.mark.parametrize("name", sorted(files()))
 def test_the_chart_has_what_the_code_makes(name: str) -> None:
-    assert (CHART / name).read_text("utf-8") == files()[name], "run `make monitoring`"
+    assert (CHARTS / name).read_text("utf-8") == files()[name], "run `make monitoring`"
 
 
-def test_there_are_two_pages_and_each_leads_to_the_other() -> None:
-    assert {page["uid"]: page["title"] for page in PAGES} == {"umbel-job": "Umbel: job", "umbel-jobs": "Umbel: jobs"}
+def test_there_are_three_pages_and_each_leads_to_the_others() -> None:
+    titles = {"umbel-job": "Umbel: job", "umbel-jobs": "Umbel: jobs", "umbel-silo": "Umbel: silo"}
+    assert {page["uid"]: page["title"] for page in PAGES} == titles
     for page in PAGES:
         (link,) = page["links"]
         assert link["type"] == "dashboards"
@@ -39,7 +42,7 @@ def test_there_are_two_pages_and_each_leads_to_the_other() -> None:
         assert link["keepTime"]
 
 
-@pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", [*FILES, SILO_FILE], ids=lambda path: path.stem)
 def test_grafanas_own_types_read_a_page_and_write_the_same(path: Path) -> None:
     whole = read(path)
     again = json.loads(JSONEncoder(sort_keys=True).encode(Dashboard.from_json(whole)))
@@ -48,10 +51,11 @@ def test_grafanas_own_types_read_a_page_and_write_the_same(path: Path) -> None:
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page["uid"])
 def test_panels_have_numbers_of_their_own_and_do_not_overlap(page: dict[str, Any]) -> None:
-    numbers = [panel["id"] for panel in page["panels"]]
+    placed = [*panels(page), *(row for row in page["panels"] if row["type"] == "row")]
+    numbers = [panel["id"] for panel in placed]
     assert len(set(numbers)) == len(numbers)
     taken: dict[tuple[int, int], str] = {}
-    for panel in page["panels"]:
+    for panel in placed:
         place = panel["gridPos"]
         assert place["x"] + place["w"] <= 24
         for x in range(place["x"], place["x"] + place["w"]):
@@ -72,10 +76,39 @@ def test_a_panel_says_what_it_shows(panel: dict[str, Any]) -> None:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page["uid"])
 def test_variables(page: dict[str, Any]) -> None:
     by_name = {variable["name"]: variable for variable in page["templating"]["list"]}
-    assert list(by_name) == ["datasource", "namespace", "job"]
+    own = ["agent"] if page["uid"] == "umbel-silo" else ["namespace", "job"]
+    assert list(by_name) == ["datasource", *own]
+    assert by_name["datasource"]["current"] == {"selected": True, "text": "default", "value": "default"}
     assert by_name["datasource"]["type"] == "datasource"
-    used = set(re.findall(r"\$(\w+)", " ".join(query.expr for query in queries(page))))
-    assert used == {"namespace", "job", "__rate_interval", "__interval"}
+    used = set(re.findall(r"\$([a-z_]+)", " ".join(query.expr for query in queries(page))))
+    assert used == {*own, "__interval", *([] if own == ["agent"] else ["__rate_interval"])}
+
+
+@pytest.mark.parametrize("path", [*FILES, SILO_FILE], ids=lambda path: path.stem)
+def test_kubectl_apply_can_keep_a_page_in_its_annotation(path: Path) -> None:
+    """It copies the whole ConfigMap into an annotation, and annotations may have 256 KiB."""
+    assert len(json.dumps(path.read_text("utf-8"))) < 250_000
+
+
+def test_a_jobs_first_screen_has_the_questions_and_all_else_is_collapsed() -> None:
+    page = read(JOB_FILE)
+    rows = [row for row in page["panels"] if row["type"] == "row"]
+    asked = ["How far is it, and when will it end?", "Is it learning?", "What is it waiting for?"]
+    assert [row["title"] for row in rows if not row["collapsed"]] == asked
+    assert all(row["panels"] for row in rows[len(asked) :])
+    assert max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in open_panels(page)) * 38 < 750, "pixels"
+
+
+@pytest.mark.parametrize("panel", PANELS)
+def test_no_graph_hides_a_lone_sample(panel: dict[str, Any]) -> None:
+    assert panel["fieldConfig"]["defaults"].get("custom", {}).get("showPoints") != "never"
+
+
+def test_the_silos_page_asks_only_its_own_agent() -> None:
+    for query in queries(read(SILO_FILE)):
+        selectors = re.findall(r"\b(fl_\w+)(\{.*?\})?", query.expr)
+        assert {selector for _, selector in selectors} == {'{job="$agent"}'}
+        assert {name.removesuffix("_total") for name, _ in selectors} <= AGENT_METRICS
 
 
 def exported() -> set[str]:
@@ -85,7 +118,7 @@ def exported() -> set[str]:
     totals = {f"{name}_total" for name in plain}
     histograms = [name for name, declared in METRICS.items() if declared.kind == "histogram"]
     parts = {f"{n}_{part}" for n in [*histograms, *plain] for part in ("bucket", "sum", "count")}
-    return {*METRICS, *OF_A_JOB, *plain, *totals, *parts, "ALERTS"}
+    return {*METRICS, *OF_A_JOB, *AGENT_METRICS, *plain, *totals, *parts, "ALERTS"}
 
 
 @pytest.mark.parametrize("panel", PANELS)
@@ -114,7 +147,8 @@ DOCS = (ROOT / "docs/monitoring.md").read_text("utf-8")
 @pytest.mark.parametrize("name", OF_A_JOB)
 def test_every_metric_of_a_job_is_documented(name: str) -> None:
     declared = OF_A_JOB[name]
-    labels = [f"`{key}`: {', '.join(values) or 'any of the job'}" for key, values in declared.labels.items()]
+    short = {POINTS: f"0 to {POINTS[-1]}", (): "any of the job"}
+    labels = [f"`{key}`: {short.get(values) or ', '.join(values)}" for key, values in declared.labels.items()]
     unwrapped = re.sub(r"\n +", " ", DOCS).splitlines()
     assert " - ".join([f"- `{name}`: {declared.help.rstrip('.')}.", *labels]) in unwrapped
 
@@ -123,6 +157,11 @@ def test_exactly_the_operators_metrics_are_documented() -> None:
     told = set(re.findall(r"^- `(fl_\w+)`", DOCS, re.MULTILINE))
     own = {f"{m.name}_total" if m.type == "counter" else m.name for m in HubMetrics("1").registry.collect()}
     assert told == own
+
+
+def test_exactly_the_agents_own_metrics_are_documented() -> None:
+    told = {name.removesuffix("_total") for name in re.findall(r"^\| `(fl_agent_\w+)`", DOCS, re.MULTILINE)}
+    assert told == {name for name in AGENT_METRICS if name.startswith("fl_agent_")}
 
 
 def test_exactly_the_existing_alerts_are_documented() -> None:

@@ -21,6 +21,7 @@ from umbel_operator.agent import credentials, heartbeat, without_hub
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.join.decisions import JoinError, Removed
 from umbel_operator.agent.metrics import STATES
+from umbel_operator.agent.privacy.gauges import keep_budgets
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.worker import AgentContext, Worker
 from umbel_operator.names import AGENT_MANAGER
@@ -65,6 +66,7 @@ class Agent:
         pieces = (
             *(self._watch_hub, self._watch_silo, self._sweep_regularly, self._send_heartbeats, self._renew),
             *(self._watch_answers, self._context.approvals.write_requests, self._apply_policy_without_hub),
+            self._show_budgets,
             *([self._context.record.keep_saving] if self._context.record else []),
         )
         self._tasks = [asyncio.create_task(_keep_running(piece)) for piece in pieces]
@@ -107,9 +109,16 @@ class Agent:
 
     def count(self) -> None:
         metrics = self._context.metrics
-        states = [worker.state for worker, _ in self._workers.values() if not worker.gone]
+        workers = [worker for worker, _ in self._workers.values() if not worker.gone]
+        states = [worker.state for worker in workers]
         for state in STATES:
             metrics.clients.labels(state).set(states.count(state))
+        # A client may learn from its server that the job has ended before the hub says so.
+        metrics.show_open_jobs([w.open_job for w in workers if w.open_job is not None and w.state != "Finished"])
+
+    async def _show_budgets(self) -> None:
+        context = self._context
+        await keep_budgets(context.metrics, context.site, context.privacy, context.record)
 
     # ---- reports of watches
 

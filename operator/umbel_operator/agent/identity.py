@@ -93,6 +93,14 @@ def renew_at(certificate: str) -> float | None:
     return start + RENEW_AFTER * (end - start)
 
 
+def expiry(certificate: str) -> float | None:
+    """Returns the Unix time when a certificate expires; None if this is not a certificate."""
+    try:
+        return x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()
+    except UNREADABLE:
+        return None
+
+
 def _to_replace(key: PrivateKey, certificate: str, now: float) -> str | None:
     """Returns the subject that asks for the successor of ``certificate``; None while that is not due."""
     due = renew_at(certificate)

@@ -1,8 +1,14 @@
-"""The agent's metrics, for the silo that runs it. They are sums over all clients and name no job, client or host."""
+"""The agent's metrics, for the silo that runs it. They are sums over all clients and name no job, client or host.
+The names of datasets come from the site file, so the hub cannot add series."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import dataclass
+
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, disable_created_metrics, generate_latest
+
+from umbel_operator.agent import policy
 
 STATES = ("Running", "Waiting", "Suspended", "Finished", "Failing", "NotAccepted")
 KINDS = ("FederatedClient", "Hub")
@@ -10,9 +16,22 @@ REASONS = ("Hub", "Silo", "Program")
 # Reasons why a client does not run that need no action.
 WAITING = {"", "Pending", "WaitingForCertificate", "WaitingForServer"}
 WAITING |= {"Submitting", "Queued", "Starting", "Preempted", "TimeLimit", "Stopped", "Ending"}
+AWAITING_APPROVAL = (policy.APPROVAL_PENDING, policy.APPROVAL_OUTDATED)
+REFUSALS = tuple(reason for reason in policy.WORDS if reason not in (policy.ALLOWED, *AWAITING_APPROVAL))
+
+
+@dataclass(frozen=True, slots=True)
+class OpenJob:
+    """A job that has not ended. ``decision``: the reason of the silo's last decision about it. ``expiry``: Unix time
+    when its client's certificate expires; None if it has none, or may not run."""
+
+    decision: str
+    expiry: float | None = None
 
 
 class AgentMetrics:
+    """The registry of all metrics of an agent."""
+
     def __init__(self, version: str) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.registry = CollectorRegistry()
@@ -30,6 +49,13 @@ class AgentMetrics:
         self.token = Gauge(
             "fl_agent_token_expiry_timestamp_seconds", "End of the token for the hub.", registry=self.registry
         )
+        self.epsilon = self._gauge("privacy_epsilon", "The epsilon that a dataset has spent.", "dataset", "unit")
+        self.epsilon_budget = self._gauge("privacy_epsilon_budget", "The epsilon that it may spend.", "dataset", "unit")
+        self._pending = self._gauge("approvals_pending", "Jobs that wait for the administrator's approval.")
+        self._refused = self._gauge("jobs_refused", "Jobs that the silo refuses and that have not ended.", "reason")
+        self._certificate = self._gauge(
+            "certificate_earliest_expiry_timestamp_seconds", "When the first client certificate expires; 0: none."
+        )
         build = Gauge("fl_build_info", "Version of the agent.", ["version"], registry=self.registry)
         build.labels(version).set(1)
         for state in STATES:
@@ -38,6 +64,17 @@ class AgentMetrics:
             self.errors.labels("FederatedClient", reason)
         for kind in ("Hub", "Silo"):
             self.writes.labels(kind)
+        self.show_open_jobs([])
+
+    def _gauge(self, name: str, help: str, *labels: str) -> Gauge:
+        return Gauge(f"fl_agent_{name}", help, labels, registry=self.registry)
+
+    def show_open_jobs(self, jobs: Sequence[OpenJob]) -> None:
+        decisions = [job.decision for job in jobs]
+        self._pending.set(sum(decision in AWAITING_APPROVAL for decision in decisions))
+        for reason in REFUSALS:
+            self._refused.labels(reason).set(decisions.count(reason))
+        self._certificate.set(min((job.expiry for job in jobs if job.expiry is not None), default=0))
 
     def text(self) -> bytes:
         return generate_latest(self.registry)

@@ -15,13 +15,13 @@ from typing import Any
 from umbel.backoff import Backoff
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
-from umbel_operator.agent import client_schema, federatedclient
+from umbel_operator.agent import client_schema, federatedclient, identity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.backends.base import Backend, BackendError
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
-from umbel_operator.agent.metrics import AgentMetrics, client_state
+from umbel_operator.agent.metrics import AgentMetrics, OpenJob, client_state
 from umbel_operator.agent.plan import ClientPlan, Clocks
 from umbel_operator.agent.policy import INVALID, Decision, decide
 from umbel_operator.agent.privacy.granting import grant
@@ -60,6 +60,7 @@ class Worker:
     def __init__(self, name: str, context: AgentContext, obj: kube.Object | None) -> None:
         self.name = name
         self.reconciling_since: float | None = None
+        self.open_job: OpenJob | None = None  # for the metrics; None before the first decision and after the job's end
         self._context = context
         self._obj = obj
         self._nothing_left = False
@@ -149,6 +150,7 @@ class Worker:
             client = federatedclient.read(obj, self._context.site.policy.algorithms)
         except ValueError as error:
             logs.error("a FederatedClient that this version does not understand", client=self.name, error=str(error))
+            self.open_job = OpenJob(INVALID)
             again = await self._stop_unreadable(str(error))
             await self._report(obj, _unreadable_status(obj))
             return again
@@ -176,6 +178,8 @@ class Worker:
         decision = decide(client, site, context.approvals.answers)
         decision = within_time_limit(client, decision, site.policy, managed.first_started, clocks.now)
         decision, privacy = await self._grant_and_record(client, decision, managed)
+        expiry = identity.expiry(client.certificate) if decision.allowed else None
+        self.open_job = None if client.desired == "Finished" else OpenJob(decision.reason, expiry)
         plan = reconcile(client, decision, managed, clocks, privacy)
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))

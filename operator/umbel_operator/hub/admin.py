@@ -25,6 +25,7 @@ READ = (
     "round",
     "attempt",
     "history",
+    "curve",
     "metrics",
     "model",
     "output",

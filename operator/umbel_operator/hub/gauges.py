@@ -9,7 +9,7 @@ from umbel.wire import pki
 from umbel_operator import names
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.job_loops import JobLoops
-from umbel_operator.hub.job_metrics import job_metrics, listed, phase
+from umbel_operator.hub.job_metrics import curve_metrics, job_metrics, listed, phase
 from umbel_operator.hub.planning.observed import SiloState
 
 UPDATE_SECONDS = 5.0
@@ -30,8 +30,11 @@ def update(loops: JobLoops, context: HubContext) -> None:
     metrics.ca_expires(pki.expiry(context.ca.bundle.encode()))
     shown, unlisted = listed(jobs)
     values = {
-        (job["metadata"]["namespace"], job["metadata"]["name"]): job_metrics(job, expiries[names.job_uid(job)])
-        for job in shown
+        (job["metadata"]["namespace"], job["metadata"]["name"]): {
+            **job_metrics(job, expiries[names.job_uid(job)]),
+            **curve,
+        }
+        for job, curve in zip(shown, curve_metrics(shown), strict=True)
     }
     metrics.show(values, unlisted)
 

@@ -7,10 +7,22 @@ from typing import Any
 
 from umbel.aggregation.release import UNDECLARED
 from umbel.rounds import reasons as rounds
+from umbel.server.curve import Point, curve_of
 from umbel_operator.conditions import find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object
-from umbel_operator.metrics import FAILURES, MAX_JOBS, PHASES, WAITING, MetricValues
+from umbel_operator.metrics import (
+    FAILURES,
+    MAX_CURVE_SERIES,
+    MAX_JOBS,
+    NOT_READY,
+    PHASES,
+    POINTS,
+    RELEASED,
+    STAGES,
+    WAITING,
+    MetricValues,
+)
 
 NOBODYS_FAULT = (rounds.SUSPENDED, rounds.JOB_ENDED, rounds.TOTAL_LOWERED)  # not counted as abandoned by the engine
 ENDED = (reasons.COMPLETE, reasons.FAILED)
@@ -62,7 +74,12 @@ def _figures(obj: Object, certificates: list[float]) -> Iterator[tuple[Key, floa
         yield ("fl_federatedjob_silos", ("not_ready",)), silos["total"] - silos["ready"]
     if certificates and now_in not in ENDED:
         yield _without_labels("certificate_earliest_expiry_timestamp_seconds"), min(certificates)
+    not_ready = {} if now_in in ENDED else status.get("silosNotReady") or {}
+    for cause in NOT_READY:
+        yield ("fl_federatedjob_silos_not_ready", (cause,)), not_ready.get(cause, 0)
     yield from _model(status)
+    yield from _privacy(spec, status)
+    yield from _last_rounds(status.get("history") or [])
 
 
 def _without_labels(name: str) -> Key:
@@ -122,3 +139,56 @@ def _model(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
             yield ("fl_federatedjob_model_loss", (entry["phase"],)), entry["value"]
         else:
             yield ("fl_federatedjob_model_metric", (entry["phase"], entry["name"])), entry["value"]
+
+
+def _privacy(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
+    budget = ((spec.get("privacy") or {}).get("differentialPrivacy") or {}).get("epsilon")
+    if budget is not None:
+        yield _without_labels("privacy_epsilon_budget"), budget
+    if (spent := (status.get("privacy") or {}).get("epsilon")) is not None:
+        yield _without_labels("privacy_epsilon"), spent
+
+
+def _last_rounds(history: list[Mapping[str, Any]]) -> Iterator[tuple[Key, float]]:
+    """A restarted server may release an evaluation in a record of its own, to which nobody was invited."""
+    attempts = [entry["members"] for entry in history if (entry.get("members") or {}).get("invited")]
+    for stage in STAGES if attempts else ():
+        yield ("fl_federatedjob_round_clients", (stage,)), attempts[-1].get(stage.replace("timed_out", "timedOut"), 0)
+    if committed := {entry["round"] for entry in history if entry["outcome"] == "Committed"}:
+        steps = (step for entry in history for step in (entry.get("seconds") or {}).items())
+        worked = sum(duration for name, duration in steps if name != "gather")
+        yield _without_labels("round_duration_seconds"), worked / len(committed)
+
+
+def curve_metrics(jobs: Iterable[Object]) -> Iterator[MetricValues]:
+    """Yields the learning curve of each job. A curve is empty if it would take the number of series beyond
+    `MAX_CURVE_SERIES`, so the jobs that come first have precedence."""
+    left = MAX_CURVE_SERIES
+    for job in jobs:
+        values = dict(_curve(job.get("status") or {})) if left else {}
+        if len(values) > left:
+            values, left = {}, 0
+        left -= len(values)
+        yield values
+
+
+def _curve(status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
+    for place, point in zip(POINTS, status.get("curve") or _curve_of_history(status), strict=False):
+        yield ("fl_federatedjob_curve_round", (place,)), point["round"]
+        for measured in RELEASED:
+            for name, value in (point.get(measured) or {}).items():
+                if name == "loss":
+                    yield ("fl_federatedjob_curve_loss", (place, measured)), value
+                else:
+                    yield ("fl_federatedjob_curve_metric", (place, measured, name)), value
+
+
+def _curve_of_history(status: Mapping[str, Any]) -> tuple[Point, ...]:
+    """A server of Umbel 0.2 or earlier reports no curve. Its job shows the rounds that the status still has."""
+    records = []
+    for entry in status.get("history") or ():
+        record = {"round": entry["round"]}
+        for metric in entry.get("metrics") or ():
+            record.setdefault(metric["phase"], {})[metric["name"]] = metric["value"]
+        records.append(record)
+    return curve_of(records)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from umbel.core.round_record import RoundRecord
+from umbel.server.curve import Point, curve_of, extended
 
 ROUNDS_KEPT = 20  # history.jsonl has all of them
 
@@ -16,13 +17,15 @@ class ReleasedRounds:
     """The released values up to one round.
 
     ``rounds``: the records of the last rounds. ``bytes``: the sums of all rounds, by direction. ``latest``: the newest
-    metrics, by phase. ``best``: the best model; {} if none is kept.
+    metrics, by phase. ``best``: the best model; {} if none is kept. ``curve``: the metrics of some rounds of the
+    whole job.
     """
 
     rounds: tuple[dict[str, Any], ...] = ()
     bytes: Mapping[str, int] = field(default_factory=lambda: {"up": 0, "down": 0})
     latest: Mapping[str, Mapping[str, float]] = field(default_factory=lambda: {"train": {}, "evaluate": {}})
     best: Mapping[str, Any] = field(default_factory=dict)
+    curve: tuple[Point, ...] = ()
 
     def after(self, record: RoundRecord) -> ReleasedRounds:
         """Returns the released values once this round is among them."""
@@ -32,12 +35,17 @@ class ReleasedRounds:
             {"up": self.bytes["up"] + record.bytes_up, "down": self.bytes["down"] + record.bytes_down},
             {phase: values[phase] or self.latest[phase] for phase in values},
             record.best or self.best,
+            extended(self.curve, {"round": record.round, **values}),
         )
 
     def to_json(self) -> dict[str, Any]:
-        return {"rounds": list(self.rounds), "bytes": self.bytes, "latest": self.latest, "best": self.best}
+        lists = {"rounds": list(self.rounds), "curve": list(self.curve)}
+        return {**lists, "bytes": self.bytes, "latest": self.latest, "best": self.best}
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> ReleasedRounds:
-        """``data``: {} for a new job. Earlier releases wrote no ``best``."""
-        return cls(tuple(data["rounds"]), data["bytes"], data["latest"], data.get("best", {})) if data else cls()
+        """``data``: {} for a new job. Earlier releases wrote no ``best`` and no ``curve``."""
+        if not data:
+            return cls()
+        curve = tuple(data["curve"]) if "curve" in data else curve_of(data["rounds"])
+        return cls(tuple(data["rounds"]), data["bytes"], data["latest"], data.get("best", {}), curve)

@@ -77,7 +77,7 @@ def test_counts_of_the_open_round_are_not_in_the_status(stage: Stage) -> None:
     assert stage.publication.status(view()).keys() == {
         *("job", "namespace", "uid", "epoch", "phase", "reason", "message", "round", "attempt", "total"),
         *("members", "connected", "invited", "secondsToDeadline", "metrics", "history", "model", "output", "bytes"),
-        "copying",
+        *("copying", "curve"),
     }
 
 

@@ -19,6 +19,7 @@ from umbel_operator.hub.planning.observed import Object, ServerAnswer
 from umbel_operator.hub.planning.plan import RecordEvent
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.silos.participants import SiloStatus, summary
+from umbel_operator.hub.silos.waiting import causes
 from umbel_operator.hub.view import JobView
 
 KEPT = 20  # rounds in the history
@@ -47,9 +48,11 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     for name, value in (
         ("history", [_record(entry) for entry in answer.get("history", [])[-KEPT:]] or before.get("history")),
         ("metrics", _metrics(answer.get("metrics") or {}) or before.get("metrics")),
+        ("curve", answer.get("curve") or before.get("curve")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
         ("silos", _silos(view.silos, stage, before, answer)),
+        ("silosNotReady", causes(view.silos) if stage.clients == "Running" and stage.outcome is None else {}),
         ("endpoint", view.url or before.get("endpoint")),
     ):
         if value:

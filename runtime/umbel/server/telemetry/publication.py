@@ -181,6 +181,7 @@ class Publication:
             "secondsToDeadline": None if left is None else round(left, 1),
             "metrics": self._shown.latest,
             "history": list(self._shown.rounds),
+            "curve": list(self._shown.curve),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,
             "copying": copying,

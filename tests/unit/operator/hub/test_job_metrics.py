@@ -10,8 +10,10 @@ import pytest
 from umbel.rounds import reasons as rounds
 from umbel.server.telemetry.metric_names import LABELS
 from umbel_operator.hub import reasons
-from umbel_operator.hub.job_metrics import abandoned_in_a_row, job_metrics, listed, withheld_in_a_row
-from umbel_operator.metrics import MAX_JOBS, OF_A_JOB, HubMetrics, UndeclaredLabel
+from umbel_operator.hub.job_metrics import abandoned_in_a_row, curve_metrics, job_metrics, listed, withheld_in_a_row
+from umbel_operator.hub.silos.participants import SiloStatus
+from umbel_operator.hub.silos.waiting import CAUSES, causes
+from umbel_operator.metrics import MAX_CURVE_SERIES, MAX_JOBS, NOT_READY, OF_A_JOB, HubMetrics, UndeclaredLabel
 
 from .world import NOW, SILOS, World, federated_job
 
@@ -170,7 +172,7 @@ def test_every_metric_of_a_job_is_declared() -> None:
 def test_labels_are_those_of_the_servers_metrics() -> None:
     metrics = HubMetrics("1")
     for name, declared in OF_A_JOB.items():
-        assert declared.labels.keys() <= LABELS, name
+        assert declared.labels.keys() <= LABELS | {"point"}, name
     for line in metrics.text().decode().splitlines():
         if not line.startswith("#"):
             assert set(re.findall(r'(\w+)="', line)) <= LABELS | {"le", "fl_namespace", "fl_job"}
@@ -210,3 +212,82 @@ def test_running_jobs_have_metrics_before_those_that_have_ended() -> None:
     shown, unlisted = listed([ended(1), *running, ended(2)])
     assert unlisted == 1
     assert [job.get("status") for job in shown if "status" in job] == [ended(2)["status"]]
+
+
+# ---- what the job's dashboard needs when the server is gone
+
+
+def test_the_epsilon_of_the_status_is_shown_beside_the_budget() -> None:
+    job = federated_job(privacy={"differentialPrivacy": {"unit": "Member", "epsilon": 8, "delta": 1e-5, "clip": 1}})
+    assert ("fl_federatedjob_privacy_epsilon", ()) not in job_metrics(job, [])
+    found = job_metrics({**job, "status": {"privacy": {"epsilon": 2.5}}}, [])
+    assert found["fl_federatedjob_privacy_epsilon", ()] == 2.5
+    assert found["fl_federatedjob_privacy_epsilon_budget", ()] == 8
+    assert not [name for name in of() if "epsilon" in name]
+
+
+def test_the_time_per_round_counts_abandoned_attempts_and_no_waiting() -> None:
+    members = {"invited": 4, "full": 3, "timedOut": 1}
+    history = [
+        {"round": 1, "outcome": "Committed", "seconds": {"gather": 9000, "train": 8, "evaluate": 2}},
+        {"round": 2, "outcome": "Abandoned", "seconds": {"train": 30}},
+        {"round": 2, "outcome": "Committed", "seconds": {"train": 8}, "members": members},
+        {"round": 2, "outcome": "Committed", "seconds": {"evaluate": 2}, "members": {"invited": 0}},
+    ]
+    found = of(history=history)
+    assert found["fl_federatedjob_round_duration_seconds"] == 25
+    assert [found[f"fl_federatedjob_round_clients[{stage}]"] for stage in ("full", "timed_out", "lost")] == [3, 1, 0]
+    assert "fl_federatedjob_round_duration_seconds" not in of(history=history[1:2])
+
+
+def test_the_servers_curve_outlives_it() -> None:
+    world = World()
+    world.settle()
+    world.serve(rounds=2, curve=[{"round": 64, "train": {"loss": 0.5}, "evaluate": {"accuracy": 0.75}}])
+    world.settle()
+    world.ends(1)
+    world.settle()
+    assert list(curve_metrics([world.obj])) == [
+        {
+            ("fl_federatedjob_curve_round", ("0",)): 64,
+            ("fl_federatedjob_curve_loss", ("0", "train")): 0.5,
+            ("fl_federatedjob_curve_metric", ("0", "evaluate", "accuracy")): 0.75,
+        }
+    ]
+
+
+def test_the_job_of_an_older_server_has_the_curve_of_its_history() -> None:
+    world = World()
+    world.settle()
+    world.serve(rounds=25)
+    world.settle()
+    (found,) = curve_metrics([world.obj])
+    assert [value for (name, _), value in found.items() if name.endswith("round")] == list(range(6, 26))
+    assert found["fl_federatedjob_curve_loss", ("19", "train")] == 0.25
+
+
+def test_the_curves_of_all_jobs_have_a_bounded_number_of_series() -> None:
+    job = {"status": {"curve": [{"round": number, "train": {"loss": 1, "a": 2}} for number in range(33)]}}
+    sizes = [len(curve) for curve in curve_metrics([job] * MAX_JOBS)]
+    whole = MAX_CURVE_SERIES // 99
+    assert sizes == [99] * whole + [0] * (MAX_JOBS - whole)
+
+
+@pytest.mark.parametrize(
+    ("reason", "member", "cause"),
+    [
+        ("ApprovalOutdated", False, "ApprovalPending"),
+        ("ImageNotAllowed", False, "Refused"),
+        ("NoSuchSilo", False, "NotAdmitted"),
+        ("NeverSeen", True, "AgentSilent"),
+        ("Held", True, "Queued"),
+        ("WaitingForCertificate", True, "Starting"),
+        ("OfANewerAgent", True, "Failing"),
+    ],
+)
+def test_silos_that_are_not_ready_are_counted_by_cause(reason: str, member: bool, cause: str) -> None:
+    waits, runs = (SiloStatus(None, True, member, ready, reason) for ready in (False, True))  # type: ignore[arg-type]
+    found = of(silosNotReady=causes([waits, runs, waits]))
+    assert ones(found, "fl_federatedjob_silos_not_ready") == [cause]
+    assert found[f"fl_federatedjob_silos_not_ready[{cause}]"] == 2
+    assert set(CAUSES.values()) <= set(NOT_READY)

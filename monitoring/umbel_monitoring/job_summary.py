@@ -1,0 +1,202 @@
+"""The first screen of a job's dashboard: how far it is, when it will end, whether it learns, and what it waits for.
+
+The operator is asked first, because its metrics outlast the job's server. The server's metrics stand in where there is
+no operator, as under `umbel run`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from umbel_monitoring.dashboards import Rows, by_job, either, with_label
+from umbel_monitoring.panels import BAD, LINE, POINT, ROUND, SOON, Panel, Query, curve, number
+
+HOUR = 3600
+SAME_JOB = "on (fl_namespace, fl_job)"
+ENDED = -1  # the value of "Time left" that is shown as a word
+NOTHING = "n/a"
+COMMITTED = either("fl_federatedjob_round", "fl_job_round")
+TOTAL = either("fl_federatedjob_rounds_target", "fl_job_rounds_target")
+PER_ROUND = by_job("fl_federatedjob_round_duration_seconds")
+
+# What a job waits for: the metric, its labels, and the words for them. The first line that applies is shown.
+WAITS = (
+    ("fl_federatedjob_status_phase", 'phase="Complete"', "Nothing: it is complete"),
+    ("fl_federatedjob_status_phase", 'phase="Failed"', "Nothing: it has failed"),
+    ("fl_federatedjob_status_phase", 'phase="Suspended"', "Somebody to resume it"),
+    ("fl_federatedjob_waiting", 'reason="Starting"', "Its server to start"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForEndpoint"', "An address for its server"),
+    ("fl_federatedjob_waiting", 'reason="TooFewSilos"', "Silos that match its selector"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForSilos"', "Silos to connect"),
+    ("fl_job_status_phase", 'phase="Gathering"', "Silos to connect"),
+    ("fl_job_status_phase", 'phase="Training"', "Silos to train"),
+    ("fl_job_status_phase", 'phase="Evaluating"', "Silos to evaluate"),
+    ("fl_job_status_phase", 'phase=~"Closing|Releasing"', "Its server to finish the round"),
+    ("fl_federatedjob_status_phase", 'phase="Progressing"', "Its server, or the open round"),
+)
+
+
+def rows() -> Rows:
+    return [
+        ("How far is it, and when will it end?", [*_progress(), *_times()]),
+        ("Is it learning?", _learning()),
+        ("What is it waiting for?", _waiting()),
+    ]
+
+
+def _is_in(phases: str) -> str:
+    selector = f'phase=~"{phases}"'
+    return f"({by_job('fl_federatedjob_status_phase', where=selector)} == 1)"
+
+
+def _progress() -> Sequence[Panel]:
+    failure = with_label(by_job("fl_federatedjob_failed", "max", "reason") + " == 1", "phase", "Failed: $1", "reason")
+    phase = either("fl_federatedjob_status_phase", "fl_job_status_phase", "phase", per_job=True)
+    return [
+        number(
+            "Job",
+            "The job's phase, and the reason if it has failed.",
+            "none",
+            Query(f"{failure} or {SAME_JOB} {phase} == 1", "{{phase}}"),
+            text="name",
+        ),
+        number(
+            "Round",
+            "The last committed round, and spec.rounds.total. An analysis counts the questions that it has asked.",
+            "none",
+            Query(COMMITTED, "committed"),
+            Query(TOTAL, "total"),
+        ),
+        number(
+            "Progress",
+            "Committed rounds as a share of spec.rounds.total.",
+            "percentunit",
+            Query(f"{COMMITTED} / {TOTAL}"),
+            width=3,
+        ).no_value(NOTHING),
+    ]
+
+
+def _times() -> Sequence[Panel]:
+    start, end = (by_job(f"fl_federatedjob_{name}_timestamp_seconds") for name in ("start", "completion"))
+    running = f"{_is_in('Progressing')} unless {by_job('fl_federatedjob_waiting')} == 1"
+    estimate = f"clamp_min({TOTAL} - {COMMITTED}, 0) * {PER_ROUND} and ({running})"
+    return [
+        number(
+            "Time left",
+            "An estimate: the remaining rounds at the recent time per round. It is unknown before the first round "
+            "and while the job waits for silos. spec.stopWhen or the deadline may end the job sooner.",
+            "s",
+            Query(f"({estimate}) or {ENDED} * {_is_in('Complete|Failed')}"),
+            words={ENDED: "Ended"},
+        ).no_value("Unknown"),
+        number(
+            "Time per round",
+            "The mean over the last 20 attempts, including abandoned ones, without the time spent waiting for silos.",
+            "s",
+            Query(PER_ROUND),
+            width=3,
+        ).no_value(NOTHING),
+        number(
+            "Active for",
+            "The time from the job's start until its end, or until now.",
+            "s",
+            Query(f"{end} - {start} or time() - {start}"),
+            width=3,
+        ).no_value(NOTHING),
+        number(
+            "Job's deadline in",
+            "The time until spec.activeDeadlineSeconds have passed. A job that has ended has no deadline.",
+            "s",
+            Query(f"{by_job('fl_federatedjob_deadline_timestamp_seconds')} - time()"),
+            steps=[(None, BAD), (HOUR, "text")],
+            width=3,
+        ).no_value(NOTHING),
+    ]
+
+
+def _points(values: str) -> str:
+    """Returns the query of a `curve`. ``values``: a query whose series have the labels of a point and of a line."""
+    rounds = with_label(by_job("fl_federatedjob_curve_round", "max", POINT), LINE, ROUND)
+    return f"max by ({POINT}, {LINE}) (({rounds} and on ({POINT}) {values}) or {values})"
+
+
+def _learning() -> Sequence[Panel]:
+    loss = with_label(by_job("fl_federatedjob_curve_loss", "max", POINT, "phase"), LINE, "$1", "phase")
+    metrics = by_job("fl_federatedjob_curve_metric", "max", POINT, "phase", "metric")
+    spread = "A long job shows up to 33 rounds, spread over all of it."
+    return [
+        curve("Loss by round", f"The released mean loss of training and of evaluation. {spread}", _points(loss)),
+        curve(
+            "Metrics by round",
+            f"The released values of spec.metrics. {spread}",
+            _points(f'label_join({metrics}, "{LINE}", " ", "phase", "metric")'),
+        ),
+        number(
+            "Latest values",
+            "The newest released loss and metrics. For a job that has ended, they are its result.",
+            "short",
+            Query(either("fl_federatedjob_model_loss", "fl_model_loss", "phase"), "{{phase}} loss"),
+            Query(either("fl_federatedjob_model_metric", "fl_model_metric", "phase", "metric"), "{{phase}} {{metric}}"),
+            text="value_and_name",
+            width=5,
+            height=8,
+        ).no_value("None released"),
+        number(
+            "Privacy budget",
+            "The ε that the job has spent, and that of spec.privacy.differentialPrivacy. Other jobs have none.",
+            "short",
+            Query(either("fl_federatedjob_privacy_epsilon", "fl_privacy_epsilon"), "ε spent"),
+            Query(either("fl_federatedjob_privacy_epsilon_budget", "fl_privacy_epsilon_budget"), "ε allowed"),
+            text="value_and_name",
+            width=3,
+            height=8,
+        ).no_value("None"),
+    ]
+
+
+def _waiting() -> Sequence[Panel]:
+    waits = (with_label(by_job(metric, where=where) + " == 1", "what", words) for metric, where, words in WAITS)
+    by_cause = by_job("fl_federatedjob_silos_not_ready", "max", "reason")
+    none = with_label(by_job("fl_federatedjob_silos_not_ready"), "reason", "none")
+    return [
+        number(
+            "Waiting for",
+            "What has to happen next. `kubectl describe federatedjob` has the details.",
+            "none",
+            Query(f" or {SAME_JOB} ".join(waits), "{{what}}"),
+            text="name",
+            width=7,
+        ),
+        number(
+            "Silos of the job",
+            "The silos whose client runs, and all silos of the job. A job that has ended keeps its last numbers.",
+            "none",
+            Query(by_job("fl_federatedjob_silos", where='state="ready"'), "ready"),
+            Query(f"sum({by_job('fl_federatedjob_silos', 'max', 'state')})", "total"),
+        ).no_value(NOTHING),
+        number(
+            "Silos not ready",
+            "The silos whose client should run and does not, by cause. Metrics name no silo; the condition SilosReady "
+            "in `kubectl describe federatedjob` does.",
+            "none",
+            Query(f"{by_cause} > 0 or {SAME_JOB} {none}", "{{reason}}"),
+            steps=[(None, "text"), (1, SOON)],
+            text="value_and_name",
+            width=5,
+        ).no_value(NOTHING),
+        number(
+            "Last round",
+            "How many silos were invited to the last released round, and what became of them.",
+            "none",
+            Query(either("fl_federatedjob_round_clients", "fl_round_clients", "stage") + " > 0", "{{stage}}"),
+            text="value_and_name",
+        ).no_value(NOTHING),
+        number(
+            "Round's deadline in",
+            "The time left for the open round's training or evaluation. Only the job's server reports it.",
+            "s",
+            Query(f"({by_job('fl_round_deadline_timestamp_seconds')} > 0) - time()"),
+            steps=[(None, BAD), (0, "text")],
+        ).no_value(NOTHING),
+    ]

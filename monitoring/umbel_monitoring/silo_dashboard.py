@@ -1,0 +1,119 @@
+"""The dashboard of a silo's administrator. It needs only the metrics of that silo's own agent."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from grafana_foundation_sdk.builders import dashboard
+
+from umbel_monitoring.alerts import CERTIFICATE_HOURS
+from umbel_monitoring.dashboards import SILO, increments, label_variable, new_dashboard, with_label
+from umbel_monitoring.panels import BAD, GOOD, SOON, Column, Panel, Query, graph, number, rows
+
+HOUR = 3600
+SILENT_SECONDS = 40  # after this time without a heartbeat, the hub shows the silo as Unknown
+AGENT = '{job="$agent"}'
+CLIENTS = f"sum by (state) (fl_agent_clients{AGENT})"
+
+
+def build() -> dashboard.Dashboard:
+    description = "One silo, as its own agent reports it. The hub sees none of these metrics."
+    content = [("Jobs", _jobs()), ("Privacy budgets", _budgets()), ("Connection to the hub", _connection())]
+    agent = label_variable("agent", "Agent", "label_values(fl_agent_clients, job)", one=True)
+    return new_dashboard(SILO, description, "24h", content, [agent])
+
+
+def _jobs() -> Sequence[Panel]:
+    refused = f"sum by (reason) (fl_agent_jobs_refused{AGENT})"
+    return [
+        number(
+            "Waiting for your approval",
+            "Jobs that cannot start here until you answer. `umbel agent pending` lists them.",
+            "none",
+            Query(f"sum(fl_agent_approvals_pending{AGENT})"),
+            steps=[(None, GOOD), (1, SOON)],
+            height=8,
+        ),
+        number(
+            "Jobs refused",
+            "Jobs that have not ended, and that the site file, a budget or your answer keeps out.",
+            "none",
+            Query(f"{refused} > 0 or on () {with_label(f'sum({refused})', 'reason', 'none')}", "{{reason}}"),
+            text="value_and_name",
+            height=8,
+        ),
+        number(
+            "Jobs now",
+            "The jobs that the hub asks of this silo. NotAccepted: refused, or not approved yet.",
+            "none",
+            Query(f"{CLIENTS} > 0", "{{state}}"),
+            text="value_and_name",
+            height=8,
+        ).no_value("None"),
+        graph("Jobs by state", "The same over time.", "none", Query(CLIENTS, "{{state}}"), stacked=True, width=12),
+    ]
+
+
+def _budgets() -> Sequence[Panel]:
+    spent, budget = (
+        f"max by (dataset, unit) (fl_agent_privacy_{name}{AGENT})" for name in ("epsilon", "epsilon_budget")
+    )
+    table = rows(
+        "Datasets with a budget",
+        "A job is debited in full when it starts. Without a spent ε, the ledger is not open or cannot be read. "
+        "`umbel agent ledger` lists the jobs.",
+        {"dataset": "Dataset", "unit": "Unit"},
+        [
+            Column("ε spent", spent, decimals=3),
+            Column("ε allowed", budget),
+            Column("Used", f"{spent} / {budget}", "percentunit", [(None, GOOD), (0.8, SOON), (0.99, BAD)]),
+        ],
+    )
+    return [
+        table.span(12).height(6),
+        graph(
+            "Budget used",
+            "The spent ε as a share of the allowed one.",
+            "percentunit",
+            Query(f"{spent} / {budget}", "{{dataset}}"),
+            width=12,
+        ).height(6),
+    ]
+
+
+def _connection() -> Sequence[Panel]:
+    errors = increments(f"fl_reconcile_errors_total{AGENT}", "reason")
+    return [
+        number(
+            "Last heartbeat",
+            "The time since the hub last accepted the agent's heartbeat, plus the age of the last scrape.",
+            "s",
+            Query(f"time() - max(fl_agent_hub_last_success_timestamp_seconds{AGENT} > 0)"),
+            steps=[(None, GOOD), (2 * SILENT_SECONDS, BAD)],
+            height=6,
+        ).no_value("Never"),
+        number(
+            "Token expires in",
+            "The agent's token for the hub. The agent renews it while it can reach the hub.",
+            "s",
+            Query(f"min(fl_agent_token_expiry_timestamp_seconds{AGENT} > 0) - time()"),
+            steps=[(None, BAD), (HOUR, GOOD)],
+            height=6,
+        ).no_value("n/a"),
+        number(
+            "First certificate expires in",
+            "Covers the clients of all jobs that have not ended. They are renewed at two thirds of their life.",
+            "s",
+            Query(f"min(fl_agent_certificate_earliest_expiry_timestamp_seconds{AGENT} > 0) - time()"),
+            steps=[(None, BAD), (CERTIFICATE_HOURS * HOUR, GOOD)],
+            height=6,
+        ).no_value("n/a"),
+        graph(
+            "Agent errors",
+            "Failed reconciles, by where the fault was: the hub, the silo, or the agent's program. Each is retried.",
+            "none",
+            Query(errors, "{{reason}}"),
+            stacked=True,
+            width=12,
+        ).height(6),
+    ]

@@ -1,0 +1,41 @@
+"""Keeps the agent's metrics of privacy budgets up to date. The ledgers are read regularly, because the administrator's
+commands and other agents of the silo write them too."""
+
+from __future__ import annotations
+
+import asyncio
+
+from umbel_operator import kube
+from umbel_operator.access import AccessError
+from umbel_operator.agent.metrics import AgentMetrics
+from umbel_operator.agent.privacy.ledger import Grants, ledger_name
+from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, update_grants
+from umbel_operator.agent.record.writer import AuditRecord
+from umbel_operator.agent.settings.site import SiteFile
+
+READ_SECONDS = 15.0
+
+
+async def keep_budgets(metrics: AgentMetrics, site: SiteFile, store: PrivacyStore, record: AuditRecord | None) -> None:
+    """Runs for ever. A silo without budgets reads nothing."""
+    while any(dataset.budget is not None for dataset in site.datasets.values()):
+        await update_budgets(metrics, site, store, record)
+        await asyncio.sleep(READ_SECONDS)
+    await asyncio.Event().wait()
+
+
+async def update_budgets(
+    metrics: AgentMetrics, site: SiteFile, store: PrivacyStore, record: AuditRecord | None
+) -> None:
+    """A ledger that is not open or cannot be read has no spent ε: zero, or an old value, would be too low."""
+    try:
+        stored = await update_grants(store, lambda unchanged: unchanged)
+        grants = stored if record is None else record.completed(stored)
+    except (OSError, kube.ApiError, AccessError, DamagedRecord):
+        grants = Grants()  # a job that needs the ledger logs the fault
+    metrics.epsilon.clear()
+    for name, dataset in site.datasets.items():
+        if (budget := dataset.budget) is not None:
+            metrics.epsilon_budget.labels(name, budget.unit).set(budget.epsilon)
+            if (ledger := grants.ledgers.get(ledger_name(name, budget))) is not None:
+                metrics.epsilon.labels(name, budget.unit).set(ledger.epsilon(budget.delta))

@@ -1,0 +1,31 @@
+"""Counts the silos of a job that are not ready, by a short, fixed list of causes. Pure.
+
+Agents report many reasons, and newer agents may add more. The causes say who has to act.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from umbel_operator.hub import reasons
+from umbel_operator.hub.silos.participants import SiloStatus
+
+STARTING = ("Pending", "Submitting", "Starting", "WaitingForCertificate", "WaitingForServer", "Preempted", "TimeLimit")
+CAUSES = {
+    **dict.fromkeys(("ApprovalPending", "ApprovalOutdated"), "ApprovalPending"),
+    **dict.fromkeys((reasons.NO_SUCH_SILO, reasons.NOT_ADMITTED, reasons.SILO_SUSPENDED), "NotAdmitted"),
+    **dict.fromkeys((reasons.NEVER_SEEN, reasons.AGENT_SILENT), "AgentSilent"),
+    **dict.fromkeys(reasons.QUEUED, "Queued"),
+    **dict.fromkeys((*STARTING, reasons.NO_REPORT, "Stopped", "Ending", "Suspended"), "Starting"),
+    reasons.VERSION_MISMATCH: "Failing",
+}
+
+
+def causes(silos: Iterable[SiloStatus]) -> dict[str, int]:
+    """Returns the number of silos for each cause that occurs."""
+    return dict(sorted(Counter(_cause(silo) for silo in silos if not silo.ready).items()))
+
+
+def _cause(silo: SiloStatus) -> str:
+    return CAUSES.get(silo.reason, "Failing" if silo.member else "Refused")
