@@ -283,6 +283,8 @@ def _row(record: records.Record) -> dict[str, Any]:
         "bytesUp": record.bytes_up,
         "bytesDown": record.bytes_down,
         **{f"evaluation{name.title()}": count for name, count in record.evaluation.items()},
+        **({} if record.epsilon is None else {"epsilon": record.epsilon}),
         **records.labelled(record),
+        **{f"{name} noise": deviation for name, deviation in record.noise.items()},
         **records.spread_columns(record),
     }

@@ -60,7 +60,7 @@ class AdvisingPresenter:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._inner = inner
-        self._privacy = job.spec.privacy
+        self._privacy, self._quorum = job.spec.privacy, job.spec.rounds.quorum
         self._awaited = "question" if job.spec.app.program else "round"
         self._silos = silos
         self._rounds = NewRounds(told)
@@ -94,11 +94,19 @@ class AdvisingPresenter:
     def _missing(self, status: Status) -> Iterator[str]:
         for record in self._rounds.new(status):
             if any(record.withheld.get(reason) for reason in BELOW_THRESHOLD) and self._is_new("withheld"):
-                least = f"{self._privacy.min_cohort} silos with {self._privacy.min_examples} examples"
-                yield f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+                yield self._threshold(record.invited)
             yield from (f"round {record.round}: {text}" for text in unexplained(record.departures, self._once))
         if status.message.endswith(UNCHANGED) and self._is_new(UNCHANGED):
             yield status.message
+
+    def _threshold(self, invited: int) -> str:
+        """Under secure aggregation, a metric is left out of the sum before it is known which silos drop out."""
+        privacy = self._privacy
+        spare = max(0, invited - (self._quorum or invited)) if privacy.secure_aggregation else 0
+        least = f"{privacy.min_cohort + spare} silos with {privacy.min_examples} examples"
+        text = f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+        reason = f"minCohort is {privacy.min_cohort}, and {spare} of {invited} may drop out of a secure sum"
+        return f"{text}: {reason}" if spare else text
 
     def _waits_long(self, status: Status) -> bool:
         if status.phase != "Gathering" or status.reason not in (*TOLD_AT_ONCE, *TOLD_LATER):

@@ -44,6 +44,12 @@ COARSE = "the scores of metric %s lie so close together that their bins can chan
 NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; return numbers by name, as a dict")
 
 
+class WithRemarks(dict[str, Any]):
+    """Metrics by name, with an adapter's ``remarks`` about them, which stay in the silo."""
+
+    remarks: tuple[Remark, ...] = ()
+
+
 class NotANumber(UmbelError, ValueError):
     """The value is not a number. The text continues a sentence that begins with the metric's name."""
 
@@ -112,6 +118,7 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
     ``ranges`` has every name that the server uses; it is empty if the server did not tell them. A NaN is sent too: the
     server ignores and counts it. ``method``: that of the client which returned them.
     """
+    of_adapter = returned.remarks if isinstance(returned, WithRemarks) else ()
     if returned is None or (type(returned) is dict and not returned):
         return {}, []
     if not callable(getattr(returned, "items", None)):
@@ -121,7 +128,7 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
     method = method.removesuffix("_many")
     returned = with_declared_names(returned, ranges or ["loss"], method)
     found: dict[str, float] = {}
-    remarks: list[Remark] = []
+    remarks = list(of_adapter)
     for key, value in returned.items():
         name = str(key)
         try:

@@ -17,8 +17,8 @@ from umbel.runner.progress import Quiet
 SILOS = ("a", "b", "c")
 
 
-def job() -> FederatedJob:
-    spec = {"app": {"client": "client:app"}, "silos": [{"name": name, "dataset": "d"} for name in SILOS]}
+def job(**more: Any) -> FederatedJob:
+    spec = {"app": {"client": "client:app"}, "silos": [{"name": name, "dataset": "d"} for name in SILOS]} | more
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     return resolve(parse(manifest))
 
@@ -56,6 +56,20 @@ def test_a_resumed_run_does_not_repeat_what_was_told_before(tmp_path: Path, caps
     Notices(tmp_path / "a").tell(CODE, "new")
     advice.close()  # also what was said after the last status
     assert capsys.readouterr().err.splitlines() == ["a: new (see a.log)"]
+
+
+@pytest.mark.parametrize(("masks", "least"), [(None, 3), ("Everyone", 3), ("Quorum", 4)])
+def test_the_threshold_of_a_withheld_metric_allows_for_dropouts_from_a_secure_sum(
+    masks: str | None, least: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    four = job(
+        silos=[{"name": name, "dataset": "d"} for name in "abcd"],
+        rounds={"quorum": 4 if masks == "Everyone" else 3},
+        privacy={"secureAggregation": masks} if masks else {},
+    )
+    record = {"round": 1, "invited": 4, "withheld": {"below_min_cohort": 1}}
+    AdvisingPresenter(Quiet(), four, SiloNotices({})).show(said(history=[record]))
+    assert f"unless at least {least} silos with 11 examples" in capsys.readouterr().err
 
 
 def test_a_flood_ends(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

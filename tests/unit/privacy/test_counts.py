@@ -157,3 +157,5 @@ def test_a_job_for_persons_releases_the_recall_of_the_pooled_counts(how: str, ma
     last = getattr(umbel, how)(tmp_path / "job.yaml", out=tmp_path / "out", quiet=True).history[-1]
     assert (last["recall"], last["auc"]) == pytest.approx((1000 / 1600, 1), abs=0.02)
     assert not [name for name in last if "#" in name]
+    stored = json.loads((tmp_path / "out/server/state/history.jsonl").read_text().splitlines()[-1])
+    assert (last["epsilon"], last["recall noise"]) == (stored["epsilon"], stored["noise"]["recall"])

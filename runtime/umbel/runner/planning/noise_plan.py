@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -50,16 +51,29 @@ def noise_plan(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> Ite
 
 def _in_silos(job: FederatedJob, noise: Noise, folder: Path, data: Mapping[str, Path]) -> Iterator[str]:
     """The noise of DP-SGD depends on a silo's numbers of examples and steps, so the client's code is asked."""
-    lines, settings = [], job.spec.settings()
+    lines, sizes, settings = [], {}, job.spec.settings()
     with imports_from(str(folder)), contextlib.redirect_stdout(sys.stderr):
         for silo in job.spec.silos:
             dataset = Dataset(silo.dataset, data.get(silo.dataset))
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
-                said = example_privacy.check(load(job.spec.app.client, [str(folder)]), noise, context)
+                app = load(job.spec.app.client, [str(folder)])
+                said = example_privacy.check(app, noise, context)
+                with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
+                    sizes[silo.name] = int(app.num_examples(context))
             except (Unsupported, LoadError) as error:
                 raise CliError(str(error)) from error
             except Exception as error:
                 said = f"the noise is not known, since the client's code raised {described(error)}; is --data missing?"
             lines.append(f"  {silo.name}: {said}")
     yield from lines
+    yield from _high_delta(noise.terms.delta, noise.terms.unit, sizes)
+
+
+def _high_delta(delta: float, unit: str, sizes: Mapping[str, int]) -> Iterator[str]:
+    """Yields a warning if delta is not below one over the number of protected units in the largest silo."""
+    silo, size = max(sizes.items(), key=lambda it: it[1], default=("", 0))
+    if delta * size >= 1:
+        fault = f"{delta:g} allows about {delta * size:,.0f} of the {size:,} {unit.lower()}s of {silo} to be published"
+        remedy = f"use a value well below one over their number, such as 1e-{math.ceil(math.log10(size)) + 1}"
+        yield f"  warning: {example_privacy.NOISE}.delta: {fault}; {remedy}"

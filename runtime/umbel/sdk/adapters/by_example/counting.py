@@ -24,11 +24,12 @@ from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.dp_sgd import BoundedCounts
 from umbel.sdk.pooled import Pooled
-from umbel.sdk.reported_metrics import NotANumber, as_float, with_declared_names
+from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
 
 _LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 COPIES = 2
+SAME_ACCURACY = 0.01  # allows for a mean of batches, of which the last is smaller
 ONE_AT_A_TIME = (
     "under differential privacy `evaluate` gets one held-out example at a time, so all its labels are the same; leave "
     "out metrics that need several classes, and give Keras its held-out data as arrays"
@@ -37,7 +38,7 @@ ONE_AT_A_TIME = (
 Evaluate = Callable[[Loader], Any]
 
 
-class Means(dict[str, Any]):
+class Means(WithRemarks):
     """Metrics by name, with the number of ``examples`` that were evaluated. The noise is divided by this number."""
 
     def __init__(self, metrics: Mapping[str, Any], examples: int) -> None:
@@ -55,12 +56,14 @@ def by_example(
     """
     totals: dict[str, Any] = {}
     units, checked, returned = 0, False, {}
+    rows, right = 0, 0.0
     for unit in _units_of(held_out, persons):
         units += 1
         for example in unit:
             returned = _metrics(evaluate, example(COPIES))
             for name, own in _counts(returned, wanted):
                 totals[name] = totals.get(name, 0) + own / len(unit)
+            rows, right = rows + 1, right + (_accuracy(returned) or 0)
             if not checked and 0 < (share := _accuracy(returned) or 0) < 1 - ROUNDING:
                 checked = True
                 _check_share(evaluate, example, share)
@@ -68,7 +71,29 @@ def by_example(
         name: total / units if name == ACCURACY else BoundedCounts.from_shares(name, total / units)
         for name, total in totals.items()
     }
-    return Means({**returned, **found}, units) if found else returned
+    if not found:
+        return returned
+    means = Means({**returned, **found}, units)
+    if ACCURACY in found and ACCURACY in wanted:
+        means.remarks = _other_accuracy(evaluate, held_out, right / rows)
+    return means
+
+
+def _other_accuracy(evaluate: Evaluate, held_out: Loader, mean: float) -> tuple[Remark, ...]:
+    """Returns a remark if the accuracy of all held-out data is not the ``mean`` of its examples' accuracies. The counts
+    are complete by now, and this call cannot fail, so what the silo sends does not depend on it."""
+    try:
+        whole = as_float(_metrics(evaluate, held_out)[ACCURACY])
+    except Exception:
+        return ()
+    if math.isnan(whole) or abs(whole - mean) <= SAME_ACCURACY:
+        return ()
+    text = (
+        f"accuracy is {whole:.3g} on all held-out data, but {mean:.3g} as a mean over single examples, which is what "
+        "differential privacy releases; return the share of right answers, and in place of a balanced accuracy "
+        "`umbel.metrics.recall` of one class"
+    )
+    return (Remark("accuracy is no mean", text),)
 
 
 def _metrics(evaluate: Evaluate, batches: Loader) -> Any:

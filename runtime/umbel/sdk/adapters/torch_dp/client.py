@@ -78,9 +78,10 @@ class LossClient(TorchClient):
         return len(units_of(loader.dataset, indices, self._persons))
 
     def check_dp_sgd(self, ctx: Context) -> str:
-        training = self._new_training(self._same_context(ctx))
+        ctx = self._same_context(ctx)
+        training = self._new_training(ctx)
         training.try_loss()
-        return str(training.noise)
+        return "; warning: ".join([str(training.noise), *(it.text for it in training.compare_with_batches(ctx))])
 
     def _check_terms(self, ctx: Context) -> None:
         if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):
@@ -102,10 +103,14 @@ class LossClient(TorchClient):
 
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         self._training = training = self._new_training(ctx)
+        if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
+            self._module(ctx).load(parameters)
+            ctx._progress.remarks += tuple(training.compare_with_batches(ctx))
         try:
             update = super()._fit(parameters, ctx)
         finally:
             self._training = self._optimizer = None
+        ctx._progress.remarks += training.report(ctx.round)
         if training.noise is not None:
             training.noise.vouch()
         return update

@@ -7,6 +7,7 @@ cannot run the model, it is called for one example after the other, which works 
 from __future__ import annotations
 
 import logging
+import math
 import warnings
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -17,6 +18,7 @@ from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.adapters.torch_dp.tally import GradientTally
 from umbel.sdk.adapters.torch_dp.units import Part, Stack
 from umbel.sdk.api import Unsupported
 
@@ -45,6 +47,7 @@ class ClippedGradients:
         self._named = {name: it for name, it in self._with_loss.named_parameters() if it.requires_grad}
         self.parameters = list(self._named.values())
         self._at_once = part_size(module)
+        self.tally = GradientTally()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
 
@@ -53,7 +56,7 @@ class ClippedGradients:
         return [p.new_zeros((*rows, *p.shape), dtype=_wide(p)) for p in self.parameters]
 
     def add(self, part: Part, totals: list[Tensor]) -> None:
-        """Adds the units of a part to ``totals``. A gradient that is not finite counts as zero."""
+        """Adds the units of a part to ``totals``. With a clip, a gradient that is not finite counts as zero."""
         if len(part.sizes) == sum(part.sizes):
             for _, gradients in self._by_example(part):
                 self._add_clipped(gradients, totals)
@@ -68,6 +71,11 @@ class ClippedGradients:
     def _add_clipped(self, gradients: list[Tensor], totals: list[Tensor]) -> None:
         rows = [it.reshape(len(it), -1).to(_wide(it)) for it in gradients]
         norms = torch.stack([torch.linalg.vector_norm(it, dim=1).cpu().double() for it in rows]).square().sum(0).sqrt()
+        self.tally.count(norms)
+        if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
+            for total, values in zip(totals, rows, strict=True):
+                total += values.sum(0).view(total.shape)
+            return
         finite = norms.isfinite()
         factors = (self._clip / norms).clamp(max=1)[finite]
         for total, values in zip(totals, rows, strict=True):
@@ -113,10 +121,23 @@ class ClippedGradients:
 
     def _alone(self, batch: Any) -> list[Tensor]:
         loss = _one_number(self._loss(self._module, batch))
-        if not loss.requires_grad:  # the script leaves this example out
-            return self.zeros(1)
-        gradients = torch.autograd.grad(loss, self.parameters, allow_unused=True, materialize_grads=True)
-        return [gradient.to_dense()[None] for gradient in gradients]
+        if any(parameter._post_accumulate_grad_hooks for parameter in self.parameters):  # it could take a step
+            raise refusal(refusals.HOOK_ON_EXAMPLE)
+        return [gradient[None] for gradient in gradients_of(loss, self.parameters)]
+
+
+def gradients_of(loss: Tensor, parameters: list[Tensor]) -> list[Tensor]:
+    """Returns the dense gradients, and leaves none in ``.grad``. It calls `backward`, because `torch.autograd.grad`
+    fails on a reentrant checkpoint, or misses the parameters in it."""
+    for parameter in parameters:
+        parameter.grad = None
+    try:
+        if loss.requires_grad:  # otherwise the script leaves this example out
+            loss.backward()
+        return [torch.zeros_like(it) if it.grad is None else it.grad.to_dense() for it in parameters]
+    finally:
+        for parameter in parameters:
+            parameter.grad = None
 
 
 class _WithLoss(nn.Module):  # type: ignore[misc]

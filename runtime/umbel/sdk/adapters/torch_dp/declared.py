@@ -11,11 +11,13 @@ import torch
 from torch import nn
 
 from umbel.sdk.adapters.torch_dp.clipping import ClippedGradients, Loss, part_size
+from umbel.sdk.adapters.torch_dp.comparison import compare
 from umbel.sdk.adapters.torch_dp.guard import Guard
 from umbel.sdk.adapters.torch_dp.noise import Draws
 from umbel.sdk.adapters.torch_dp.training import RoundNoise
 from umbel.sdk.adapters.torch_dp.units import Part, Persons, UnitBatches
 from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
 
 
 class DeclaredTraining:
@@ -38,7 +40,16 @@ class DeclaredTraining:
         self.batches = UnitBatches(loader, persons, draws.uniform, part_size(module))
         self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
         self._gradients = ClippedGradients(module, loss, math.inf if terms is None else terms.clip)
-        self._module = module
+        self._module, self._loss, self._loader = module, loss, loader
+
+    def compare_with_batches(self, ctx: Context) -> list[Remark]:
+        """Returns a remark if the loss of a batch does not follow from the losses of its examples."""
+        return compare(self._module, self._loss, self._loader, ctx)
+
+    def report(self, round_: int) -> tuple[Remark, ...]:
+        """Returns remarks about the round's gradients. Without DP-SGD none is dropped, so none is reported as that."""
+        tally = self._gradients.tally
+        return () if self.noise is None and tally.not_finite else tally.report(round_)
 
     def try_loss(self) -> None:
         """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""

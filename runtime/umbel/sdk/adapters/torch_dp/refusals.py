@@ -35,6 +35,7 @@ OTHER_DATA = (
 )
 NOT_BACKWARD = "the noised gradient goes into `.grad`; call `loss.backward()` in place of `torch.autograd.grad`"
 HOOK = "a hook on {found} would not see the noised gradient; change `.grad` after `backward` instead"
+HOOK_ON_EXAMPLE = "a parameter's hook would get one example's gradient without noise; do its work in the optimizer"
 MORE_STEPS = (
     "the noise is set for {found} steps, and `train` takes more; let it read its batches once, and set "
     "spec.app.config.epochs or `federate(…, steps=…)`"
@@ -55,6 +56,7 @@ NO_NUMBER = "`loss` returned {found}; return the example's loss as a tensor with
 NO_OPTIMIZER = "`optimizer` returned a {found}; return one optimizer of torch.optim"
 COMPLEX = "its noise is for real parameters; store a complex one as a pair of real ones"
 PERSONS = "`persons` returned {found}; return an integer or a text for each row of the dataset that it gets"
+NO_ATTRIBUTE = "`persons` failed on {found}; return the person of each row of the dataset that it gets"
 NO_PROBABILITY = (
     "`auc` is counted in bins of a probability, but a score is outside 0 to 1; give `umbel.metrics.auc` the result of "
     "`sigmoid` or `softmax`"
@@ -75,7 +77,8 @@ NO_SHARE = (
 )
 ACROSS = (
     "an example's gradient depends on the rest of its batch; compute one loss for each example, and end with "
-    f"`.mean()` or `.sum()`, or {DECLARE}"
+    f"`.mean()` or `.sum()`, or {DECLARE}. A loss that compares examples (Cox, contrastive, ranking) cannot be used "
+    "in either way"
 )
 UNEVEN_MEAN = (
     "with class weights or ignored targets, the mean of `cross_entropy` makes an example's gradient depend on the rest "

@@ -15,6 +15,7 @@ from umbel.sdk.adapters.torch_dp.gradients import Backward, ByExample
 from umbel.sdk.adapters.torch_dp.guard import Guard
 from umbel.sdk.adapters.torch_dp.noise import Draws, needed_noise
 from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.adapters.torch_dp.tally import GradientTally
 from umbel.sdk.context import Context
 from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.loaders import length_of, passes_of
@@ -79,6 +80,7 @@ class PrivateTraining:
         self.batches = PoissonBatches(loader, draws.uniform)
         self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
         self._parameters: list[Tensor] = []
+        self._tally, self._round, self._progress = GradientTally(), ctx.round, ctx._progress
 
     def __str__(self) -> str:
         return str(self._noise)
@@ -94,6 +96,7 @@ class PrivateTraining:
 
     def finish(self) -> None:
         """Vouches for the round. Raises Unsupported."""
+        self._progress.remarks += self._tally.report(self._round)
         self._noise.vouch()
 
     def _add_gradient(self, backward: Backward) -> None:
@@ -101,6 +104,7 @@ class PrivateTraining:
         totals, rows = self._noise.for_step(trained), backward.batch.rows
         undo_mean = rows if self._is_mean else 1
         norms = backward.norms() * undo_mean
+        self._tally.count(norms[: backward.batch.examples])
         counted = torch.isfinite(norms) & (torch.arange(rows) < backward.batch.examples)
         factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
         for parameter, total in zip(trained, totals, strict=True):

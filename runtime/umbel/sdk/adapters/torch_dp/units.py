@@ -28,10 +28,7 @@ def units_of(dataset: Any, indices: Sequence[Any], persons: Persons | None) -> S
     """Returns the indices of each unit's rows. Raises Unsupported."""
     if persons is None:
         return _Singles(indices)
-    given = persons(dataset)
-    names = given.tolist() if hasattr(given, "tolist") else list(given)
-    if len(names) != len(dataset):
-        raise refusal(refusals.PERSONS, f"{len(names)} values for {len(dataset)} rows")
+    names = _persons_of(dataset, persons)
     rows: dict[Any, list[Any]] = {}
     for index in indices:
         name = names[index].item() if hasattr(names[index], "item") else names[index]  # a tensor hashes by identity
@@ -39,6 +36,21 @@ def units_of(dataset: Any, indices: Sequence[Any], persons: Persons | None) -> S
             raise refusal(refusals.PERSONS, f"an empty value or a {type(name).__name__}")
         rows.setdefault(name, []).append(index)
     return list(rows.values())
+
+
+def _persons_of(dataset: Any, persons: Persons) -> list[Any]:
+    """Returns the person of each row. A `Subset` lacks the attributes of its dataset, so that one is asked instead."""
+    try:
+        given = persons(dataset)
+    except AttributeError as error:
+        if not isinstance(dataset, data.Subset):
+            raise refusal(refusals.NO_ATTRIBUTE, f"a {type(dataset).__name__} ({error})") from error
+        of_all = _persons_of(dataset.dataset, persons)
+        given = [of_all[index] for index in dataset.indices]
+    names: list[Any] = given.tolist() if hasattr(given, "tolist") else list(given)
+    if len(names) != len(dataset):
+        raise refusal(refusals.PERSONS, f"{len(names)} values for {len(dataset)} rows")
+    return names
 
 
 class _Singles(Sequence[Sequence[Any]]):

@@ -1,0 +1,43 @@
+"""Counts the gradients of a round that teach the model nothing. The counts have no noise, and stay in the silo."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+
+from torch import Tensor
+
+from umbel.sdk.reported_metrics import Remark
+
+log = logging.getLogger("umbel.client")
+
+REMEDY = "look for NaN in the data, and for a logarithm of zero or a division by zero in the loss"
+ALL_ZERO = Remark(
+    "all gradients zero",
+    "the gradient of every example in this round was zero, so the model learned nothing from this silo's data; check "
+    "the loss: one that compares examples (Cox, contrastive, ranking) cannot be used with `federate_loss` or DP-SGD",
+)
+
+
+@dataclass(slots=True)
+class GradientTally:
+    """The numbers of gradients in a round. An example counts once for each batch that it is in."""
+
+    total: int = 0
+    not_finite: int = 0
+    zero: int = 0
+
+    def count(self, norms: Tensor) -> None:
+        self.total += len(norms)
+        self.not_finite += int((~norms.isfinite()).sum())
+        self.zero += int((norms == 0).sum())
+
+    def report(self, round_: int) -> tuple[Remark, ...]:
+        """Logs how many gradients were dropped, since a remark is shown only once. Returns the remarks."""
+        if not self.not_finite:
+            return (ALL_ZERO,) if self.zero == self.total > 0 else ()
+        text = f"{self.not_finite} of {self.total} gradients were not finite, and counted as zero"
+        log.info("round %d: %s", round_, text)
+        if self.not_finite + self.zero == self.total:
+            return (Remark("no finite gradient", f"{text}, so this silo's update is only noise; {REMEDY}"),)
+        return (Remark("gradients not finite", f"{text}, so the model does not learn from those examples; {REMEDY}"),)
