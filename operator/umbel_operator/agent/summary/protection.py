@@ -123,8 +123,8 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
     if noise is not None:
         words = "Each further job, and each other silo that has data of the same person, adds to ε."
         yield Statement("Other jobs", f"{words} What is true of a whole group of people can be learned all the same.")
-    if masks:
-        words = "If all other silos work with the hub, it can subtract their parts from the sum."
+    if terms is not None and masks:
+        words = _collusion(terms)
         if masks == "Quorum":
             words += " The hub can also estimate this silo's part by leaving it out of one sum."
         if site.policy.privacy.pins is None:
@@ -133,3 +133,14 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
             words += " This silo also accepts the masks of Umbel 0.2, which show the hub more than the sum."
         yield Statement("Masks", words)
     yield Statement("Withdrawal", "What has left the silo cannot be taken back, also if a person withdraws later.")
+
+
+def _collusion(terms: JobTerms) -> str:
+    """Under Quorum, a hub with enough helpers can have two quorums confirm different sets of survivors."""
+    silos = len(terms.silos)
+    enough = min(silos - 1, 2 * terms.threshold - silos) if terms.secure_aggregation == "Quorum" else silos - 1
+    if enough == silos - 1:
+        return f"If all {enough} other silos work with the hub, it can subtract their parts from the sum."
+    helpers = "even one other silo works" if enough == 1 else f"{enough} of the {silos - 1} other silos work"
+    reason = f"that is twice the quorum of {terms.threshold}, less the {silos} silos"
+    return f"If {helpers} with the hub, it can unmask this silo's part: {reason}."

@@ -82,6 +82,23 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
             ["Warning", "if the hub really adds", "right almost always", "own values"],
             ["noise before they leave"],
         ),
+        *(
+            (
+                {
+                    "silos": [{"name": name, "dataset": "named"} for name in ("hospital-a", *"bcdefghi")],
+                    "rounds": {"quorum": quorum},
+                    "privacy": {"secureAggregation": level},
+                },
+                [f"If {colluders} with the hub"],
+                [],
+            )
+            for level, quorum, colluders in (
+                ("Quorum", 5, "even one other silo works"),
+                ("Quorum", 7, "5 of the 8 other silos work"),
+                ("Quorum", 9, "all 8 other silos work"),
+                ("Everyone", 9, "all 8 other silos work"),
+            )
+        ),
         ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "hub chooses"], ["Model updates"]),
     ],
 )
