@@ -1,13 +1,17 @@
 """The contract of every adapter: R rounds give what the plain script gives in R epochs.
 
 Each row is a script. `plain` trains it without Umbel. The silo trains it once with one client object, and once with a
-new one in each round: then only the model and the committed state are passed on, as bytes.
+new one in each round: then only the model and the committed state are passed on, as bytes. A third time, each round
+has a new process.
 """
 
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from functools import cache, partial
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -323,6 +327,9 @@ SCRIPTS = {
     "Keras, initial_epoch": partial(Keras, rate=lambda epoch, rate: rate / (1 + epoch), counts_epochs=True),
     "JAX": Jax,
 }
+# Keras compiles for seconds in each new process, so it gets one row there for each of the two states that it stores.
+IN_NEW_PROCESSES = [name for name in SCRIPTS if not name.startswith("Keras")]
+IN_NEW_PROCESSES += ["Keras, PiecewiseConstantDecay", "Keras, LearningRateScheduler"]
 
 
 @pytest.fixture(autouse=True)
@@ -354,6 +361,17 @@ def test_rounds_equal_the_epochs_of_the_plain_script(name, tmp_path):
             silo.settings["state"] = silo_state.from_bytes(silo_state.to_bytes(kept_arrays(silo.settings["state"])))
         for tensor, values in plain(name).items():
             np.testing.assert_allclose(silo.model[tensor], values, atol=1e-6, err_msg=f"{tensor}, {restarts=}")
+
+
+def test_they_do_so_with_a_new_process_in_each_round(tmp_path):
+    path = os.pathsep.join([str(Path(__file__).parents[1]), os.environ.get("PYTHONPATH", "")])
+    command = [sys.executable, "-m", "sdk.new_processes", str(ROUNDS)]
+    ended = subprocess.run(command, env=os.environ | {"PYTHONPATH": path}, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    for place, name in enumerate(IN_NEW_PROCESSES):
+        model = silo_state.from_bytes((tmp_path / str(place) / "model").read_bytes())
+        for tensor, values in plain(name).items():
+            np.testing.assert_allclose(model[tensor], values, atol=1e-6, err_msg=f"{name}: {tensor}")
 
 
 def test_a_silo_that_has_missed_rounds_unfreezes_like_the_others():

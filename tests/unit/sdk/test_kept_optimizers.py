@@ -124,7 +124,6 @@ def with_late_scheduler():
     return federated(train, model=model)
 
 
-@pytest.mark.filterwarnings("ignore:Detected call of")
 def test_a_scheduler_that_cannot_be_made_again_is_refused_after_a_restart():
     silo = Silo(with_late_scheduler(), state={})
     assert [(trained(silo), silo.notices) for _ in range(2)] == [(1, []), (1.5, [])]
@@ -133,7 +132,6 @@ def test_a_scheduler_that_cannot_be_made_again_is_refused_after_a_restart():
         silo.train()
 
 
-@pytest.mark.filterwarnings("ignore:Detected call of")
 def test_a_simulation_refuses_a_scheduler_that_all_clients_would_step():
     first, second = numbered(with_late_scheduler(), 2)
     first.train()
