@@ -1,6 +1,7 @@
 # Every target sets up what it needs and may be called again at any time.
 .PHONY: help run test test-frameworks test-system test-fast test-lowest test-lowest-short test-newest test-oldest
 .PHONY: lint bench bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
+.PHONY: demo demo-down demo-programs
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
 
@@ -27,9 +28,18 @@ SETUP := hack/setup pyproject.toml constraints.txt
 .venv/.frameworks: $(SETUP) operator/pyproject.toml hack/flower.txt hack/trl.txt
 	@hack/setup frameworks
 
-# These two need root. They come first among a target's prerequisites, so that they ask before anything is changed.
+# The demo takes variables only from the command line. A KUBECONFIG in the environment may be a production cluster.
+given = $(filter command,$(origin $(1)))
+quoted = '$(subst ','\'',$(value $(1)))'
+DEMO_OPTIONS = $(foreach name,NAME KUBECONFIG REGISTRY LOGIN PLAIN_HTTP,$(if $(call given,$(name)),--$(name)=$(call quoted,$(name))))
+DEMO = $(SUDO) env PATH="$$PATH" PYTHONPATH=hack/cluster $(PY) -m umbel_demo
+
+# These three need root. They come first among a target's prerequisites, so that they ask before anything is changed.
 cluster-programs:
 	@hack/setup-system cluster
+
+demo-programs:
+	@hack/setup-system $(if $(call given,KUBECONFIG)$(call given,REGISTRY),demo-images,demo)
 
 system-programs:
 	@hack/setup-system tests
@@ -100,7 +110,13 @@ docs: .venv/.test  ## build the manual into build/site; UMBEL_SOURCE_URL says wh
 release: .venv/.run  ## wheels into dist/, images and charts into REGISTRY=registry.example.org/fl
 	$(PY) hack/release.py "$(REGISTRY)" $(OPTIONS)
 
-cluster: cluster-programs .venv/.test  ## a real Kubernetes on this machine (root; NAME=b for a second one)
+demo: demo-programs .venv/.test  ## a hub, three silos, two jobs and Prometheus (root; KUBECONFIG=… REGISTRY=… for your cluster)
+	@$(DEMO) up runs/demo $(DEMO_OPTIONS)
+
+demo-down: .venv/.test  ## remove the demo (with the same KUBECONFIG=…, if it had one)
+	@$(DEMO) down runs/demo $(DEMO_OPTIONS)
+
+cluster: cluster-programs .venv/.test  ## a real Kubernetes with a registry, on this machine (root; NAME=b for a second one)
 	cd hack/cluster && $(SUDO) ../../$(PY) -m umbel_cluster up $(or $(NAME),dev)
 
 cluster-down:  ## remove every trace of it

@@ -34,6 +34,7 @@ not_in_nav: /runbooks/
 nav:
   - Home: index.md
   - Tutorial: tutorial.md
+  - Demo: demo.md
   - How-to:
       - Train:
           - frameworks.md

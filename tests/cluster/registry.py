@@ -75,6 +75,7 @@ def _environment(folder: Path) -> dict[str, str]:
     storage = cache() / "buildah"
     settings = f'[storage]\ndriver = "overlay"\ngraphroot = "{storage}/root"\nrunroot = "{storage}/run"\n'
     (folder / "storage.conf").write_text(settings)
+    (folder / "auth.json").write_text("{}")  # buildah refuses to work if the file that it is told of is missing
     return {
         **os.environ,
         "PATH": f"{built('helm')}{os.pathsep}{os.environ['PATH']}",

@@ -1,4 +1,4 @@
-"""The tutorial's steps on one machine run as they are written, and give what it says. tests/cluster/test_release.py
+"""The tutorial's steps on one machine run as they are written, and give what it says. tests/cluster/test_demo.py
 runs its steps on a cluster."""
 
 from __future__ import annotations

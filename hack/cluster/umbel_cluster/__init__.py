@@ -6,6 +6,7 @@ plane, rest         etcd, API server, controller manager, scheduler; requests to
 api                 a control plane without a node, on loopback
 node                containerd, kubelet, kube-proxy
 addons, volumes     DNS, the StorageClass and its provisioner
+registry, forward   the registry that the node pulls from; ports of the host that lead into the cluster
 network, mounts, cgroups, linux   the kernel resources of a cluster
 inside, supervisor  the first process of a cluster's namespaces, and the one outside them
 cluster, layout, removal     its public interface, its names and addresses, and its removal

@@ -62,6 +62,7 @@ def up(name: str) -> None:
     if not runs:
         print(f"{name}: ready after {time.monotonic() - began:.0f} s")
     print(f"export KUBECONFIG={started.kubeconfig}")
+    print(f"# The node pulls from the registry {started.registry}. Push to it with --plain-http.")
 
 
 main()

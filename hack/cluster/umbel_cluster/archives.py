@@ -8,7 +8,7 @@ import json
 import platform
 import tarfile
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 CONTAINERD_NAME = "io.containerd.image.name"
@@ -64,6 +64,19 @@ def named(path: Path) -> tuple[str, str]:
         (descriptor,) = json.load(index)["manifests"]
     reference: str = descriptor["annotations"][CONTAINERD_NAME]
     return reference, f"{reference.rpartition(':')[0]}@{descriptor['digest']}"
+
+
+def identifier(path: Path) -> str:
+    """Returns the digest of the image's configuration, by which a builder knows the image."""
+    with tarfile.open(path) as archive:
+        return str(json.load(read(archive, named(path)[1].partition("@")[2]))["config"]["digest"])
+
+
+def read(archive: tarfile.TarFile, digest: str) -> IO[bytes]:
+    """Opens a manifest, a configuration or a layer of the archive."""
+    content = archive.extractfile(_blob(digest))
+    assert content is not None
+    return content
 
 
 def of_program(path: Path, reference: str, program: Path) -> Path:

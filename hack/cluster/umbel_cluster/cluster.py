@@ -18,7 +18,7 @@ from .node import ctr, import_image
 from .pki import Authority
 from .ports import free_port
 from .processes import mortal, until
-from .tools import ClusterError, built
+from .tools import ClusterError, built, installed
 
 
 class Cluster:
@@ -33,6 +33,11 @@ class Cluster:
         self.client = plane.administrator(Authority(of.folder / "plane/pki"), "127.0.0.1", of.port)
         self._first = int((of.folder / "first.pid").read_text())
 
+    @property
+    def registry(self) -> str:
+        """The host and port of the cluster's registry, which speaks plain HTTP."""
+        return self._layout.registry
+
     def kubectl(self, *args: str, input: str | None = None, seconds: float = 120) -> str:
         return plane.kubectl(self.kubeconfig, *args, input=input, seconds=seconds)
 
@@ -43,6 +48,18 @@ class Cluster:
     def popen(self, argv: list[str], **options: Any) -> subprocess.Popen[Any]:
         """Starts a process in the cluster's network. It dies with the calling thread."""
         return subprocess.Popen(self.inside(mortal([str(arg) for arg in argv])), **options)
+
+    def forward(self, address: str, port: int) -> int:
+        """Returns a port of the host's loopback that leads to an address in the cluster, for as long as that runs."""
+        note = self.folder / f"forwarded-{address}-{port}"
+        if not note.exists():
+            # In the cluster's process namespace, the forwarder is killed together with everything else.
+            enter = [installed("nsenter"), f"--target={self._first}", "--net", "--pid", "--"]
+            with socket.create_server(("127.0.0.1", free_port())) as listener:
+                forward = [sys.executable, "-m", "umbel_cluster.forward", str(listener.fileno()), address, str(port)]
+                _detached([*enter, *forward], listener.fileno(), stderr=subprocess.DEVNULL)
+                note.write_text(str(listener.getsockname()[1]))
+        return int(note.read_text())
 
     def kill(self, component: str, signum: int = signal.SIGKILL) -> None:
         """Kills a component and waits until it is gone. The folder `logs` shows the names of the components."""
@@ -130,18 +147,25 @@ def _new(name: str) -> Layout:
 def _supervised(own: Layout, mortal: bool) -> tuple[int, subprocess.Popen[bytes]]:
     """Starts the cluster's supervisor. Returns the descriptor on which it answers, and its process."""
     reading, writing = os.pipe()
-    process = subprocess.Popen(
-        [sys.executable, "-m", "umbel_cluster", "serve", own.name, str(writing), *(["--mortal"] if mortal else [])],
+    serve = [sys.executable, "-m", "umbel_cluster", "serve", own.name, str(writing)]
+    process = _detached([*serve, *(["--mortal"] if mortal else [])], writing)
+    os.close(writing)
+    until(lambda: supervisor.alive(own) or process.poll() is not None, f"{own.name}'s supervisor", 20)
+    return reading, process
+
+
+def _detached(argv: list[str], descriptor: int, stderr: int | None = None) -> subprocess.Popen[bytes]:
+    """Starts a module of this package in a session of its own, and passes it one descriptor."""
+    return subprocess.Popen(
+        argv,
         cwd="/",
         env=os.environ | {"PYTHONPATH": str(Path(__file__).parents[1])},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
+        stderr=stderr,
         start_new_session=True,
-        pass_fds=[writing],
+        pass_fds=[descriptor],
     )
-    os.close(writing)
-    until(lambda: supervisor.alive(own) or process.poll() is not None, f"{own.name}'s supervisor", 20)
-    return reading, process
 
 
 def down(name: str) -> bool:

@@ -72,6 +72,16 @@ def example(folder: Path) -> Path:
         return _archive(reference(folder), folder / "Containerfile", folder, [folder], below)
 
 
+def push(archive: Path, image: str, options: list[str]) -> str:
+    """Pushes an archive's image to any registry, with these options of `buildah push`. Returns its digest there."""
+    identifier = archives.identifier(archive)
+    if identifier not in _buildah("images", "--quiet", "--no-trunc").split():
+        _buildah("pull", "--quiet", f"oci-archive:{archive}")
+    with tempfile.NamedTemporaryFile("r") as digest:
+        _buildah("push", "--quiet", f"--digestfile={digest.name}", *options, identifier, f"docker://{image}")
+        return Path(digest.name).read_text().strip()
+
+
 def _archive(reference: str, containerfile: Path, context: Path, made_of: list[Path], below: Path) -> Path:
     key = _hash([Path(__file__), *made_of], below.name)
     name = reference.partition("/")[2].replace(":", "-")

@@ -13,9 +13,9 @@ import socket
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from . import addons, forward, mounts, network, volumes
+from . import addons, forward, mounts, network, registry, volumes
 from .layout import Layout
 from .node import Node, import_image, stored
 from .plane import ControlPlane, Ports
@@ -25,8 +25,15 @@ from .tools import built
 API_PORT = 6443
 
 
-def run(layout: Layout, listener: socket.socket, ready: Callable[[], None]) -> None:
-    """Runs the cluster and never returns. `listener` is a socket that was bound on the host."""
+class Listeners(NamedTuple):
+    """The sockets on the host's loopback whose connections are forwarded into the cluster."""
+
+    api: socket.socket
+    registry: socket.socket
+
+
+def run(layout: Layout, listeners: Listeners, ready: Callable[[], None]) -> None:
+    """Runs the cluster and never returns."""
     mounts.prepare(layout)
     network.prepare(layout)
     cluster = Inside(layout)
@@ -34,7 +41,8 @@ def run(layout: Layout, listener: socket.socket, ready: Callable[[], None]) -> N
     control.bind(str(layout.control))
     control.listen()
     cluster.start()
-    forward.start(listener, layout.node_ip, API_PORT)
+    forward.start(listeners.api, layout.node_ip, API_PORT)
+    forward.start(listeners.registry, *listeners.registry.getsockname())
     volumes.start(cluster.plane.client, layout.folder / "volumes")
     ready()
     threading.Thread(target=reap, args=(cluster.components,), name="reap", daemon=True).start()
@@ -58,11 +66,13 @@ class Inside:
             nodes=True,
         )
         self._node = Node(layout, self.components, self.plane.authority, self.plane.url)
+        self.components.commands["registry"] = registry.configure(layout)
         outside = f"https://127.0.0.1:{layout.port}"
         self.plane.authority.kubeconfig(layout.kubeconfig, outside, "umbel-cluster-admin", "system:masters")
 
     def start(self) -> None:
         self.components.start("containerd")
+        self.components.start("registry")
         self.plane.start()
         for name in ("controller-manager", "scheduler"):
             self.components.start(name)
@@ -72,6 +82,7 @@ class Inside:
         addons.add(self.plane.client, self._layout)
         import_image(self._layout, stored(addons.COREDNS, built("coredns") / "coredns"))
         self.plane.await_controllers()
+        self.components.await_ready("registry", lambda: registry.answers(self._layout.registry))
         until(lambda: addons.ready(self.plane.client), "cluster DNS", 120)
 
     def kill(self, component: str, signum: int = signal.SIGKILL) -> None:

@@ -56,6 +56,11 @@ class Layout:
         return self.folder / "registries"
 
     @property
+    def registry(self) -> str:
+        """The address of the cluster's own registry. It is the same on the host and on the node."""
+        return (self.folder / "registry.address").read_text()
+
+    @property
     def control(self) -> Path:
         return self.folder / "control.sock"
 

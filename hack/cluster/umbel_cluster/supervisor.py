@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NoReturn
 
-from . import cgroups, inside, layout, linux, network, removal
+from . import cgroups, inside, layout, linux, network, registry, removal
 from .layout import Layout
 from .tools import ClusterError
 
@@ -31,7 +31,7 @@ def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
     fcntl.flock(lock, fcntl.LOCK_EX)
     (own.folder / "supervisor.pid").write_text(str(os.getpid()))
     inside.log_to(own.folder / "logs/supervisor.log")
-    listener = socket.create_server(("127.0.0.1", own.port), reuse_port=False)
+    listeners = inside.Listeners(socket.create_server(("127.0.0.1", own.port)), registry.listen(own))
     told, tell = os.pipe()
     network.load_modules()
     cgroups.create(own.cgroup)
@@ -43,10 +43,11 @@ def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
         os.close(lock)
         os.close(told)
         os.close(answer)
-        _inside(own, listener, tell)
+        _inside(own, listeners, tell)
     linux.forget_process_namespace()
     os.close(tell)
-    listener.close()
+    for listener in listeners:
+        listener.close()
     (own.folder / "first.pid").write_text(str(first))
     if not _report(own, first, told, answer):
         _keep_logs(own)
@@ -58,13 +59,13 @@ def serve(own: Layout, answer: int, *, mortal: bool) -> NoReturn:
 ENDING = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD}
 
 
-def _inside(own: Layout, listener: socket.socket, tell: int) -> NoReturn:
+def _inside(own: Layout, listeners: inside.Listeners, tell: int) -> NoReturn:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
     try:
         linux.die_with_parent(signal.SIGKILL)
         cgroups.join(own.cgroup)
         linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWNET)
-        inside.run(own, listener, lambda: _tell(tell, {"ready": True}))
+        inside.run(own, listeners, lambda: _tell(tell, {"ready": True}))
     except BaseException as error:
         traceback.print_exc()
         _tell(tell, {"error": f"{type(error).__name__}: {error}"})

@@ -1,0 +1,15 @@
+# The training job of `make demo`, which adds the image of training/.
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: demo-training}
+spec:
+  app:
+    client: client:app
+    config: {learningRate: 0.3}
+  rounds: {total: 20, timeoutSeconds: 60}
+  metrics:
+    - {name: accuracy, min: 0, max: 1}
+  silos:
+    - {name: silo-1, dataset: season-1}
+    - {name: silo-2, dataset: season-2}
+    - {name: silo-3, dataset: season-3}
