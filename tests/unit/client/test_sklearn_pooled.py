@@ -325,3 +325,27 @@ def test_a_file_that_does_not_fit_is_refused(tmp_path):
         umbel.sklearn.load(SGDClassifier(), tmp_path / "other", features=4, classes=[0, 1])
     with pytest.raises(TypeError, match="needs the context"):
         loaded(lambda ctx: SGDClassifier(), arrays, tmp_path)
+
+
+@pytest.mark.parametrize("strategy", ["mean", "constant"])
+def test_an_imputer_keeps_its_indicator_columns(strategy, tmp_path):
+    x, y = np.random.default_rng(1).normal(size=(60, 4)), np.arange(60) % 2
+    x[y == 1, 1] = np.nan  # only this tells the label
+    model = make_pipeline(SimpleImputer(strategy=strategy, add_indicator=True), LogisticRegression(tol=1e-10))
+    result = pickle.loads(pickle.dumps(loaded(model, fedavg(model, [(x, y)] * 2, 2)[0], tmp_path)))  # noqa: S301
+    np.testing.assert_allclose(result.predict_proba(x), clone(model).fit(x, y).predict_proba(x), atol=1e-5)
+    complete = np.nan_to_num(x), y  # a silo without missing values has the same columns
+    assert loaded(model, fedavg(model, [(x, y), complete], 2)[0], tmp_path).score(x, y) > 0.9
+
+
+@pytest.mark.parametrize("classes", [[0, 1], [0, 1, 2]])
+@pytest.mark.parametrize("average", [True, 100])
+def test_rounds_of_averaged_sgd_equal_its_epochs(classes, average, tmp_path):
+    x, y = np.random.default_rng(1).normal(1, size=(60, 4)), np.arange(60) % len(classes)
+    model = SGDClassifier("log_loss", shuffle=False, learning_rate="constant", eta0=0.01, average=average)
+    plain = clone(model)
+    for _ in range(4):
+        plain.partial_fit(x, y, classes)
+    arrays, _ = fedavg(model, [(x, y)], 4, train=lambda it, data: it.partial_fit(*data, classes), classes=classes)
+    result = loaded(model, arrays, tmp_path, classes=classes)
+    np.testing.assert_allclose(result.predict_proba(x), plain.predict_proba(x), atol=1e-9)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
 from sklearn.base import ClusterMixin
 from sklearn.exceptions import NotFittedError
 from sklearn.feature_extraction.text import HashingVectorizer
+from sklearn.impute import SimpleImputer
 from sklearn.pipeline import Pipeline
 from sklearn.utils.validation import check_is_fitted
 
@@ -64,7 +66,9 @@ def of_scaler(step: Any) -> Iterator[tuple[str, Any]]:
     kind = type(step).__name__
     if kind in SCALERS:
         held = ((name, getattr(step, name, None)) for name in SCALERS[kind])
-        yield from ((name, array) for name, array in held if isinstance(array, np.ndarray))
+        for name, array in held:
+            if isinstance(array, np.ndarray):  # an imputer may keep its constant as an object
+                yield name, array.astype(np.float64) if array.dtype == object else array
         return
     learnt = [value for name, value in vars(step).items() if _learnt(name)]
     if kind != "FrozenEstimator" and any(isinstance(value, np.ndarray | list | dict) for value in learnt):
@@ -146,6 +150,11 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
     if averages(last):
         last._average_coef = last.coef_.reshape(last._standard_coef.shape)
         last._average_intercept = last.intercept_.reshape(last._standard_intercept.shape)
+        if last.t_ <= last.average and np.array_equal(last.intercept_, last._standard_intercept):
+            # The averaging has not begun. A fit of several classes then relies on these two being one array.
+            last.intercept_ = last._standard_intercept
+            last._average_coef = np.zeros_like(last._standard_coef)
+            last._average_intercept = np.zeros_like(last._standard_intercept)
 
 
 def _load_scaler(step: Any, values: Mapping[str, Any]) -> None:
@@ -157,12 +166,28 @@ def _load_scaler(step: Any, values: Mapping[str, Any]) -> None:
         step.fit_transform = lambda inputs, *_, **__: step.transform(inputs)
 
 
+def indicate_all_features(model: Any) -> None:
+    """Gives each SimpleImputer with ``add_indicator`` a column for every feature, whichever inputs it is fitted to.
+
+    scikit-learn adds one only for the features in which it has seen a missing value. Those differ between silos, and
+    the model's shape is fixed before any data is seen. A column that is always zero does not change the predictions.
+    """
+    for _, step in parts(model)[:-1]:
+        if isinstance(step, SimpleImputer) and step.add_indicator and not _ready(step):
+            step.transform = partial(_with_all_indicators, step)
+
+
+def _with_all_indicators(step: Any, inputs: Any) -> Any:
+    step.indicator_.features_ = np.arange(step.n_features_in_)
+    return type(step).transform(step, inputs)
+
+
 def release(model: Any) -> None:
     """Makes a loaded model a plain one of scikit-learn, which can be pickled and fitted again. What its scalers know of
     the inputs that created their arrays is removed."""
     for _, step in parts(model)[:-1]:
         if type(step).__name__ in SCALERS:
-            for name in ("fit", "partial_fit", "fit_transform", *SEEN):
+            for name in ("fit", "partial_fit", "fit_transform", "transform", *SEEN):
                 vars(step).pop(name, None)
 
 

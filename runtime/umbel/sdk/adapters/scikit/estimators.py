@@ -34,6 +34,7 @@ class Estimators:
         model = clone(self._source) if is_estimator else build(self._source, ctx)
         *before, (_, last) = state.parts(model)
         state.check_kind(last)
+        state.indicate_all_features(model)
         if not before and hasattr(last, "partial_fit") and not getattr(last, "early_stopping", False):
             self._begin(model)
         else:
