@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from copy import deepcopy
 from functools import cache, partial
 from pathlib import Path
 
@@ -95,6 +96,52 @@ class MadeInTrain(Torch):
         if self.schedule and (self.scheduler is None or "scheduler" in self.anew):
             self.scheduler = self.schedule(self.optimizer)
         super().epoch(model, batches, number)
+
+
+class WarmUp:
+    """A wrapper of an optimizer, as scripts for transformers write it by hand."""
+
+    def __init__(self, optimizer):
+        self.inner, self.steps, self.zero_grad = optimizer, 0, optimizer.zero_grad
+
+    def step(self):
+        self.steps += 1
+        self.inner.param_groups[0]["lr"] = 0.1 * min(self.steps**-0.5, self.steps / 30)
+        self.inner.step()
+
+
+class Wrapped(Torch):
+    def __init__(self):
+        super().__init__()
+        self.optimizer = WarmUp(self.optimizer)
+
+
+class Accumulating(Torch):
+    """Two of an epoch's six batches are left over after its only step."""
+
+    def epoch(self, model, batches, number):
+        for count, batch in enumerate(batches, 1):
+            (model(**batch)["loss"] / 4).backward()
+            if count % 4 == 0:
+                self.optimizer.step()
+                self.optimizer.zero_grad()
+
+
+class LearnedLoss(Torch):
+    """The loss has a weight that is trained too, outside the module."""
+
+    notices = ("parameter outside",)
+
+    def __init__(self):
+        super().__init__()
+        self.log_variance = torch.nn.Parameter(torch.zeros(()))
+        self.optimizer = torch.optim.SGD([*self.model.parameters(), self.log_variance], lr=0.02)
+
+    def epoch(self, model, batches, number):
+        for batch in batches:
+            self.optimizer.zero_grad()
+            (model(**batch)["loss"] / self.log_variance.exp() + self.log_variance).backward()
+            self.optimizer.step()
 
 
 class SteppedInEvaluate(Torch):
@@ -187,6 +234,50 @@ def freeze_for_two_epochs(module):
         module.backbone.requires_grad_(module.current_epoch == 2)
 
 
+def decay_polynomially(module):
+    trainer = module.trainer
+    left = (1 - module.current_epoch / trainer.max_epochs) * (
+        1 - module.global_step / trainer.estimated_stepping_batches
+    )
+    trainer.optimizers[0].param_groups[0]["lr"] = 0.05 * left
+
+
+def decay_once(module):
+    if module.current_epoch == 1:
+        module.trainer.optimizers[0].param_groups[0]["lr"] *= 0.3
+
+
+class HalfEpochs(Lightning):
+    """A round has three of an epoch's six steps, all on the same row. Its hooks change the learning rate."""
+
+    loader = DataLoader(ROWS[:1] * 6, shuffle=True)
+
+    def __init__(self):
+        super().__init__(at_epoch_start=lambda module: self.scale(module, 0.8))
+        self.module.on_train_start = lambda module: self.scale(module, 1.5)
+        self.module.on_train_epoch_end = lambda module: self.scale(module, 0.5)
+
+    def scale(self, module, factor):
+        module.trainer.optimizers[0].param_groups[0]["lr"] *= factor
+
+    def trainer(self, rounds):
+        return self.package.Trainer(max_steps=3 * rounds, accelerator="cpu", barebones=True)
+
+    def plain(self):
+        self.trainer(ROUNDS).fit(model := self.module(), self.loader)
+        return weights(model)
+
+    def app(self):
+        return umbel.lightning.federate(self.module, lambda: self.trainer(1), lambda: (self.loader, None))
+
+
+def with_a_mode():
+    """The loss depends on a layer's mode, which a hook changes once."""
+    script = Lightning(at_epoch_start=lambda module: module.current_epoch == 1 and module.head.eval())
+    script.module.training_step = lambda module, batch: module(**batch)["loss"] * (1 if module.head.training else 0.3)
+    return script
+
+
 class HuggingFace:
     """`Trainer` shuffles, so all rows are alike."""
 
@@ -213,6 +304,19 @@ class HuggingFace:
         return umbel.transformers.federate(Net, self.trainer, lambda: (self.rows, None))
 
 
+class AnnealedLoss(HuggingFace):
+    def trainer(self, model, data, epochs=1):
+        trainer = super().trainer(model, data, epochs)
+
+        def compute_loss(model, inputs, **_):
+            state = trainer.state
+            done = state.global_step / state.max_steps + state.epoch / trainer.args.num_train_epochs
+            return model(**inputs)["loss"] * done / state.num_train_epochs
+
+        trainer.compute_loss = compute_loss
+        return trainer
+
+
 class Keras:
     """``optimizer`` makes it from Keras' module of optimizers. ``rate``: the function of a LearningRateScheduler."""
 
@@ -237,6 +341,21 @@ class Keras:
     def app(self):
         train = self.fit_round if self.counts_epochs else self.fit
         return umbel.keras.federate(self.model, train, max, lambda: ((X, Y), None))
+
+
+def with_own_callback(rate):
+    import keras
+
+    class Decay(keras.callbacks.Callback):
+        def on_train_begin(self, logs=None):
+            self.model.optimizer.learning_rate = 1.5 * float(self.model.optimizer.learning_rate)
+
+        def on_epoch_begin(self, epoch, logs=None):
+            self.model.optimizer.learning_rate = rate(epoch, float(self.model.optimizer.learning_rate))
+
+    script = Keras()
+    script.callbacks = [Decay()]
+    return script
 
 
 def keras_schedule(name, *settings, kind="SGD"):
@@ -296,6 +415,9 @@ SCRIPTS = {
     "torch, a scheduler that the first epoch makes": partial(MadeInTrain, WARMING, before=True),
     "torch, a new scheduler for the kept optimizer": partial(MadeInTrain, HALVING, before=True, anew=["scheduler"]),
     "torch, both are new, and outlive the epoch": partial(MadeInTrain, WARMING, anew=["optimizer", "scheduler"]),
+    "torch, a hand-written warm-up": Wrapped,
+    "torch, gradients that are left over": Accumulating,
+    "torch, a parameter outside the module": LearnedLoss,
     "torch, a step in evaluate": partial(SteppedInEvaluate, HALVING),
     "torch, ReduceLROnPlateau in evaluate": partial(
         SteppedInEvaluate, partial(lr_scheduler.ReduceLROnPlateau, factor=0.5, patience=0, threshold=0.95)
@@ -317,6 +439,14 @@ SCRIPTS = {
     "Lightning, BaseFinetuning": partial(Lightning, unfreezing, [(HALVING, "epoch")]),
     "Lightning, BackboneFinetuning": partial(Lightning, lambda shipped: [shipped.BackboneFinetuning(1)]),
     "Lightning, a hook that unfreezes": partial(Lightning, at_epoch_start=freeze_for_two_epochs),
+    "Lightning, a hook that reads the totals": partial(Lightning, at_epoch_start=decay_polynomially),
+    "Lightning, a hook that sets the rate once": partial(Lightning, at_epoch_start=decay_once),
+    "Lightning, a hook beside a scheduler": partial(
+        Lightning, schedules=[(HALVING, "epoch")], at_epoch_start=decay_once
+    ),
+    "Lightning, hooks in rounds of half an epoch": HalfEpochs,
+    "Lightning, a hook that sets a mode": with_a_mode,
+    "Trainer, a loss that reads the counters": partial(AnnealedLoss, "constant"),
     **{f"Trainer, {name}": partial(HuggingFace, name, lr_scheduler_kwargs=it) for name, it in OF_TRAINER.items()},
     "Trainer, accumulation": partial(HuggingFace, "linear", gradient_accumulation_steps=4),
     "Keras, ExponentialDecay": keras_schedule("ExponentialDecay", 0.1, 3, 0.5),
@@ -325,6 +455,7 @@ SCRIPTS = {
     "Keras, accumulation": partial(Keras, lambda shipped: shipped.SGD(0.05, gradient_accumulation_steps=2)),
     "Keras, LearningRateScheduler": partial(Keras, rate=lambda epoch, rate: rate if epoch < 2 else rate / 2),
     "Keras, initial_epoch": partial(Keras, rate=lambda epoch, rate: rate / (1 + epoch), counts_epochs=True),
+    "Keras, a callback of its own": partial(with_own_callback, lambda epoch, rate: rate / 2 if epoch == 1 else rate),
     "JAX": Jax,
 }
 # Keras compiles for seconds in each new process, so it gets one row there for each of the two states that it stores.
@@ -344,7 +475,7 @@ def plain(name):
 
 def one_round(silo, script):
     silo.train()
-    assert not silo.notices
+    assert silo.notices == list(getattr(script, "notices", ()))
     if isinstance(script, SteppedInEvaluate):
         silo.evaluate()
 
@@ -383,6 +514,29 @@ def test_a_silo_that_has_missed_rounds_unfreezes_like_the_others():
     np.testing.assert_equal(late.model, steady.model)
 
 
+@pytest.mark.parametrize("script", [Wrapped, Accumulating, LearnedLoss])
+def test_simulated_silos_do_not_share_what_is_beside_an_optimizer(script):
+    app = script().app()
+    silos = [Silo(deepcopy(app), rounds=ROUNDS, state={}) for _ in range(2)]
+    for silo in silos * ROUNDS:
+        silo.train()
+    for tensor, values in script().plain().items():
+        np.testing.assert_allclose([silo.model[tensor] for silo in silos], [values] * 2, atol=1e-6, err_msg=tensor)
+
+
+@pytest.mark.parametrize(("schedules", "notices"), [([], []), ([(HALVING, "epoch")], ["rate of a hook"])])
+def test_the_rate_of_a_hook_outlasts_a_missed_round_or_is_lost_with_a_notice(schedules, notices):
+    script, rates = Lightning(schedules=schedules, at_epoch_start=decay_once), []
+    script.module.on_before_optimizer_step = lambda _, optimizer: rates.append(optimizer.param_groups[0]["lr"])
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    silo.train()
+    silo.train()
+    silo.round += 1
+    silo.train()
+    assert silo.notices == notices
+    assert rates[-1] == pytest.approx(0.05 / 8 if schedules else 0.05 * 0.3)
+
+
 def test_the_plan_counts_the_steps_of_the_rounds_own_accumulation():
     silo = Silo(SCRIPTS["Lightning, GradientAccumulationScheduler"]().app(), rounds=ROUNDS)
     assert [silo.train(cut_at=1)[1] for _ in range(ROUNDS)] == [2, 3, 3, 2]
@@ -402,6 +556,14 @@ def ignoring_the_round():
     return script
 
 
+def annealing_with_the_context():
+    script = AnnealedLoss("constant")
+    script.app = lambda: umbel.transformers.federate(
+        Net, lambda model, data, ctx: script.trainer(model, data), lambda: (script.rows, None)
+    )
+    return script
+
+
 def adding_a_group(module):
     module.trainer.optimizers[0].add_param_group({"params": []})
 
@@ -415,6 +577,8 @@ def adding_a_group(module):
         (partial(HuggingFace, "reduce_lr_on_plateau", eval_strategy="epoch"), "ReduceLROnPlateau begins again"),
         (with_keras_callback, "ReduceLROnPlateau begins again"),
         (ignoring_the_round, "own epochs"),
+        (partial(Keras, lambda shipped: shipped.SGD(0.05, use_ema=True)), "use_ema"),
+        (annealing_with_the_context, "own counters"),
     ],
 )
 def test_what_does_not_go_on_over_the_rounds_trains_with_a_notice(script, notice):

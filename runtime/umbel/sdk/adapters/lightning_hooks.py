@@ -10,12 +10,14 @@ import math
 import sys
 from collections.abc import Iterator, Sequence
 from functools import cache
+from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.adapters.lasting.lightning_changes import HookChanges
 from umbel.sdk.adapters.lasting.lightning_epochs import Epochs, Position, is_replayed
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, may_be_ordered
@@ -128,7 +130,11 @@ class Round:
             for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
                 parameter.requires_grad_(bool(trainable))
         self.undo.enter_context(course.rewound_afterwards(module))
+        changes = HookChanges(trainer, module, self._ctx, self._state)
         course.replay(past, module)
+        if not any(isinstance(it, package_of(module).callbacks.StochasticWeightAveraging) for it in trainer.callbacks):
+            self.undo.enter_context(changes.carried(bool(past.rest), bool(course.finetuning)))
+        self.undo.enter_context(_limits_shown(trainer))
         self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))
         loop = trainer.fit_loop.epoch_loop
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = past.steps
@@ -160,6 +166,26 @@ class Round:
                 self.undo.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, 0)
             trainer.should_stop = True
+
+
+@contextlib.contextmanager
+def _limits_shown(trainer: Any) -> Iterator[None]:
+    """Lets the trainer go on showing its present limits, those of the whole job, while its loops get those at which the
+    round ends. ``estimated_stepping_batches`` is computed from what it shows."""
+    kind = type(trainer)
+    trainer._umbel_limits = Limits(trainer.max_epochs, trainer.max_steps)
+    trainer.__class__ = _showing_limits(kind)
+    try:
+        yield
+    finally:
+        trainer.__class__ = kind
+        del trainer._umbel_limits
+
+
+@cache
+def _showing_limits(kind: type) -> type:
+    shown = {"max_epochs": "_umbel_limits.epochs", "max_steps": "_umbel_limits.steps"}
+    return type(kind.__name__, (kind,), {name: property(attrgetter(path)) for name, path in shown.items()})
 
 
 def _trainable(module: Any) -> list[bool]:

@@ -201,16 +201,16 @@ class TorchClient(Adapter):
         anchor, correction = (made.by_tensor(arrays or {}) for arrays in (terms.anchor, terms.correction))
         ctx._progress.after_step = None  # the weights are in the module, and change with each optimiser step
         after_step = partial(made.show, terms.after_step) if terms.after_step else None
-        rehearse = partial(self._rehearse, parameters, ctx)
+        optimizers, rehearse = self._optimizers(ctx), partial(self._rehearse, parameters, ctx)
         with (
-            self._optimizers(ctx).carried(self._state, ctx, rehearse, shared=self._guest is not None),
+            optimizers.carried(self._state, ctx, rehearse, shared=self._guest is not None),
             OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps,
         ):
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
             for number, epoch in enumerate(epochs):
                 if number:  # the epoch before may have changed more than the weights
                     made.restored(self._guest)
-                with contextlib.nullcontext() if private is None else private.epoch(module):
+                with optimizers.accumulating(self._state, ctx) if private is None else private.epoch(module):
                     metrics = self._train_epoch(module, epoch, steps, ctx)
         if private is not None:
             private.finish()

@@ -21,7 +21,8 @@ from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
 
 CHANGED = {  # the key: whether the tensor is a parameter
     True: "was frozen when the module was made, so it stays in the silo; the script changed it: let the factory leave "
-    "it trainable, and freeze it in `train` for as long as you like",
+    "it trainable, and freeze it in `train` for as long as you like. If no optimizer trains it, as with a moving "
+    "average of the weights, make it a buffer with `register_buffer`",
     False: "held infinities when the module was made, so it stays in the silo; the script changed it: let the factory "
     "begin with finite values",
 }

@@ -10,7 +10,9 @@ import torch
 from transformers import EarlyStoppingCallback, Trainer
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.adapters.arguments import gets_context
 from umbel.sdk.adapters.examples import Count, Examples, Loader
+from umbel.sdk.adapters.lasting import trainer_counters
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.adapters.torch_module import Module
 from umbel.sdk.adapters.transformers_reference import Reference
@@ -60,6 +62,7 @@ class TransformersClient(TrainerClient):
     def __init__(self, model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
         super().__init__(model, trainer, trainer, examples)
         self._examples = Rows(examples)
+        self._knows_round = gets_context(trainer)
         self._evaluated: int | None = None  # rows of the trainer's own held-out data
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
@@ -96,7 +99,8 @@ class TransformersClient(TrainerClient):
 
         trainer.create_scheduler = over_all_rounds
         try:
-            return trainer.model, trainer.train().training_loss
+            with trainer_counters.continued(trainer, ctx, self._knows_round):
+                return trainer.model, trainer.train().training_loss
         finally:
             del trainer.create_scheduler
 

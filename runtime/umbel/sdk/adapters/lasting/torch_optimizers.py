@@ -23,6 +23,12 @@ from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from umbel.sdk.adapters.lasting import evaluation_steps
 from umbel.sdk.adapters.lasting import optimizer_state as saving
+from umbel.sdk.adapters.lasting.beside_optimizer import (
+    NOT_FEDERATED,
+    OutsideParameters,
+    Wrappers,
+    accumulated_gradients,
+)
 from umbel.sdk.adapters.lasting.made_in_train import MadeInTrain
 from umbel.sdk.adapters.lasting.optimizer_state import IN_PROCESS, STEPPED_OUTSIDE, UNSTORABLE
 from umbel.sdk.adapters.lasting.state import PREFIX
@@ -42,10 +48,10 @@ class Record:
     """What is known of one optimizer. ``initial``: its state before any round. ``holds``: a digest of the state that it
     has now, or None if that is unknown. ``schedulers``: the ids of those that are stored with it."""
 
-    def __init__(self, initial: bytes, schedulers: set[int]) -> None:
-        self.initial, self.schedulers = initial, schedulers
+    def __init__(self, initial: bytes, schedulers: set[int], wrappers: Wrappers) -> None:
+        self.initial, self.schedulers, self.wrappers = initial, schedulers, wrappers
         self.holds: bytes | None = None
-        self.positions: list[int] = []  # of its schedulers, when it got that state
+        self.positions: list[object] = []  # of its schedulers and wrappers, when it got that state
 
 
 class KeptOptimizer:
@@ -54,8 +60,11 @@ class KeptOptimizer:
     def __init__(self, optimizer: Optimizer, schedulers: list[LRScheduler], module: torch.nn.Module) -> None:
         self.optimizer, self.schedulers = optimizer, saving.in_order(schedulers)
         self._parameters = saving.known_parameters(optimizer, module)
+        self.outside = OutsideParameters(optimizer, module)
+        wrappers = _records[optimizer].wrappers if optimizer in _records else Wrappers(optimizer)
+        self._parts: list[Any] = [*self.schedulers, self.outside, wrappers]  # each has a state_dict
         if optimizer not in _records:
-            _records[optimizer] = Record(self._serialized(), set(map(id, schedulers)))
+            _records[optimizer] = Record(self._serialized(), set(map(id, schedulers)), wrappers)
         self._record = _records[optimizer]
         self.is_stored = True  # False once that has failed: then the state stays in the process
 
@@ -65,7 +74,7 @@ class KeptOptimizer:
         data = self._record.initial if saved is None else saved.data
         digest = hashlib.sha256(data).digest()
         if always or self._record.holds != digest:
-            saving.load_with(self.optimizer, self.schedulers, self._parameters, data)
+            saving.load_with(self.optimizer, self._parts, self._parameters, data)
             self._record.holds, self._record.positions = digest, self._positions()
         return digest
 
@@ -92,11 +101,11 @@ class KeptOptimizer:
         """Whether a scheduler has been stepped since the last training ended."""
         return self._record.holds is not None and self._record.positions != self._positions()
 
-    def _positions(self) -> list[int]:
-        return [saving.position(scheduler) for scheduler in self.schedulers]
+    def _positions(self) -> list[object]:
+        return [*map(saving.position, self.schedulers), repr(self._record.wrappers.state_dict())]
 
     def _serialized(self) -> bytes:
-        return saving.serialized_with(self.optimizer, self.schedulers, self._parameters)
+        return saving.serialized_with(self.optimizer, self._parts, self._parameters)
 
 
 class KeptOptimizers:
@@ -152,13 +161,22 @@ class KeptOptimizers:
                 self._first_round[optimizer] = ctx.round
                 ctx._progress.remarks += (IN_PROCESS,)
 
+        outside = {name: kept.outside.state_dict() for name, kept in named.items()}
         with register_optimizer_step_pre_hook(before_step):
             yield
         for name, kept in named.items():
+            if kept.outside.differ_from(outside[name]):
+                ctx._progress.remarks += (NOT_FEDERATED,)
             if kept.schedulers or kept.optimizer not in waiting:
                 self._store(kept, name, state, ctx)
         if later is not None:
             later.store(state, ctx, shared)
+
+    def accumulating(self, state: dict[str, Any], ctx: Context) -> contextlib.AbstractContextManager[None]:
+        """Carries accumulated gradients from one call of `train` to the next. Not for DP-SGD: they lack noise."""
+        if not self._kept or ctx.world_size > 1:
+            return contextlib.nullcontext()
+        return accumulated_gradients([kept.optimizer for kept in self._kept], state, ctx)
 
     @contextlib.contextmanager
     def evaluating(self, ctx: Context, counts: bool) -> Iterator[None]:
@@ -166,7 +184,7 @@ class KeptOptimizers:
         ``counts``: the next training is to begin with these steps."""
         before = {}
         for name, kept in self._named(ctx).items():
-            if kept.schedulers:
+            if kept.schedulers or kept.outside.parameters:
                 base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
                 if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
                     kept.apply(entry.settings)

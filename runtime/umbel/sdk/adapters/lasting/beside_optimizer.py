@@ -1,0 +1,117 @@
+"""What belongs to a kept optimizer, but is neither in its state nor in the module.
+
+These are parameters that it trains outside the module, such as a loss's temperature; the counters of a hand-written
+wrapper, such as one for a warm-up; and gradients that were accumulated for a step that has not been made yet.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import weakref
+from collections.abc import Iterator
+from numbers import Real
+from typing import Any
+
+import numpy as np
+import torch
+from torch.optim import Optimizer
+from torch.optim.lr_scheduler import LRScheduler
+from torch.optim.optimizer import register_optimizer_step_post_hook
+
+from umbel.sdk.adapters.lasting import optimizer_state as saving
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+
+GRADIENTS = "gradients"  # in the silo's state
+NOT_FEDERATED = Remark(
+    "parameter outside",
+    "the optimizer trains a parameter that is not in the module, so each silo keeps its own, and it is not in the "
+    "job's model; to federate it, make it an attribute of the module: self.scale = torch.nn.Parameter(…)",
+)
+
+
+class OutsideParameters:
+    """The parameters of an optimizer that the module does not have. They are stored like a scheduler."""
+
+    def __init__(self, optimizer: Optimizer, module: torch.nn.Module) -> None:
+        own = set(module.parameters())
+        self.parameters = [it for it in saving.held(optimizer) if it not in own and it.requires_grad]
+
+    def state_dict(self) -> list[torch.Tensor]:
+        return [parameter.detach().to("cpu", copy=True) for parameter in self.parameters]
+
+    def load_state_dict(self, saved: list[torch.Tensor]) -> None:
+        for parameter, values in zip(self.parameters, saved, strict=True):
+            parameter.data.copy_(values)
+
+    def differ_from(self, saved: list[torch.Tensor]) -> bool:
+        return not all(map(torch.equal, self.state_dict(), saved))
+
+
+class Wrappers:
+    """The script's objects that have a method `step` and hold an optimizer in an attribute. Their attributes that are
+    numbers are stored like a scheduler's."""
+
+    def __init__(self, optimizer: Optimizer) -> None:
+        objects = gc.get_objects()
+        kinds = {kind for kind in set(map(type, objects)) if _may_wrap(kind)}
+        found = [it for it in objects if type(it) in kinds and any(held is optimizer for held in vars(it).values())]
+        found.sort(key=lambda it: (type(it).__name__, repr(_numbers(it))))  # the same order in every process
+        self._references = [weakref.ref(it) for it in found]
+
+    def state_dict(self) -> list[dict[str, Any]]:
+        return [_numbers(reference()) for reference in self._references]
+
+    def load_state_dict(self, saved: list[dict[str, Any]]) -> None:
+        for reference, numbers in zip(self._references, saved, strict=False):
+            if (wrapper := reference()) is not None:
+                vars(wrapper).update(numbers)
+
+
+def _may_wrap(kind: type) -> bool:
+    if not (kind.__dictoffset__ and kind.__weakrefoffset__ and any("step" in vars(base) for base in kind.__mro__)):
+        return False
+    return {Optimizer, LRScheduler, torch.nn.Module, type}.isdisjoint(kind.__mro__)
+
+
+def _numbers(wrapper: object) -> dict[str, Any]:
+    return {name: it for name, it in getattr(wrapper, "__dict__", {}).items() if isinstance(it, Real)}
+
+
+@contextlib.contextmanager
+def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ctx: Context) -> Iterator[None]:
+    """Applies to one call of `train`. It finds the gradients that the last call has computed after an optimizer's last
+    step, as it would in a plain script. Those of a call that the deadline has cut are dropped."""
+    if GRADIENTS in state:
+        for (number, place), gradient in saving.from_bytes(state.pop(GRADIENTS).data).items():
+            parameter = saving.held(optimizers[number])[place]
+            parameter.grad = gradient.to(parameter.device, parameter.dtype)
+    applied: dict[Optimizer, tuple[torch.Tensor, torch.Tensor, int]] = {}  # one parameter stands for all
+
+    def after_step(optimizer: Optimizer, *_: object) -> None:
+        if optimizer in optimizers:
+            for parameter in (it for group in optimizer.param_groups for it in reversed(group["params"])):
+                if (gradient := parameter.grad) is not None:
+                    applied[optimizer] = parameter, gradient, gradient._version
+                    return
+
+    with register_optimizer_step_post_hook(after_step):
+        yield
+    if ctx._progress.cut or ctx._progress.delegated:  # a framework's trainer ends each epoch with a step
+        return
+    left = {}
+    for number, optimizer in enumerate(optimizers):
+        if optimizer in applied:
+            parameter, gradient, version = applied[optimizer]
+            if parameter.grad is not gradient or gradient._version != version:
+                left |= {(number, place): it for place, it in _gradients(optimizer)}
+    if left:
+        state[GRADIENTS] = np.frombuffer(saving.to_bytes(left), np.uint8)
+
+
+def _gradients(optimizer: Optimizer) -> Iterator[tuple[int, torch.Tensor]]:
+    """Yields those that are not zero, with their parameter's place."""
+    for place, parameter in enumerate(saving.held(optimizer)):
+        if parameter.grad is not None and ((gradient := parameter.grad.detach().cpu()).is_sparse or gradient.any()):
+            yield place, gradient

@@ -1,0 +1,136 @@
+"""Carries what a script's own hooks of Lightning change during a training: learning rates and the layers' modes.
+
+Such a hook is not replayed, and the next round has a new optimizer and the factory's modes. So Umbel compares the end
+of a round with its beginning, and keeps the difference in the silo's committed state.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy as np
+
+from umbel.sdk.adapters.lasting.lightning_epochs import is_replayed
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+
+Settings = list[list[dict[str, float]]]  # for each group of each optimizer
+
+SETTINGS = ("lr", "momentum", "weight_decay")  # some optimizers keep their own state in a group's other numbers
+NAME = "changed-by-hooks"  # in the silo's state
+RATE_LOST = Remark(
+    "rate of a hook",
+    "a hook has changed a learning rate that a scheduler sets too. After a missed or shortened round, only the "
+    "scheduler's part goes on; make that change with a scheduler, such as MultiStepLR",
+)
+
+
+class HookChanges:
+    """One round's training. Make it before the earlier epochs are replayed. ``state``: the adapter's part of the
+    silo's state."""
+
+    def __init__(self, trainer: Any, module: Any, ctx: Context, state: dict[str, Any]) -> None:
+        self._trainer, self._module, self._ctx, self._state = trainer, module, ctx, state
+        self._stored = json.loads(bytes(state[NAME])) if NAME in state else {}
+        self._configured, self._first_modes = self._settings(), self._modes()
+        self._expected: Settings = []  # as the last step of a scheduler has left them
+        self._by_hook = False  # something else has changed them, in this round or an earlier one
+        self._within_epoch = self._finetunes = False
+
+    @contextlib.contextmanager
+    def carried(self, within_epoch: bool, finetunes: bool) -> Iterator[None]:
+        """``within_epoch``: the round begins in the middle of an epoch. ``finetunes``: a callback that is replayed may
+        set learning rates."""
+        self._within_epoch, self._finetunes = within_epoch, finetunes
+        hooks = {
+            "on_train_start": self._train_start,
+            "on_train_epoch_start": self._epoch_start,
+            "lr_scheduler_step": self._scheduler_step,
+            "on_train_epoch_end": self._epoch_end,
+        }
+        own = {name: vars(self._module)[name] for name in hooks if name in vars(self._module)}
+        for name, hook in hooks.items():
+            setattr(self._module, name, functools.partial(hook, getattr(self._module, name)))
+        try:
+            yield
+        finally:
+            for name in hooks:
+                delattr(self._module, name)
+            vars(self._module).update(own)
+
+    def _train_start(self, hook: Callable[[], None]) -> None:
+        """A plain script calls this hook once, so what it does in each round must not add up."""
+        hook()
+        self._restore()
+
+    def _epoch_start(self, hook: Callable[[], None]) -> None:
+        hook()
+        if self._within_epoch:  # the last round has called it for this epoch already
+            self._within_epoch = False
+            self._restore()
+
+    def _scheduler_step(self, hook: Callable[..., None], *arguments: Any) -> None:
+        self._by_hook |= self._settings() != self._expected
+        hook(*arguments)
+        self._expected = self._settings()
+
+    def _epoch_end(self, hook: Callable[[], None]) -> None:
+        if self._trainer.is_last_batch or self._ctx._progress.cut:
+            hook()
+            self._store()
+        else:  # the next round goes on with this epoch, and calls the hook again
+            self._store()
+            hook()
+
+    def _restore(self) -> None:
+        layers = dict(self._module.named_modules())
+        for name, training in self._stored.get("modes", {}).items():
+            if name in layers:
+                layers[name].training = training
+        if self._stored.get("configured") == self._configured:  # else the script has chosen others for this round
+            by_position = self._finetunes or self._trainer.lr_scheduler_configs
+            if not by_position or self._stored["next_round"] == self._ctx.round:
+                self._set(self._stored["settings"])
+                self._by_hook = True
+            elif not self._finetunes:
+                self._ctx._progress.remarks += (RATE_LOST,)
+        self._expected = self._settings()
+
+    def _store(self) -> None:
+        stored: dict[str, Any] = {}
+        if modes := {name: it for name, it in self._modes().items() if it != self._first_modes.get(name, it)}:
+            stored["modes"] = modes
+        if not self._schedule_begins_again() and (self._by_hook or self._settings() != self._expected):
+            next_round = None if self._ctx._progress.cut else self._ctx.round + 1
+            stored |= {"configured": self._configured, "settings": self._settings(), "next_round": next_round}
+        self._state.pop(NAME, None)
+        if stored:
+            self._state[NAME] = np.frombuffer(json.dumps(stored).encode(), np.uint8)
+
+    def _schedule_begins_again(self) -> bool:
+        """Whether there is a scheduler that is not replayed. One that Lightning does not know has marked the groups."""
+        configs = self._trainer.lr_scheduler_configs
+        known = [config.scheduler.optimizer for config in configs]
+        groups = [group for it in self._trainer.optimizers if it not in known for group in it.param_groups]
+        return any("initial_lr" in it for it in groups) or not all(is_replayed(it, self._module) for it in configs)
+
+    def _modes(self) -> dict[str, bool]:
+        return {name: layer.training for name, layer in self._module.named_modules()}
+
+    def _settings(self) -> Settings:
+        return [[_numbers(group) for group in optimizer.param_groups] for optimizer in self._trainer.optimizers]
+
+    def _set(self, settings: Settings) -> None:
+        for optimizer, groups in zip(self._trainer.optimizers, settings, strict=True):
+            for group, numbers in zip(optimizer.param_groups, groups, strict=False):
+                for name, number in numbers.items():
+                    group[name] = group[name].fill_(number) if hasattr(group.get(name), "fill_") else number
+
+
+def _numbers(group: dict[str, Any]) -> dict[str, float]:
+    """The learning rate may be a tensor, and is None in optimizers that choose it themselves."""
+    return {name: float(group[name]) for name in SETTINGS if group.get(name) is not None}

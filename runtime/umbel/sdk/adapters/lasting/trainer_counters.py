@@ -1,0 +1,86 @@
+"""Lets the training step of a Hugging Face `Trainer` see the counters of the whole job.
+
+Each round is one call of `Trainer.train`, which counts from zero, and decides by that count when to log, save and stop.
+A loss that is annealed by ``self.state.global_step`` needs the count over all rounds instead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import math
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from umbel.sdk.adapters import trainers
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of
+from umbel.sdk.reported_metrics import Remark
+
+COUNTERS = ("global_step", "epoch", "max_steps", "num_train_epochs")  # of a TrainerState
+OWN_COUNTERS = Remark(
+    "own counters",
+    "`trainer` takes ctx, so the counters of self.state that the training step reads are left to it, and they begin at "
+    "0 in each round; the job's step is (ctx.round - 1) * self.state.max_steps + self.state.global_step",
+)
+
+
+class StateView:
+    """A TrainerState whose counters are given by ``counter(name)``. All else is read from and written to ``state``."""
+
+    def __init__(self, state: Any, counter: Callable[[str], Any]) -> None:
+        vars(self).update(_state=state, _counter=counter)
+
+    def __getattr__(self, name: str) -> Any:
+        if name in ("_state", "_counter"):  # a copy is being made
+            raise AttributeError(name)
+        return self._counter(name) if name in COUNTERS else getattr(self._state, name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(self._state, name, value)
+
+
+@contextlib.contextmanager
+def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[None]:
+    """Applies to one round's training. ``knows_round``: the script gets the context, and may already add the earlier
+    rounds. Then its counters stay, and it gets a notice if it reads one."""
+    original, replaced, arguments = trainer.training_step, "training_step" in vars(trainer), trainer.args
+    before, rounds = trainers.rounds_before(ctx), trainers.total_rounds(ctx)
+
+    def counter(state: Any, name: str) -> Any:
+        value = getattr(state, name)
+        if knows_round:
+            if OWN_COUNTERS not in ctx._progress.remarks:
+                ctx._progress.remarks += (OWN_COUNTERS,)
+            return value
+        if name == "global_step":
+            return value + before * state.max_steps
+        if name == "epoch":  # a round may end within an epoch
+            return (value or 0) + before * _epochs_a_round(trainer, state)
+        return value * rounds if name == "max_steps" else math.ceil(rounds * _epochs_a_round(trainer, state) - 1e-9)
+
+    @functools.wraps(original)
+    def training_step(*given: Any, **named: Any) -> Any:
+        state, limits = trainer.state, (arguments.max_steps, arguments.num_train_epochs)
+        trainer.state = StateView(state, functools.partial(counter, state))
+        if not knows_round:
+            arguments.max_steps, arguments.num_train_epochs = (it * rounds if it > 0 else it for it in limits)
+        try:
+            return original(*given, **named)
+        finally:
+            trainer.state, (arguments.max_steps, arguments.num_train_epochs) = state, limits
+
+    trainer.training_step = training_step
+    try:
+        yield
+    finally:
+        del trainer.training_step
+        if replaced:
+            trainer.training_step = original
+
+
+def _epochs_a_round(trainer: Any, state: Any) -> float:
+    batches = length_of(trainer.callback_handler.train_dataloader)
+    if not batches:
+        return 1
+    return float(state.max_steps / math.ceil(batches / trainer.args.gradient_accumulation_steps))
