@@ -13,7 +13,7 @@ from sklearn.base import clone
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LogisticRegression, Ridge, RidgeClassifier, SGDClassifier
 from sklearn.neural_network import MLPClassifier
-from sklearn.pipeline import make_pipeline
+from sklearn.pipeline import make_pipeline, make_union
 from sklearn.preprocessing import MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler
 from sklearn.svm import LinearSVC
 
@@ -189,7 +189,7 @@ def test_a_range_that_is_not_reached_by_the_last_round_gets_a_notice():
 CLIENT = """
 import numpy as np, pathlib, umbel
 from sklearn.linear_model import LogisticRegression
-from sklearn.pipeline import make_pipeline
+from sklearn.pipeline import make_pipeline, make_union
 from sklearn.preprocessing import StandardScaler
 
 def examples(ctx):
@@ -349,3 +349,10 @@ def test_rounds_of_averaged_sgd_equal_its_epochs(classes, average, tmp_path):
     arrays, _ = fedavg(model, [(x, y)], 4, train=lambda it, data: it.partial_fit(*data, classes), classes=classes)
     result = loaded(model, arrays, tmp_path, classes=classes)
     np.testing.assert_allclose(result.predict_proba(x), plain.predict_proba(x), atol=1e-9)
+
+
+@pytest.mark.parametrize("nest", [make_pipeline, make_union])
+def test_a_scaler_within_a_step_is_refused(nest):
+    app = federate(make_pipeline(nest(StandardScaler()), LogisticRegression()), WARDS[0])
+    with pytest.raises(umbel.Unsupported, match=r"StandardScaler is within a .* a step of the outer pipeline"):
+        app.initial(Context())

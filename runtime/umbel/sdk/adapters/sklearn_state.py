@@ -11,7 +11,7 @@ from sklearn.base import ClusterMixin
 from sklearn.exceptions import NotFittedError
 from sklearn.feature_extraction.text import HashingVectorizer
 from sklearn.impute import SimpleImputer
-from sklearn.pipeline import Pipeline
+from sklearn.pipeline import FeatureUnion, Pipeline
 from sklearn.utils.validation import check_is_fitted
 
 from umbel.sdk.api import Unsupported
@@ -114,6 +114,25 @@ def check_scalers(model: Any) -> None:
     _, step = parts(model)[0]
     if len(parts(model)) > 1 and type(step).__name__ not in SCALERS:
         raise _no_mean(step)
+
+
+def check_nested(model: Any) -> None:
+    """Raises Unsupported for a scaler within a step of a pipeline that was just fitted. Its arrays would not travel."""
+    for _, step in parts(model)[:-1]:
+        for inner in _within(step):
+            if type(inner).__name__ in SCALERS and getattr(inner, "strategy", "") != "constant":
+                raise Unsupported(
+                    f"{type(inner).__name__} is within a {type(step).__name__}, so what it learns would not be in the "
+                    f"job's model; make it a step of the outer pipeline, or {FITTED}"
+                )
+
+
+def _within(step: Any) -> Iterator[Any]:
+    """Yields the steps of a nested pipeline or union, at any depth. A frozen one counts as a single step."""
+    named = step.steps if type(step) is Pipeline else step.transformer_list if type(step) is FeatureUnion else ()
+    for _, inner in named:
+        yield inner
+        yield from _within(inner)
 
 
 def _of_model(model: Any) -> dict[str, Any]:

@@ -67,3 +67,5 @@ class Estimators:
             except Exception:  # the pipeline begins with texts or named columns instead of numbers
                 state.check_scalers(learning)
                 learning.fit(noise, targets)
+            else:
+                state.check_nested(model)
