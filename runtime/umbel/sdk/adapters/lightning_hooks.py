@@ -121,10 +121,10 @@ class Round:
         if in_order and (limited or self._left < course.steps_of(first)):
             self._progress.remarks += (SAME_ROWS,)
         if self._continued:
-            self._go_on(trainer, module, course, past)
+            self._go_on(trainer, module, course, past, course.after(max(1, self._ctx.round), epochs, steps))
         self._global_step = trainer.global_step
 
-    def _go_on(self, trainer: Any, module: Any, course: Epochs, past: Position) -> None:
+    def _go_on(self, trainer: Any, module: Any, course: Epochs, past: Position, end: Position) -> None:
         """Puts the counters, the schedules and the frozen layers where the earlier rounds have left them."""
         if TRAINABLE in self._state:
             for parameter, trainable in zip(module.parameters(), self._state[TRAINABLE], strict=False):
@@ -133,7 +133,7 @@ class Round:
         changes = HookChanges(trainer, module, self._ctx, self._state)
         course.replay(past, module)
         if not any(isinstance(it, package_of(module).callbacks.StochasticWeightAveraging) for it in trainer.callbacks):
-            self.undo.enter_context(changes.carried(bool(past.rest), bool(course.finetuning)))
+            self.undo.enter_context(changes.carried(past, end, bool(course.finetuning)))
         self.undo.enter_context(_limits_shown(trainer))
         self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))
         loop = trainer.fit_loop.epoch_loop

@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.sdk.adapters.lasting.lightning_epochs import is_replayed
+from umbel.sdk.adapters.lasting.lightning_epochs import Position, is_replayed
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
@@ -39,13 +39,13 @@ class HookChanges:
         self._configured, self._first_modes = self._settings(), self._modes()
         self._expected: Settings = []  # as the last step of a scheduler has left them
         self._by_hook = False  # something else has changed them, in this round or an earlier one
-        self._within_epoch = self._finetunes = False
+        self._within_epoch = self._ends_within_epoch = self._finetunes = False
 
     @contextlib.contextmanager
-    def carried(self, within_epoch: bool, finetunes: bool) -> Iterator[None]:
-        """``within_epoch``: the round begins in the middle of an epoch. ``finetunes``: a callback that is replayed may
-        set learning rates."""
-        self._within_epoch, self._finetunes = within_epoch, finetunes
+    def carried(self, begin: Position, end: Position, finetunes: bool) -> Iterator[None]:
+        """``begin`` and ``end``: the round's place in the whole training. ``finetunes``: a callback that is replayed
+        may set learning rates."""
+        self._within_epoch, self._ends_within_epoch, self._finetunes = bool(begin.rest), bool(end.rest), finetunes
         hooks = {
             "on_train_start": self._train_start,
             "on_train_epoch_start": self._epoch_start,
@@ -79,7 +79,7 @@ class HookChanges:
         self._expected = self._settings()
 
     def _epoch_end(self, hook: Callable[[], None]) -> None:
-        if self._trainer.is_last_batch or self._ctx._progress.cut:
+        if not self._ends_within_epoch or self._trainer.is_last_batch or self._ctx._progress.cut:
             hook()
             self._store()
         else:  # the next round goes on with this epoch, and calls the hook again
