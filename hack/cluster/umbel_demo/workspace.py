@@ -7,12 +7,13 @@ import json
 import os
 import shlex
 import shutil
+import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
 from umbel_cluster import pip
 from umbel_cluster.removal import remove
-from umbel_cluster.tools import ClusterError, built, cache
+from umbel_cluster.tools import ClusterError, built, cache, installed
 
 from .ownership import JOBS
 from .target import UMBEL, Kubernetes, Registry, kubectl
@@ -85,6 +86,9 @@ class Workspace:
                 _give_to_user(path)
 
     def remove(self) -> None:
+        # buildah leaves its storage mounted after `umbel build` has tried an image. A lazy unmount takes all below it.
+        if (storage := self._builder / "root/overlay").exists():
+            subprocess.run([installed("umount"), "--lazy", storage], capture_output=True)  # fails if it is not mounted
         remove(self._builder)
         shutil.rmtree(self.folder, ignore_errors=True)
 
