@@ -111,6 +111,67 @@ def test_an_optimizer_that_each_call_replaces_is_stored_only_until_that_is_seen(
     assert [trained(silo) for silo in numbered(federated(train), 2) * 2] == [1, 1, 2, 2]
 
 
+def in_phases(length):
+    """Returns a `train` that makes a new optimizer, with half the learning rate, after so many rounds."""
+
+    def train(model, batches, ctx):
+        if getattr(model, "_phase", None) != (phase := (ctx.round - 1) // length):
+            model._phase, model.optimizer = phase, torch.optim.SGD(model.parameters(), lr=0.5**phase, momentum=0.5)
+        descend(model, batches, model.optimizer)
+
+    return train
+
+
+@pytest.mark.parametrize(("length", "expected"), [(1, [1, 1.5, 1.75, 1.875]), (2, [1, 2.5, 3, 3.75])])
+def test_an_optimizer_that_a_later_round_replaces_does_not_pass_on_its_state(length, expected):
+    train = in_phases(length)
+    restarted, silos = Silo(federated(train), state={}), numbered(federated(train), 2)
+    for weight in expected:
+        restarted.app = federated(train)
+        assert [trained(silo) for silo in (restarted, *silos)] == [weight] * 3
+
+
+@pytest.mark.parametrize(("fused", "unscales"), [(False, False), (False, True), (True, False)])
+def test_a_restart_leaves_no_gradient_scaler_in_the_middle_of_a_step(fused, unscales):
+    def app():
+        scaler = torch.amp.GradScaler("cpu", init_scale=64.0)
+
+        def train(model, batches):
+            if not hasattr(model, "optimizer"):
+                model.optimizer = torch.optim.SGD(model.parameters(), lr=1, fused=fused)
+            for _ in batches:
+                model.optimizer.zero_grad()
+                scaler.scale(-model["w"].sum()).backward()
+                if unscales:
+                    scaler.unscale_(model.optimizer)
+                scaler.step(model.optimizer)
+                scaler.update()
+
+        return federated(train)
+
+    silo = Silo(app(), state={})
+    assert trained(silo) == 1
+    silo.app = app()
+    assert trained(silo) == 2
+
+
+@pytest.mark.parametrize(("anew", "expected"), [(True, [0.5, 1, 1.5]), (False, [0.5, 1.5, 2.5])])
+def test_a_scheduler_that_train_makes_sets_a_numbered_clients_first_rate_once(anew, expected):
+    def make():
+        model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+        model.optimizer = torch.optim.SGD(model.parameters(), lr=1)
+        return model
+
+    def train(model, batches):
+        if anew or not hasattr(model, "scheduler"):
+            model.scheduler = torch.optim.lr_scheduler.ConstantLR(model.optimizer, 0.5, total_iters=1)
+        descend(model, batches, model.optimizer)
+        model.scheduler.step()
+
+    silos = numbered(federated(train, model=make), 3)
+    assert [[trained(silo) for silo in silos] for _ in expected] == [[it] * 3 for it in expected]
+
+
 def with_late_scheduler():
     """The scheduler is made after the first epoch's steps. The weight goes to 1, 1.5 and 1.75."""
     model = torch.nn.ParameterDict({"w": torch.zeros(1)})

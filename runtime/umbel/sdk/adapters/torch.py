@@ -227,12 +227,16 @@ class TorchClient(Adapter):
         ctx._progress.remarks += tuple(self._remarks(made, seed, ctx))
         return Update(arrays | made.constants(parameters), metrics)
 
-    def _rehearse(self, parameters: Mapping[str, Any], ctx: Context) -> None:
+    def _rehearse(self, parameters: Mapping[str, Any], ctx: Context, made_in: int) -> None:
         """Runs `train` up to its first optimizer step, so that it makes the objects that it keeps. Afterwards the
-        weights, the silo's state and the random numbers are again those of the round's beginning."""
+        weights, the silo's state and the random numbers are again those of the round's beginning.
+
+        ``made_in``: the round that `train` is told, if it is an earlier one of this job.
+        """
         made, present = self._module(ctx), copy(ctx)
         module = made.restored(self._guest)
-        ctx.turn_to(changed(ctx, {"_progress": Progress(), "state": deepcopy(ctx.state)}))
+        number = made_in if 0 < made_in < ctx.round else ctx.round
+        ctx.turn_to(changed(ctx, {"round": number, "_progress": Progress(), "state": deepcopy(ctx.state)}))
         try:
             with made_in_train.until_first_step(), self._trainers(module, ctx):
                 for epoch in self._epochs(ctx):

@@ -3,7 +3,8 @@
 Most scripts make a new optimizer in each call, and nothing has to be stored for them. So Umbel looks at what is still
 alive when a training has ended, and stores that in the silo's committed state. It stops doing so once it has seen that
 the next training replaces the object. A new process does not have these objects yet. There, `train` is first run up to
-its first optimizer step, which makes them, and then they get the stored state.
+its first optimizer step, which makes them, and then they get the stored state. That run has the number of the round in
+which they were stored, so a script that makes new ones in some rounds still does so.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from umbel.sdk.context import Context
 
 PREFIX = "made-in-train/"  # of the names in the silo's state
 REUSED = "made-in-train"  # is in the state once a later training has used these objects again
+ROUND = f"{REUSED}-round"  # the round in which they were stored
 FALSE_ALARMS = 2  # after so many objects that were not kept after all, only their use in a later training counts
 WHERE = "make it at the top of the file or in the module's __init__"
 SHARED = (
@@ -59,13 +61,21 @@ class _FirstStep(BaseException):
 
 @contextlib.contextmanager
 def until_first_step() -> Iterator[None]:
-    """Leaves the block just before any optimizer makes a step."""
+    """Leaves the block just before any optimizer makes a step.
 
-    def leave(*_: object) -> None:
+    A GradScaler is in the middle of its own step then. It has to forget that, or it would take the next gradients for
+    unscaled ones.
+    """
+
+    def leave(optimizer: Optimizer, *_: object) -> None:
+        for name in ("grad_scale", "found_inf"):  # a GradScaler sets them on a fused optimizer for one step
+            vars(optimizer).pop(name, None)
         raise _FirstStep
 
     with contextlib.suppress(_FirstStep), register_optimizer_step_pre_hook(leave):
         yield
+    for scaler in saving.gradient_scalers():
+        getattr(scaler, "_per_optimizer_states", {}).clear()
 
 
 class MadeInTrain:
@@ -81,9 +91,10 @@ class MadeInTrain:
         self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
         self._false_alarms, self._trained, self._scheduled = 0, False, 0
 
-    def make_again(self, state: dict[str, Any], rehearse: Callable[[], None], shared: bool) -> bool:
+    def make_again(self, state: dict[str, Any], rehearse: Callable[[int], None], shared: bool) -> bool:
         """Lets `train` make the objects that this process lacks. Returns whether it was called.
 
+        ``rehearse`` gets the round in which they were stored, or 0.
         ``shared``: numbered clients take turns with the module, whose attributes are put back for each of them.
         """
         alive = self._alive()
@@ -92,10 +103,16 @@ class MadeInTrain:
             return False
         if self._false_alarms >= FALSE_ALARMS and not any(it.reused for it in self._survivors.values()):
             return False
+        if self._earlier and not state:
+            # A new client has nothing to restore. If `train` made a scheduler twice, the rate would change twice.
+            self._survivors, self._trained = {name: self._survivors[name] for name in alive}, False
+            return False
         del alive
-        rehearse()
+        rehearse(int(state.get(ROUND, 0)))
         self._survivors = {}
         self._note(self._search(schedulers=True), only=wanted)
+        for survivor in self._survivors.values():
+            survivor.reused |= REUSED in state
         return True
 
     def restore(self, state: dict[str, Any], ctx: Context, rehearsed: bool) -> None:
@@ -157,7 +174,7 @@ class MadeInTrain:
                 ctx._progress.remarks += (saving.IN_PROCESS,)
                 del self._survivors[name]
                 continue
-            state[name] = np.frombuffer(data, np.uint8)
+            state[name], state[ROUND] = np.frombuffer(data, np.uint8), np.array(ctx.round, np.int64)
             survivor.holds, survivor.position = hashlib.sha256(data).digest(), saving.position(it)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)

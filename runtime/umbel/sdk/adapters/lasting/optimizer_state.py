@@ -42,6 +42,12 @@ def find(module: torch.nn.Module) -> tuple[list[Optimizer], list[LRScheduler]]:
     return optimizers, [it for it in found if isinstance(it, LRScheduler)]
 
 
+def gradient_scalers() -> list[Any]:
+    """Returns the live GradScalers of mixed precision."""
+    kinds = set(_with_subclasses(torch.amp.GradScaler))
+    return [it for it in gc.get_objects() if type(it) in kinds]
+
+
 def held(optimizer: Optimizer) -> list[torch.Tensor]:
     return [parameter for group in getattr(optimizer, "param_groups", ()) for parameter in group["params"]]
 

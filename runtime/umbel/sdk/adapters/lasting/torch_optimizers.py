@@ -133,7 +133,7 @@ class KeptOptimizers:
 
     @contextlib.contextmanager
     def carried(
-        self, state: dict[str, Any], ctx: Context, rehearse: Callable[[], None], shared: bool
+        self, state: dict[str, Any], ctx: Context, rehearse: Callable[[int], None], shared: bool
     ) -> Iterator[None]:
         """Gives the optimizers their part of the silo's ``state`` for one training, and stores the result there.
 
@@ -144,7 +144,7 @@ class KeptOptimizers:
         named, later = self._named(ctx), self._later if ctx.world_size == 1 and ctx._dp_sgd is None else None
         self._restore(state, ctx, always=ctx._dp_sgd is not None)  # DP-SGD has tried `train` without noise
         if later is not None:
-            if (rehearsed := later.make_again(state, rehearse, shared)) and state:
+            if rehearsed := later.make_again(state, rehearse, shared):
                 self._restore(state, ctx, always=True)
             later.restore(state, ctx, rehearsed)
         waiting, earlier = {kept.optimizer for kept in named.values()}, {kept.optimizer for kept in self._kept}
