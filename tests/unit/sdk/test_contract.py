@@ -614,8 +614,8 @@ def test_lightning_refuses_schedulers_of_one_optimizer_that_are_made_in_two_plac
         silo.train()
 
 
-@pytest.mark.parametrize(("correction", "notices"), [(0.1, ["frozen uncorrected"]), (0, [])])
-def test_a_layer_that_train_freezes_stays_with_a_notice_if_the_strategy_would_correct_it(correction, notices):
+@pytest.mark.parametrize("correction", [0.1, 0])
+def test_a_layer_that_train_freezes_stays_and_the_strategy_learns_that_it_was_not_corrected(correction):
     script = Torch()
     script.epoch = lambda model, *rest: model.backbone.requires_grad_(False) and Torch.epoch(script, model, *rest)
     silo = Silo(script.app())
@@ -623,5 +623,5 @@ def test_a_layer_that_train_freezes_stays_with_a_notice_if_the_strategy_would_co
     corrections = {name: np.full_like(array, correction) for name, array in before.items()}
     silo.settings["_terms"] = GradientTerms(correction=corrections, plain_rate=0.05)
     silo.train()
-    assert silo.notices == notices
+    assert (silo.notices, silo.settings["_terms"].uncorrected) == ([], {"backbone.weight", "backbone.bias"})
     assert [name for name in before if (silo.model[name] != before[name]).any()] == ["head.weight", "head.bias"]
