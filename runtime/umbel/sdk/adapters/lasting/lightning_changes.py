@@ -29,6 +29,14 @@ RATE_LOST = Remark(
 )
 
 
+class Wrapped(functools.partial[None]):
+    """A wrapper with the module's hook as its first argument. A copy of the module gets the hook
+    alone, because the wrapper refers to the trainer, which cannot be copied."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return functools.partial, self.args
+
+
 class HookChanges:
     """One round's training. Make it before the earlier epochs are replayed. ``state``: the adapter's part of the
     silo's state."""
@@ -54,7 +62,7 @@ class HookChanges:
         }
         own = {name: vars(self._module)[name] for name in hooks if name in vars(self._module)}
         for name, hook in hooks.items():
-            setattr(self._module, name, functools.partial(hook, getattr(self._module, name)))
+            setattr(self._module, name, Wrapped(hook, getattr(self._module, name)))
         try:
             yield
         finally:
