@@ -100,7 +100,7 @@ def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ct
         yield
     if ctx._progress.cut or ctx._progress.delegated:  # a framework's trainer ends each epoch with a step
         return
-    left = {}
+    left: dict[tuple[int, int], torch.Tensor] = {}
     for number, optimizer in enumerate(optimizers):
         if optimizer in applied:
             parameter, gradient, version = applied[optimizer]
