@@ -15,6 +15,7 @@ from sklearn.metrics import log_loss
 
 import umbel
 from umbel.privacy.budget import Allowance
+from umbel.sdk.api import Unsupported
 from umbel.sdk.dp_sgd import DpSgd
 
 X = np.ones((21, 1), np.float32)
@@ -139,3 +140,45 @@ def test_a_job_takes_an_adapter_and_refuses_a_client_that_counts_for_itself(tmp_
     assert simulate("counted").history[-1]["accuracy"] == pytest.approx(0.75, abs=0.01)
     with pytest.raises(umbel.UmbelError, match="cannot bound what one example does"):
         simulate("own")
+
+
+def trainer_client(folder: Path, held_out, **arguments):
+    """All its training rows are right, so their accuracy is 1."""
+    import torch
+    from transformers import Trainer, TrainingArguments
+
+    class Net(torch.nn.Module):
+        def __init__(self):
+            super().__init__()
+            self.w = torch.nn.Parameter(torch.zeros(1))
+
+        def forward(self, labels):
+            return {"loss": self.w.sum(), "logits": self.w.expand(len(labels))}
+
+    def trainer(model, data):
+        given = TrainingArguments(str(folder), report_to=[], use_cpu=True, disable_tqdm=True)
+        vars(given).update(arguments)
+        return Trainer(
+            model,
+            given,
+            train_dataset=data[0],
+            eval_dataset=data[1],
+            compute_metrics=lambda found: by_batches(found.predictions == found.label_ids),
+        )
+
+    return umbel.transformers.federate(Net, trainer, lambda: ([{"labels": 0}] * 4, held_out))
+
+
+@pytest.mark.frameworks
+@pytest.mark.filterwarnings("default")
+def test_a_trainer_of_hugging_face_evaluates_each_held_out_row(tmp_path: Path, capsys) -> None:
+    app = trainer_client(tmp_path, [{"labels": label} for label in [0] * 10 + [1]])
+    assert measured(app) == (11, pytest.approx(10 / 11))
+    assert "accuracy" not in capsys.readouterr().out, "no callback gets the result of one example"
+
+
+@pytest.mark.frameworks
+@pytest.mark.filterwarnings("default")
+def test_a_trainer_that_packs_several_examples_into_a_row_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(Unsupported, match="cannot take packed rows apart"):
+        measured(trainer_client(tmp_path, [{"labels": 0}] * 2, packing=True))

@@ -14,6 +14,7 @@ from umbel.sdk.adapters.arguments import gets_context
 from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.lasting import trainer_counters
 from umbel.sdk.adapters.torch import Source, TrainerClient
+from umbel.sdk.adapters.torch_dp.trainer_rows import evaluate_rows
 from umbel.sdk.adapters.torch_module import Module
 from umbel.sdk.adapters.transformers_reference import Reference
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update
@@ -75,6 +76,16 @@ class TransformersClient(TrainerClient):
     def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         self._reference(ctx)
         return super()._fit(parameters, ctx)
+
+    def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """Under differential privacy, the rows that are taken apart are those that the trainer has prepared."""
+        if ctx._dp_sgd is None:
+            return self._measure(parameters, batches, ctx)
+        self._reference(ctx)
+        made = self._module(ctx)
+        module = made.restored(self._guest).eval()
+        made.load(parameters)
+        return evaluate_rows(self._trainer(module, ctx), batches, ctx._dp_sgd.metrics)
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         self._reference(ctx)
