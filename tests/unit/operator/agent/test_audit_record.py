@@ -113,6 +113,18 @@ async def test_the_rounds_of_a_deleted_pod_are_known_from_the_watch() -> None:
     assert found == [{UID: "1-4"}, {}], "nothing is kept of a client that is gone"
 
 
+async def test_an_evicted_pod_does_not_hide_the_rounds_of_its_successor() -> None:
+    evicted = pod("client-0", state={"terminated": ended(137, '{"sentSoFar": "1-2"}')})
+
+    class Cluster(_Cluster):
+        async def list(self, kind: kube.Kind, *_: object, **__: object) -> list[kube.Object]:
+            return [evicted] if kind == kube.POD else []
+
+    backend = KubernetesBackend(Cluster(), "umbel", "hospital-a")  # type: ignore[arg-type]
+    await backend.watch(lambda _: None)
+    assert (await backend.observe(NAME, None, site_file())).rounds_until_stopped == {UID: "1-4"}
+
+
 def test_the_rounds_of_a_process_that_has_vanished_are_read_from_its_state(tmp_path: Path) -> None:
     silo = Silo(tmp_path)
     silo.open()

@@ -151,8 +151,9 @@ class KubernetesBackend:
             if obj:
                 name = (obj["metadata"].get("labels") or {}).get(CLIENT)
                 if name:
-                    if kind == kube.POD and (rounds := diagnosis.rounds_until_stopped([obj])):
-                        self._watched_rounds[name] = {**self._watched_rounds.get(name, {}), **rounds}
+                    known = self._watched_rounds.get(name)
+                    if kind == kube.POD and (rounds := diagnosis.rounds_until_stopped([obj], known)):
+                        self._watched_rounds[name] = rounds
                     changed(name)
 
     async def _carry_out(self, action: object) -> None:

@@ -88,14 +88,22 @@ def last_messages(pods: Iterable[Object], job_uid: str) -> Iterator[str]:
                     yield ended.get("message") or ""
 
 
-def rounds_until_stopped(pods: Iterable[Object]) -> dict[str, str]:
-    """Returns, by the job's uid, the rounds that the newest container has named which ended before its job did."""
-    found = {}
+def rounds_until_stopped(pods: Iterable[Object], known: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Returns ``known`` with the rounds of the containers that have ended before their job did, by the job's uid.
+
+    The message with the highest round counts, because an evicted pod can be listed for longer than its successor.
+    """
+    found = dict(known or {})
     for pod in sorted(pods, key=_age):
-        said = (rounds_so_far(ended.get("message") or "") for ended in _ends(_container(pod)))
-        if (rounds := next((it for it in said if it is not None), None)) is not None:
-            found[(pod["metadata"].get("labels") or {}).get(JOB_UID, "")] = rounds
+        uid = (pod["metadata"].get("labels") or {}).get(JOB_UID, "")
+        for ended in reversed(list(_ends(_container(pod)))):
+            if (rounds := rounds_so_far(ended.get("message") or "")) is not None:
+                found[uid] = max(rounds, found.get(uid, ""), key=_highest_round)
     return found
+
+
+def _highest_round(rounds: str) -> int:
+    return max(map(int, re.findall("[0-9]+", rounds)), default=0)
 
 
 def running(pods: Iterable[Object]) -> bool:

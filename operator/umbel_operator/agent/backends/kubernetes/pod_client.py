@@ -124,7 +124,7 @@ class PodClient:
 
     @property
     def rounds_until_stopped(self) -> Mapping[str, str]:
-        return {**self._seen.watched_rounds, **rounds_until_stopped(self._seen.pods)}
+        return rounds_until_stopped(self._seen.pods, self._seen.watched_rounds)
 
     @property
     def code_failed(self) -> bool:
