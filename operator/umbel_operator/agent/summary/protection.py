@@ -132,7 +132,21 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
         if site.policy.privacy.allow_old_encoding:
             words += " This silo also accepts the masks of Umbel 0.2, which show the hub more than the sum."
         yield Statement("Masks", words)
+        if terms.weights is not None and site.silo in terms.silos:
+            yield _weights(terms, terms.weights, site.silo)
     yield Statement("Withdrawal", "What has left the silo cannot be taken back, also if a person withdraws later.")
+
+
+def _weights(terms: JobTerms, weights: Mapping[str, int], silo: str) -> Statement:
+    """A silo's share is largest in a sum of as few silos as the terms allow, if the others are the lightest."""
+    own = weights.get(silo, 0)
+    others = sorted(weights.get(name, 0) for name in terms.silos if name != silo)[: terms.threshold - 1]
+    share = math.ceil(100 * own / max(1, own + sum(others)))
+    words = (
+        f"The job gives each silo a weight. This silo's update can have up to {share} % of the weight in a sum. The "
+        "closer that is to 100 %, the less the masks hide."
+    )
+    return Statement("Weights", words, ", ".join(f"{name}: {weights.get(name, 0)}" for name in terms.silos))
 
 
 def _collusion(terms: JobTerms) -> str:

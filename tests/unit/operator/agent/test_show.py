@@ -99,6 +99,16 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
                 ("Everyone", 9, "all 8 other silos work"),
             )
         ),
+        (
+            {
+                "silos": [{"name": name, "dataset": "named"} for name in ("hospital-a", *"bcd")],
+                "rounds": {"quorum": 3},
+                "strategy": {"weights": {"hospital-a": 97, "b": 500, "c": 2, "d": 1}},
+                "privacy": {"secureAggregation": "Quorum"},
+            },
+            ["up to 97 % of the weight", "b: 500"],
+            [],
+        ),
         ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "hub chooses"], ["Model updates"]),
     ],
 )
