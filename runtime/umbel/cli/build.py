@@ -49,6 +49,7 @@ def build_command(
     image = push or f"localhost/{job.metadata.name}"
     if (reference := REFERENCE.fullmatch(image)) is None:
         raise CliError("--push: is not the name of an image; write it in lower case, like registry.example.org/fl/job")
+    asked = architecture.asked_for(options)
     builder = Builder.find(program, options, registry_of(image) if plain_http else "")
     containerfile = recipe.find(manifest.parent) or _write_recipe(manifest.parent)
     default = recipe.default_base(containerfile, reference["repository"])
@@ -57,6 +58,7 @@ def build_command(
     credentials.refuse_in(containerfile, builder.kind)
     builder.build(image, containerfile, manifest.parent, {"BASE": base or default, "UMBEL_APP": check.app_of(job)})
     credentials.refuse_in_image(builder, image, containerfile)
+    architecture.refuse_other_than(asked, builder, image)
     if warning := architecture.unasked(builder, image):
         click.echo(f"umbel: warning: {warning}", err=True)
     if not no_check:

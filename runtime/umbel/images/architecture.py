@@ -2,12 +2,34 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
+
 from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line
 
 USUAL = "amd64"  # of the nodes of most clusters
 # The architectures of images, by the names that `uname -m` has for them.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "ppc64le": "ppc64le", "s390x": "s390x", "riscv64": "riscv64"}
+
+
+def asked_for(options: Sequence[str]) -> str:
+    """Returns the architecture that the builder's options name; "" if they name none. Raises CliError for several."""
+    values = re.findall(r"(?:^| )--(?:platform|arch)[= ](\S+)", " ".join(options))
+    names = (platform.split("/")[:2][-1] for value in values for platform in value.split(","))
+    named = sorted({ARCHITECTURES.get(name, name) for name in names})
+    if len(named) > 1:
+        raise CliError(f"--build-option: names {' and '.join(named)}, but only one image is pushed; name one platform")
+    return "".join(named)
+
+
+def refuse_other_than(asked: str, builder: Builder, image: str) -> None:
+    """Raises CliError unless the image has the architecture that was asked for. buildah's cache ignores it."""
+    if asked in ARCHITECTURES.values() and (label := builder.architecture(image)) not in ("", asked):
+        raise CliError(
+            f"{image} was built for {label}, and not for {asked}; give --build-option=--no-cache, and check that the "
+            f"base image exists for {asked}"
+        )
 
 
 def refuse_wrong_label(builder: Builder, image: str) -> None:
@@ -29,7 +51,7 @@ def refuse_wrong_label(builder: Builder, image: str) -> None:
 
 def unasked(builder: Builder, image: str) -> str:
     """Returns a line if the image has an unusual architecture that the user has not asked for, and else ""."""
-    if any(option.startswith(("--platform", "--arch")) for option in builder.options):
+    if asked_for(builder.options):
         return ""
     if (label := builder.architecture(image)) in ("", USUAL):
         return ""

@@ -35,6 +35,9 @@ TABLES = (*TEXT_TABLES, ".parquet", ".xlsx", ".xls", ".ods", ".feather", ".sas7b
 WEIGHTS = ".onnx.data"  # no table, although it ends like one
 DATA_FOLDER = "data"
 TABLE, DATA = "a table", "data"
+PASSWORD_FILES = (".netrc", ".git-credentials", ".pypirc", ".pgpass")
+SAMPLES = {"example", "sample", "template"}  # as in .env.example
+GIT_INDEX = (".git", "index")  # stands for the whole repository, whose history may have any file
 INSTALLED = ("site-packages", "dist-packages")  # of a virtual environment in the folder; the image may have them too
 MOST_NAMED = 5  # files in one message
 
@@ -87,7 +90,8 @@ def _private(folder: Path, paths: Iterable[Path], rules: Sequence[Rule]) -> Iter
     """Yields the files that must not be published, each with what it is. ``paths``: relative to ``folder``."""
     published = [pattern for lets_in, pattern in rules if lets_in]
     for path in paths:
-        if path.parts in published or not _has_content(folder / path):
+        name = path.parts[:-1] if path.parts[-2:] == GIT_INDEX else path.parts
+        if name in published or path.parts in published or not _has_content(folder / path):
             continue
         kind = "" if _is_installed(path) else _kind_by_name(path)
         if kind in (TABLE, DATA) and any(_names_data(pattern, path) for pattern in published):
@@ -107,8 +111,11 @@ def _has_content(path: Path) -> bool:
 
 def _kind_by_name(path: Path) -> str:
     name = path.name.lower()
-    if name == ".env" or (name.startswith(".env.") and path.suffix not in (".example", ".sample", ".template")):
+    has_variables = (name.endswith(".env") or name.startswith(".env.")) and SAMPLES.isdisjoint(name.split("."))
+    if has_variables or name in PASSWORD_FILES:
         return "a file for passwords"
+    if path.parts[-2:] == GIT_INDEX:
+        return "part of a Git repository, whose history may have data"
     if name.endswith(TABLES) and not name.endswith(WEIGHTS):
         return TABLE
     is_code = path.suffix in (".py", ".pyc")

@@ -252,6 +252,12 @@ def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) 
         ("data/public/classes.txt", "data\n!data/public", ""),
         ("labels/a.csv", "!labels/*.csv", ""),
         (".env", "!.env", ""),
+        ("prod.env", "", "a file for passwords"),
+        ("example.env", "", ""),
+        (".netrc", "", "a file for passwords"),
+        (".git/index", "*.csv", "part of a Git repository, whose history may have data"),
+        (".git/index", ".git", ""),
+        (".git/index", "!.git", ""),
     ],
 )
 def test_data_stays_out_unless_the_user_names_it(tmp_path: Path, name: str, ignored: str, kind: str) -> None:
@@ -293,3 +299,19 @@ def test_an_unusual_architecture_is_said_unless_it_was_asked_for(
     assert "is built for arm64, and does not run on amd64 nodes" in capsys.readouterr().err
     assert run(["build", str(job), "--base", "base", "--build-option=--platform=linux/arm64"]) == 0
     assert "arm64" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("platform", "fault"),
+    [
+        ("linux/arm64/v8", "was built for amd64, and not for arm64; give --build-option=--no-cache"),
+        ("linux/amd64,linux/arm64", "names amd64 and arm64, but only one image is pushed"),
+    ],
+)
+def test_an_image_for_another_platform_than_the_one_asked_for_is_not_pushed(
+    job: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], platform: str, fault: str
+) -> None:
+    install_docker(tmp_path, DOCKER)
+    assert run(["build", str(job), "--push=a.example/b", "--no-check", f"--build-option=--platform={platform}"]) == 2
+    assert fault in capsys.readouterr().err
+    assert load(job).spec.app.image is None
