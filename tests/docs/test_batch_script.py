@@ -10,7 +10,9 @@ import signal
 import subprocess
 from pathlib import Path
 
+import psutil
 import pytest
+from process.harness import wait_for
 
 from .text import ROOT, blocks
 
@@ -45,8 +47,15 @@ def ended(script: Path, *words: str, notice: signal.Signals | None = None, ends:
         assert job.stdout is not None
         said = job.stdout.readline()
         if notice is not None:
+            wait_for(lambda: all_wait(job.pid), "the script and `timeout` to wait for the client")
             os.killpg(job.pid, notice)
         return said + job.stdout.read(), job.wait(20)
+
+
+def all_wait(script: int) -> bool:
+    """On a busy machine the client may run before `timeout` has noted its pid, or the script has set its trap."""
+    shell = psutil.Process(script)
+    return all(process.status() == psutil.STATUS_SLEEPING for process in (shell, *shell.children()))
 
 
 @pytest.mark.parametrize("notice", [signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2, signal.SIGXCPU])
