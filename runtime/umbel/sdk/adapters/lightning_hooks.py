@@ -172,7 +172,7 @@ class Round:
 def _limits_shown(trainer: Any) -> Iterator[None]:
     """Lets the trainer go on showing its present limits, those of the whole job, while its loops get those at which the
     round ends. ``estimated_stepping_batches`` is computed from what it shows."""
-    kind = type(trainer)
+    kind: type = type(trainer)
     trainer._umbel_limits = Limits(trainer.max_epochs, trainer.max_steps)
     trainer.__class__ = _showing_limits(kind)
     try:
