@@ -10,6 +10,7 @@ from collections.abc import Hashable
 from typing import Any
 
 import yaml
+from yaml.composer import ComposerError
 from yaml.constructor import ConstructorError
 
 
@@ -23,6 +24,19 @@ class UniqueKeyLoader(yaml.SafeLoader):
                 raise ConstructorError(None, None, f"the key {key.value} is given twice", key.start_mark)
             seen.add(key.value)
         return super().construct_mapping(node, deep)
+
+    def get_single_node(self) -> yaml.Node | None:
+        """Skips empty documents, such as the one after a last `---`, as kubectl does."""
+        found = None
+        while self.check_node():
+            begins = self.peek_event().start_mark  # type: ignore[no-untyped-call]
+            node = self.get_node()
+            if isinstance(node, yaml.ScalarNode) and not node.value and node.style is None:
+                continue
+            if found is not None:
+                raise ComposerError("expected a single document", found.start_mark, "but found another", begins)
+            found = node
+        return found
 
 
 class Loader(UniqueKeyLoader):

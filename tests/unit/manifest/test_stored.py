@@ -54,6 +54,13 @@ def test_a_value_that_changes_is_kept_and_named(tmp_path: Path, config: str, val
     assert own.startswith(f"spec.silos[0].config{said}")
 
 
+def test_an_empty_document_is_skipped_as_by_kubectl(tmp_path: Path) -> None:
+    path = written(tmp_path, "{a: 1}")
+    path.write_text(f"---\n---\n{path.read_text()}\n---\n# nothing\n")
+    assert load(path).spec.app.config == {"a": 1}
+    assert changes(path) == []
+
+
 def test_what_arrives_as_it_is_written_gets_no_warning(tmp_path: Path) -> None:
     assert changes(written(tmp_path, "{a: 'Y', 'n': 1, b: 0.5, c: yes}", more="rounds: {graceSeconds: 1.0}")) == []
 
