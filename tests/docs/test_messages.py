@@ -24,7 +24,17 @@ PACKAGES = ("runtime/umbel", "operator/umbel_operator")
 SEGMENT = r"(?:\.\w+|\.\{\}|\[[\w{}]*\])"
 STYLES = ROOT / "runtime/umbel/report"  # CSS variables look like options
 # Messages also name these options of other programs: builders, sbatch, systemctl, journalctl, kubectl and wsl.
-FOREIGN_OPTIONS = {"--platform", "--cpus-per-task", "--mem", "--user", "--now", "--unit", "--replicas", "--install"}
+FOREIGN_OPTIONS = {
+    "--platform",
+    "--cpus-per-task",
+    "--mem",
+    "--user",
+    "--now",
+    "--unit",
+    "--replicas",
+    "--install",
+    "--no-cache",
+}
 NO_FIELDS = {"silo.fit"}
 
 
