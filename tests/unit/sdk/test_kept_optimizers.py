@@ -256,3 +256,18 @@ def test_a_scheduler_that_is_stepped_between_trainings_gets_a_notice():
     assert (trained(silo), silo.notices) == (1, [])
     scheduler.step()
     assert (trained(silo), silo.notices) == (1.5, ["scheduler outside train"])
+
+
+def test_gradients_last_through_a_round_without_a_step():
+    model = torch.nn.ParameterDict({"w": torch.zeros(1)})
+    optimizer = torch.optim.SGD(model.parameters(), lr=1)
+
+    def train(model, batches, ctx):
+        for _ in batches:
+            (-model["w"].sum()).backward()
+        if ctx.round % 2 == 0:
+            optimizer.step()
+            optimizer.zero_grad()
+
+    silo = Silo(umbel.torch.federate(model, train, lambda *_: {}, lambda: ([torch.zeros(2)], None)), state={})
+    assert [trained(silo) for _ in range(4)] == [0, 2, 2, 4]

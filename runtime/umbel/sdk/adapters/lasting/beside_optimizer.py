@@ -104,8 +104,9 @@ def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ct
     for number, optimizer in enumerate(optimizers):
         if optimizer in applied:
             parameter, gradient, version = applied[optimizer]
-            if parameter.grad is not gradient or gradient._version != version:
-                left |= {(number, place): it for place, it in _gradients(optimizer)}
+            if parameter.grad is gradient and gradient._version == version:
+                continue
+        left |= {(number, place): it for place, it in _gradients(optimizer)}
     if left:
         state[GRADIENTS] = np.frombuffer(saving.to_bytes(left), np.uint8)
 
