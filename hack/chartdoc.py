@@ -84,7 +84,8 @@ def site() -> Schema:
 
 def alerts() -> Schema:
     """Returns the schema of the values that say whether and when each alert fires."""
-    made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": "What the addresses of the runbooks begin with."}}
+    told = "What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added."
+    made: Schema = {"runbooks": {**_scalar(RUNBOOKS), "description": told}}
     made |= {alert.key: _alert(alert) for group in GROUPS for alert in group.alerts}
     return _object(
         "The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.", made

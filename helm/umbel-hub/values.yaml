@@ -222,7 +222,7 @@ dashboards:
 
 # The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.
 alerts:
-  # What the addresses of the runbooks begin with.
+  # What the addresses of the runbooks begin with. If it ends in a letter or digit, a slash is added.
   runbooks: "docs/runbooks/"
   # UmbelRoundPastDeadline: A round of fl_namespace/fl_job is past its deadline.
   roundPastDeadline:

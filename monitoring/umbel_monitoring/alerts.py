@@ -220,7 +220,8 @@ HUB = Group(
             name="UmbelReconcileErrors",
             key="reconcileErrors",
             expr="""\
-sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>]))
+sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
+  and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[<<window>>]))
   > <<errors>>""",
             hold="5m",
             severity="warning",

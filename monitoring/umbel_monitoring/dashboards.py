@@ -15,6 +15,8 @@ TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job", SILO: "Umbel: silo"}
 TAG = "umbel"
 KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
 SELECTED = 'fl_namespace=~"$namespace", fl_job=~"$job"'
+# Agents export the operator's metrics of reconciles too, and a scrape job may have any name. Only an operator has this.
+OPERATOR = "fl_operator_watch_echo_timestamp_seconds"
 
 Rows = Sequence[tuple[str, Sequence[Panel]]]
 
@@ -44,10 +46,21 @@ def per_interval(metric: str, *labels: str, where: str = "") -> str:
     return increments(f"{metric}{{{selector}}}", *labels)
 
 
-def increments(series: str, *labels: str) -> str:
-    """The same for any series."""
-    before = f"{series} offset $__interval"
-    return f"sum by ({', '.join(labels)}) ({series} - {before} >= 0 or {series} < {before})"
+def increments(series: str, *labels: str, beside: str = "") -> str:
+    """The same for any series. One that ended within the interval counts up to its last sample, and a new one counts
+    from zero. One that was seen within the day before is not new: its scrapes have failed in between.
+
+    ``beside``: count only in processes that export this series too."""
+    now = latest(series)
+    counted = f"{now} - last_over_time({series}[1d] offset $__interval) >= 0 or {now}"
+    if beside:
+        counted = f"({counted}) and on (job, instance) {latest(beside)}"
+    return f"sum by ({', '.join(labels)}) ({counted})"
+
+
+def latest(series: str) -> str:
+    """Returns a query for the current value of a series, or for its last one if it ended within the interval."""
+    return f"({series} or last_over_time({series}[$__interval]))"
 
 
 def to_job() -> dashboard.DashboardLink:

@@ -9,6 +9,7 @@ from grafana_foundation_sdk.builders import dashboard
 from umbel_monitoring.alerts import CA_DAYS, CERTIFICATE_HOURS, HEARTBEAT_SECONDS
 from umbel_monitoring.dashboards import (
     JOBS,
+    OPERATOR,
     SELECTED,
     by_job,
     either,
@@ -253,7 +254,8 @@ def _hub() -> Sequence[Panel]:
             *(
                 Query(
                     f"histogram_quantile({share}, sum by (le, kind) "
-                    "(rate(fl_reconcile_duration_seconds_bucket[$__rate_interval])))",
+                    "(rate(fl_reconcile_duration_seconds_bucket[$__rate_interval]) "
+                    f"and on (job, instance) {OPERATOR}))",
                     f"{{{{kind}}}} {name}",
                 )
                 for share, name in ((0.5, "median"), (0.99, "99 %"))
@@ -264,7 +266,7 @@ def _hub() -> Sequence[Panel]:
             "Reconcile errors",
             "By kind and reason. Each is tried again, with growing pauses.",
             "none",
-            Query(increments("fl_reconcile_errors_total", "kind", "reason"), "{{kind}} {{reason}}"),
+            Query(increments("fl_reconcile_errors_total", "kind", "reason", beside=OPERATOR), "{{kind}} {{reason}}"),
             stacked=True,
             width=6,
         ),

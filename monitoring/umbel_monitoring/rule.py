@@ -13,6 +13,8 @@ from typing import Any
 
 PARAMETER = re.compile(r"<<(\w+)>>")
 ANNOTATION = re.compile(r"{{.*?}}")
+FOLDER = "([A-Za-z0-9])$"  # the end of a prefix of addresses that needs a slash; one like `?page=` needs none
+RUNBOOK_PREFIX = f'(regexReplaceAll "{FOLDER}" .Values.alerts.runbooks "${{1}}/")'
 
 Parameters = Mapping[str, Any]
 
@@ -70,7 +72,7 @@ def _rule(alert: Alert, values: Parameters, runbooks: str) -> dict[str, Any]:
         "annotations": {
             "summary": filled(alert.summary),
             "description": filled(alert.description),
-            "runbook_url": f"{runbooks}{alert.name}.md",
+            "runbook_url": re.sub(FOLDER, r"\1/", runbooks) + f"{alert.name}.md",
         },
     }
 
@@ -104,11 +106,11 @@ def _templated(alert: Alert) -> list[str]:
         *block("expr", alert.expr, 8),
         f"        for: {{{{ {where}.for }}}}",
         "        labels:",
-        f"          severity: {{{{ {where}.severity }}}}",
+        f"          severity: {{{{ {where}.severity | quote }}}}",
         "        annotations:",
         *block("summary", alert.summary, 10),
         *block("description", alert.description, 10),
-        f"          runbook_url: {{{{ .Values.alerts.runbooks }}}}{alert.name}.md",
+        f'          runbook_url: {{{{ print {RUNBOOK_PREFIX} "{alert.name}.md" | quote }}}}',
         "      {{- end }}",
     ]
 

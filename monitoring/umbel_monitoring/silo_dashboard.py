@@ -82,7 +82,8 @@ def _budgets() -> Sequence[Panel]:
 
 
 def _connection() -> Sequence[Panel]:
-    errors = increments(f"fl_reconcile_errors_total{AGENT}", "reason")
+    only_an_agent = f"fl_agent_hub_last_success_timestamp_seconds{AGENT}"  # the scrape job may include an operator
+    errors = increments(f"fl_reconcile_errors_total{AGENT}", "reason", beside=only_an_agent)
     return [
         number(
             "Last heartbeat",

@@ -14,7 +14,7 @@ import yaml
 from umbel_cluster import charts
 from umbel_cluster.tools import ClusterError
 
-from umbel_operator.agent.settings.site import parse
+from umbel_operator.agent.settings.site import load, parse
 from umbel_operator.cli import hub_traces_option
 from umbel_operator.hub.settings import TracingSettings
 
@@ -230,3 +230,34 @@ def test_the_default_cpu_limit_is_never_below_the_request(chart: Path) -> None:
         values = (*EVERYTHING[chart], f"--set=resources.requests.cpu={request}")
         (made,) = charts.rendered(chart, "--show-only=templates/deployment.yaml", *values)
         assert made["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["cpu"] == limit
+
+
+@pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
+def test_the_default_memory_limit_is_never_below_the_request(chart: Path) -> None:
+    def limit(*resources: str) -> Any:
+        values = (*EVERYTHING[chart], *(f"--set=resources.{one}" for one in resources))
+        (made,) = charts.rendered(chart, "--show-only=templates/deployment.yaml", *values)
+        return made["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"]
+
+    for request in ("1Gi", "0.6G", 600_000_000):
+        assert limit(f"requests.memory={request}") == request
+    assert limit("requests.memory=260M") == limit(), "256Mi are 268M"
+    assert limit("requests.memory=1000Mi", "limits.memory=1Gi") == "1Gi"
+
+
+def test_text_in_a_site_file_stays_text(tmp_path: Path) -> None:
+    """Helm would write these without quotes, and other readers of YAML take them for something else."""
+    env = {"TIME": "2026-01-01T10:00:00", "ID": "123e4567", "SIGN": "=", "MERGE": "<<", "LINES": "é\n  b\n"}
+    (tmp_path / "values.yaml").write_text(json.dumps({"site": {"pods": {"env": env}}}))
+    made = charts.rendered(charts.SILO, f"--values={tmp_path / 'values.yaml'}", *SITE)
+    (found,) = (obj for obj in made if obj["kind"] == "ConfigMap")
+    (tmp_path / "site.yaml").write_text(found["data"]["site.yaml"], "utf-8")
+    assert load(tmp_path / "site.yaml").pods.env == env
+
+
+def test_the_variables_of_a_site_file_keep_their_released_order() -> None:
+    """In another order they would make another pod, and an upgrade would restart the clients."""
+    released = ["A9", "A10", "HTTP_PROXY", "HTTPS_PROXY"]
+    made = charts.rendered(charts.SILO, *SITE, *(f"--set=site.pods.env.{name}=x" for name in sorted(released)))
+    (found,) = (obj for obj in made if obj["kind"] == "ConfigMap")
+    assert list(yaml.safe_load(found["data"]["site.yaml"])["pods"]["env"]) == released

@@ -282,12 +282,21 @@ HUB = [
     Scenario(
         "UmbelReconcileErrors",
         "every pass",
-        {ERRORS: "0+1x60"},
+        {ERRORS: "0+1x60", ECHO: "0+60x60"},
         "25m",
         "15 reconciles failed in 15m: ApplyFailed.",
         {"kind": "FederatedJob", "reason": "ApplyFailed"},
     ),
-    silent("UmbelReconcileErrors", "a few, and then well", {ERRORS: "0+1x4 4+0x60"}, "10m"),
+    silent("UmbelReconcileErrors", "a few, and then well", {ERRORS: "0+1x4 4+0x60", ECHO: "0+60x60"}, "10m"),
+    silent(
+        "UmbelReconcileErrors",
+        "an agent's, in the same scrape job",
+        {
+            'fl_reconcile_errors_total{job="pods", instance="agent", kind="FederatedClient", reason="Hub"}': "0+1x60",
+            'fl_operator_watch_echo_timestamp_seconds{job="pods", instance="operator"}': "0+60x60",
+        },
+        "25m",
+    ),
     Scenario(
         "UmbelSiloUnknown",
         "two agents are silent",

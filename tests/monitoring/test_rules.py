@@ -15,6 +15,7 @@ from umbel_monitoring import alerts, rule
 from umbel_monitoring.dashboards import increments
 
 from . import course
+from .pages import FILES, SILO_FILE, queries, read, substituted
 from .scenarios import SCENARIOS, Scenario
 
 ROOT = Path(__file__).parents[2]
@@ -111,6 +112,22 @@ def test_each_can_be_switched_off_without_its_neighbours(half: int, tmp_path: Pa
     assert _folded(course.from_the_chart(off, tmp_path)) == _folded(made)
 
 
+@pytest.mark.parametrize(
+    ("given", "address"),
+    [
+        ("Wiki: umbel/", "Wiki: umbel/UmbelJobFailed.md"),
+        ("https://wiki.example/runbooks", "https://wiki.example/runbooks/UmbelJobFailed.md"),
+        ("https://wiki.example/?page=", "https://wiki.example/?page=UmbelJobFailed.md"),
+    ],
+)
+def test_text_in_the_values_stays_text(given: str, address: str, tmp_path: Path) -> None:
+    made = course.from_the_chart({"runbooks": given, "jobFailed": {"severity": "1"}}, tmp_path)
+    found = {entry["alert"]: entry for group in made["groups"] for entry in group["rules"]}
+    assert found.keys() == ALERTS.keys()
+    assert found["UmbelJobFailed"]["annotations"]["runbook_url"] == address
+    assert found["UmbelJobFailed"]["labels"] == {"severity": "1"}
+
+
 def test_thresholds_and_durations_are_values() -> None:
     shorter = {key: {**values, "for": "1s", "severity": "page"} for key, values in SHIPPED.items()}
     shorter["waitingForSilos"]["enabled"] = False
@@ -148,3 +165,46 @@ def test_bars_count_each_event_once(tmp_path: Path) -> None:
     test = {"interval": "1m", "input_series": series, "promql_expr_test": asked}
     (tmp_path / "test.yaml").write_text(yaml.safe_dump({"tests": [test]}))
     promtool("test", "rules", tmp_path / "test.yaml")
+
+
+def evaluates_to(value: float, expr: str, series: dict[str, str], folder: Path) -> None:
+    """Checks the sum of the expression's series after half an hour, with a scrape every 30 seconds."""
+    asked = {"expr": f"sum({expr})", "eval_time": "30m", "exp_samples": [{"labels": "{}", "value": value}]}
+    given = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "30s", "input_series": given, "promql_expr_test": [asked]}
+    (folder / "test.yaml").write_text(yaml.safe_dump({"tests": [test]}))
+    promtool("test", "rules", folder / "test.yaml")
+
+
+@pytest.mark.parametrize("step", ["10s", "1m", "2m", "5m"])
+@pytest.mark.parametrize(
+    ("pods", "events"),
+    [
+        pytest.param(["0 0 0 1 2 3 4 5 5 stale", "_x11 1 2 3 4 5 5 5 stale"], 10, id="a new pod"),
+        pytest.param(["_x1 0+1x30 stale"], 30, id="a job that ends"),
+        pytest.param(["_x1 0+1x6 stale"], 6, id="a brief job"),
+        pytest.param(["0+1x7 stale _x20 9 10+0x40"], 10, id="failed scrapes"),
+    ],
+)
+def test_bars_add_up_to_the_events(pods: list[str], events: int, step: str, tmp_path: Path) -> None:
+    bars = substituted(increments("rounds", "outcome"), __interval=step)
+    series = {f'rounds{{outcome="x", instance="{number}"}}': values for number, values in enumerate(pods)}
+    evaluates_to(events, f"sum_over_time(({bars})[1h:{step}])", series, tmp_path)
+
+
+def test_operator_and_agent_in_one_scrape_job_are_told_apart(tmp_path: Path) -> None:
+    """A minute has 2 errors of the operator and 20 of the agent. Only the agent takes more than a second."""
+    operator, agent = 'job="pods", instance="operator"', 'job="pods", instance="agent"'
+    series = {
+        f"fl_operator_watch_echo_timestamp_seconds{{{operator}}}": "0x60",
+        f"fl_agent_hub_last_success_timestamp_seconds{{{agent}}}": "0x60",
+        f"fl_reconcile_errors_total{{{operator}}}": "0+1x60",
+        f"fl_reconcile_errors_total{{{agent}}}": "0+10x60",
+    }
+    for process, quick in ((operator, 1), (agent, 0)):
+        for bound, count in (("1", quick), ("9", 1), ("+Inf", 1)):
+            series[f'fl_reconcile_duration_seconds_bucket{{{process}, le="{bound}"}}'] = f"0+{count}x60"
+    shown = [query for path in (*FILES, SILO_FILE) for query in queries(read(path)) if "fl_reconcile_" in query.expr]
+    for query, value in zip(shown, (0.5, 0.99, 2, 20), strict=True):
+        expr = substituted(query.expr, agent="pods", __interval="1m", __rate_interval="2m")
+        evaluates_to(value, f"round(100 * {expr}) / 100", series, tmp_path)

@@ -10,13 +10,13 @@ groups:
             > {{ .Values.alerts.roundPastDeadline.graceSeconds }}
         for: {{ .Values.alerts.roundPastDeadline.for }}
         labels:
-          severity: {{ .Values.alerts.roundPastDeadline.severity }}
+          severity: {{ .Values.alerts.roundPastDeadline.severity | quote }}
         annotations:
           summary: >-
             A round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is past its deadline
           description: >-
             The open round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} should have closed {{`{{ $value | humanizeDuration }}`}} ago. A round always closes at its deadline: its server hangs.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelRoundPastDeadline.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundPastDeadline.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.roundsAbandoned.enabled }}
       - alert: UmbelRoundsAbandoned
@@ -27,13 +27,13 @@ groups:
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.roundsAbandoned.endedSeconds }}
         for: {{ .Values.alerts.roundsAbandoned.for }}
         labels:
-          severity: {{ .Values.alerts.roundsAbandoned.severity }}
+          severity: {{ .Values.alerts.roundsAbandoned.severity | quote }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} abandons its rounds
           description: >-
             {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row were abandoned; the model does not move.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelRoundsAbandoned.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundsAbandoned.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.updatesRejected.enabled }}
       - alert: UmbelUpdatesRejected
@@ -47,13 +47,13 @@ groups:
             > {{ .Values.alerts.updatesRejected.ratio }}
         for: {{ .Values.alerts.updatesRejected.for }}
         labels:
-          severity: {{ .Values.alerts.updatesRejected.severity }}
+          severity: {{ .Values.alerts.updatesRejected.severity | quote }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} refuses many updates
           description: >-
             {{`{{ $value | humanizePercentage }}`}} of the updates that reached {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in the last {{ .Values.alerts.updatesRejected.window }} were refused. fl_client_updates_rejected_total has the reasons.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelUpdatesRejected.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelUpdatesRejected.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.waitingForSilos.enabled }}
       - alert: UmbelWaitingForSilos
@@ -63,13 +63,13 @@ groups:
           ) == 1
         for: {{ .Values.alerts.waitingForSilos.for }}
         labels:
-          severity: {{ .Values.alerts.waitingForSilos.severity }}
+          severity: {{ .Values.alerts.waitingForSilos.severity | quote }}
         annotations:
           summary: >-
             No round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} can open
           description: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has waited for its silos for long: {{`{{ $labels.reason }}`}}.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelWaitingForSilos.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelWaitingForSilos.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.checkpointOld.enabled }}
       - alert: UmbelCheckpointOld
@@ -86,13 +86,13 @@ groups:
           )
         for: {{ .Values.alerts.checkpointOld.for }}
         labels:
-          severity: {{ .Values.alerts.checkpointOld.severity }}
+          severity: {{ .Values.alerts.checkpointOld.severity | quote }}
         annotations:
           summary: >-
             The checkpoint of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is old
           description: >-
             The last checkpoint of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is {{`{{ $value | humanizeDuration }}`}} old, longer than {{ .Values.alerts.checkpointOld.rounds }} rounds may take. A server that restarts now falls back to it.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelCheckpointOld.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCheckpointOld.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.jobFailed.enabled }}
       - alert: UmbelJobFailed
@@ -102,13 +102,13 @@ groups:
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.jobFailed.endedSeconds }}
         for: {{ .Values.alerts.jobFailed.for }}
         labels:
-          severity: {{ .Values.alerts.jobFailed.severity }}
+          severity: {{ .Values.alerts.jobFailed.severity | quote }}
         annotations:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has failed
           description: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has ended as Failed: {{`{{ $labels.reason }}`}}.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelJobFailed.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelJobFailed.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.serverNotReady.enabled }}
       - alert: UmbelServerNotReady
@@ -118,13 +118,13 @@ groups:
             max by (fl_namespace, fl_job) (fl_federatedjob_status_phase{phase="Progressing"}) == 1
         for: {{ .Values.alerts.serverNotReady.for }}
         labels:
-          severity: {{ .Values.alerts.serverNotReady.severity }}
+          severity: {{ .Values.alerts.serverNotReady.severity | quote }}
         annotations:
           summary: >-
             The server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} cannot be reached
           description: >-
             The operator does not reach the server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}}; the job stands still.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelServerNotReady.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelServerNotReady.md" | quote }}
       {{- end }}
   {{- end }}
   {{- if or .Values.alerts.updatesHeldWhileIdle.enabled .Values.alerts.metricsWithheld.enabled }}
@@ -139,13 +139,13 @@ groups:
             max by (fl_namespace, fl_job) (fl_job_status_phase{phase=~"Gathering|Suspended|Complete|Failed"}) == 1
         for: {{ .Values.alerts.updatesHeldWhileIdle.for }}
         labels:
-          severity: {{ .Values.alerts.updatesHeldWhileIdle.severity }}
+          severity: {{ .Values.alerts.updatesHeldWhileIdle.severity | quote }}
         annotations:
           summary: >-
             The idle server of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} holds updates
           description: >-
             {{`{{ $value | humanize1024 }}`}}B of single updates are in the memory of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}}'s server while no round is open. They should have been overwritten when the round closed.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelUpdatesHeldWhileIdle.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelUpdatesHeldWhileIdle.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.metricsWithheld.enabled }}
       - alert: UmbelMetricsWithheld
@@ -156,13 +156,13 @@ groups:
             time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.metricsWithheld.endedSeconds }}
         for: {{ .Values.alerts.metricsWithheld.for }}
         labels:
-          severity: {{ .Values.alerts.metricsWithheld.severity }}
+          severity: {{ .Values.alerts.metricsWithheld.severity | quote }}
         annotations:
           summary: >-
             Metrics of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} are withheld
           description: >-
             Each of the last {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} withheld a metric. fl_metrics_withheld_total has the reasons.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelMetricsWithheld.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelMetricsWithheld.md" | quote }}
       {{- end }}
   {{- end }}
   {{- if or .Values.alerts.certificateExpires.enabled .Values.alerts.authorityExpires.enabled }}
@@ -175,13 +175,13 @@ groups:
             < {{ .Values.alerts.certificateExpires.hours }} * 3600
         for: {{ .Values.alerts.certificateExpires.for }}
         labels:
-          severity: {{ .Values.alerts.certificateExpires.severity }}
+          severity: {{ .Values.alerts.certificateExpires.severity | quote }}
         annotations:
           summary: >-
             A certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends soon
           description: >-
             The first certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends in {{`{{ $value | humanizeDuration }}`}}. It should have been renewed at two thirds of its life.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelCertificateExpires.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCertificateExpires.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.authorityExpires.enabled }}
       - alert: UmbelAuthorityExpires
@@ -190,13 +190,13 @@ groups:
             < {{ .Values.alerts.authorityExpires.days }} * 86400
         for: {{ .Values.alerts.authorityExpires.for }}
         labels:
-          severity: {{ .Values.alerts.authorityExpires.severity }}
+          severity: {{ .Values.alerts.authorityExpires.severity | quote }}
         annotations:
           summary: >-
             The hub's CA expires soon
           description: >-
             The CA that signs for all silos and servers expires in {{`{{ $value | humanizeDuration }}`}}.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelAuthorityExpires.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelAuthorityExpires.md" | quote }}
       {{- end }}
   {{- end }}
   {{- if or .Values.alerts.reconcileErrors.enabled .Values.alerts.siloUnknown.enabled .Values.alerts.operatorDeaf.enabled .Values.alerts.operatorAbsent.enabled }}
@@ -205,17 +205,18 @@ groups:
       {{- if .Values.alerts.reconcileErrors.enabled }}
       - alert: UmbelReconcileErrors
         expr: >-
-          sum by (kind, reason) (increase(fl_reconcile_errors_total[{{ .Values.alerts.reconcileErrors.window }}]))
+          sum by (kind, reason) (increase(fl_reconcile_errors_total[{{ .Values.alerts.reconcileErrors.window }}])
+            and on (job, instance) last_over_time(fl_operator_watch_echo_timestamp_seconds[{{ .Values.alerts.reconcileErrors.window }}]))
             > {{ .Values.alerts.reconcileErrors.errors }}
         for: {{ .Values.alerts.reconcileErrors.for }}
         labels:
-          severity: {{ .Values.alerts.reconcileErrors.severity }}
+          severity: {{ .Values.alerts.reconcileErrors.severity | quote }}
         annotations:
           summary: >-
             The operator cannot reconcile {{`{{ $labels.kind }}`}}s
           description: >-
             {{`{{ $value | humanize }}`}} reconciles failed in {{ .Values.alerts.reconcileErrors.window }}: {{`{{ $labels.reason }}`}}.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelReconcileErrors.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelReconcileErrors.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.siloUnknown.enabled }}
       - alert: UmbelSiloUnknown
@@ -224,13 +225,13 @@ groups:
             > {{ .Values.alerts.siloUnknown.silos }}
         for: {{ .Values.alerts.siloUnknown.for }}
         labels:
-          severity: {{ .Values.alerts.siloUnknown.severity }}
+          severity: {{ .Values.alerts.siloUnknown.severity | quote }}
         annotations:
           summary: >-
             Silos are Unknown
           description: >-
             The agents of {{`{{ $value }}`}} silos do not report. `kubectl get silos` names them.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelSiloUnknown.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSiloUnknown.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.operatorDeaf.enabled }}
       - alert: UmbelOperatorDeaf
@@ -239,13 +240,13 @@ groups:
             > {{ .Values.alerts.operatorDeaf.seconds }}
         for: {{ .Values.alerts.operatorDeaf.for }}
         labels:
-          severity: {{ .Values.alerts.operatorDeaf.severity }}
+          severity: {{ .Values.alerts.operatorDeaf.severity | quote }}
         annotations:
           summary: >-
             The operator does not hear the hub's API
           description: >-
             The operator last saw its own heartbeat on a watch {{`{{ $value | humanizeDuration }}`}} ago.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelOperatorDeaf.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelOperatorDeaf.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.operatorAbsent.enabled }}
       - alert: UmbelOperatorAbsent
@@ -253,12 +254,12 @@ groups:
           absent(fl_operator_watch_echo_timestamp_seconds)
         for: {{ .Values.alerts.operatorAbsent.for }}
         labels:
-          severity: {{ .Values.alerts.operatorAbsent.severity }}
+          severity: {{ .Values.alerts.operatorAbsent.severity | quote }}
         annotations:
           summary: >-
             Nothing is heard of the operator
           description: >-
             No metrics of an operator are scraped: jobs neither start, nor change, nor end.
-          runbook_url: {{ .Values.alerts.runbooks }}UmbelOperatorAbsent.md
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelOperatorAbsent.md" | quote }}
       {{- end }}
   {{- end }}

@@ -161,20 +161,26 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- if eq (toString .Values.fixedUser) "false" }}true{{ end }}
 {{- end }}
 
-{{/* The containers' resources. A quota may demand a CPU limit, so there is a default one. The API server would refuse
-     it if the values request more. */}}
+{{/* The containers' resources. A quota may demand limits, so there are default ones. The API server would refuse a
+     limit below its request, so such a limit rises to the request. */}}
 {{- define "umbel-hub.resources" -}}
 {{- $resources := deepCopy (.Values.resources | default dict) }}
-{{- $request := ($resources.requests | default dict).cpu }}
-{{- $limit := ($resources.limits | default dict).cpu }}
+{{- range $name := list "cpu" "memory" }}
+{{- $request := get ($resources.requests | default dict) $name }}
+{{- $limit := get ($resources.limits | default dict) $name }}
 {{- if and $request $limit }}
-{{- if gt (include "umbel-hub.cores" $request | float64) (include "umbel-hub.cores" $limit | float64) }}
-{{- $_ := set $resources.limits "cpu" $request }}
+{{- if gt (include "umbel-hub.quantity" $request | float64) (include "umbel-hub.quantity" $limit | float64) }}
+{{- $_ := set $resources.limits $name $request }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- toYaml $resources }}
 {{- end }}
 
-{{- define "umbel-hub.cores" -}}
-{{- divf (toString . | trimSuffix "m" | float64) (ternary 1000 1 (toString . | hasSuffix "m")) }}
+{{/* A quantity of Kubernetes, such as 500m or 1Gi, as a plain number. */}}
+{{- define "umbel-hub.quantity" -}}
+{{- $decimal := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 }}
+{{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 }}
+{{- $suffix := regexFind "[A-Za-z]+$" (toString .) }}
+{{- mulf (toString . | trimSuffix $suffix | float64) (get (merge $decimal $binary) $suffix | default 1) }}
 {{- end }}

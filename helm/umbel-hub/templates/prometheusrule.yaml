@@ -8,5 +8,9 @@ metadata:
     {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.labels" .) "more" .Values.prometheusRule.labels) | nindent 4 }}
 spec:
   groups:
-    {{- (tpl (.Files.Get "rules/umbel.yaml") . | fromYaml).groups | toYaml | nindent 4 }}
+    {{- $rules := tpl (.Files.Get "rules/umbel.yaml") . | fromYaml }}
+    {{- with $rules.Error }}
+    {{- fail (printf "the values under alerts make the rules unreadable (%s): compare them with values.yaml" .) }}
+    {{- end }}
+    {{- $rules.groups | toYaml | nindent 4 }}
 {{- end }}

@@ -51,7 +51,27 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if include "umbel-silo.choosesUsers" . }}
 {{- $site = merge $site (dict "pods" (dict "fixedUser" false)) }}
 {{- end }}
-{{- toYaml $site }}
+{{- include "umbel-silo.quoted" $site | trim }}
+{{- end }}
+
+{{/* A value as YAML with every string in quotes. toYaml leaves some bare that the agent would read as a time or a
+     number. The keys keep the order that toYaml gives them, which toJson would change: another order of a client's
+     environment variables would restart the client. */}}
+{{- define "umbel-silo.quoted" -}}
+{{- if and (kindIs "map" .) . }}
+{{- $keys := keys . }}
+{{- $places := dict }}
+{{- range $place, $key := $keys }}{{ $_ := set $places $key $place }}{{ end }}
+{{- range regexFindAll "(?m): [0-9]+$" (toYaml $places) -1 }}
+{{- $key := index $keys (trimPrefix ": " . | atoi) }}
+{{ toJson $key }}:{{ include "umbel-silo.quoted" (index $ $key) | replace "\n" "\n  " }}
+{{- end }}
+{{- else if and (kindIs "slice" .) . }}
+{{- range . }}
+-{{ include "umbel-silo.quoted" . | replace "\n" "\n  " }}
+{{- end }}
+{{- else }} {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/* The silo's name, from the site file or else from the bundle. */}}
@@ -161,20 +181,26 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- if eq (toString .Values.fixedUser) "false" }}true{{ end }}
 {{- end }}
 
-{{/* The containers' resources. A quota may demand a CPU limit, so there is a default one. The API server would refuse
-     it if the values request more. */}}
+{{/* The containers' resources. A quota may demand limits, so there are default ones. The API server would refuse a
+     limit below its request, so such a limit rises to the request. */}}
 {{- define "umbel-silo.resources" -}}
 {{- $resources := deepCopy (.Values.resources | default dict) }}
-{{- $request := ($resources.requests | default dict).cpu }}
-{{- $limit := ($resources.limits | default dict).cpu }}
+{{- range $name := list "cpu" "memory" }}
+{{- $request := get ($resources.requests | default dict) $name }}
+{{- $limit := get ($resources.limits | default dict) $name }}
 {{- if and $request $limit }}
-{{- if gt (include "umbel-silo.cores" $request | float64) (include "umbel-silo.cores" $limit | float64) }}
-{{- $_ := set $resources.limits "cpu" $request }}
+{{- if gt (include "umbel-silo.quantity" $request | float64) (include "umbel-silo.quantity" $limit | float64) }}
+{{- $_ := set $resources.limits $name $request }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- toYaml $resources }}
 {{- end }}
 
-{{- define "umbel-silo.cores" -}}
-{{- divf (toString . | trimSuffix "m" | float64) (ternary 1000 1 (toString . | hasSuffix "m")) }}
+{{/* A quantity of Kubernetes, such as 500m or 1Gi, as a plain number. */}}
+{{- define "umbel-silo.quantity" -}}
+{{- $decimal := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 }}
+{{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 }}
+{{- $suffix := regexFind "[A-Za-z]+$" (toString .) }}
+{{- mulf (toString . | trimSuffix $suffix | float64) (get (merge $decimal $binary) $suffix | default 1) }}
 {{- end }}
