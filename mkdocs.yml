@@ -62,6 +62,7 @@ nav:
           - install.md
           - kubernetes.md
           - silos.md
+          - configure-a-silo.md
           - hpc.md
           - devices.md
           - platforms.md
@@ -71,6 +72,7 @@ nav:
   - Reference:
       - job.md
       - site.md
+      - conditions.md
       - algorithms.md
       - cli.md
       - python.md
