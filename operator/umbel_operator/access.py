@@ -28,8 +28,8 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from umbel.common.imports import without_collection
 from umbel.errors import UmbelError
-from umbel.imports import without_collection
 from umbel.manifest import document
 from umbel.manifest.errors import JobError
 from umbel.manifest.text import read_text

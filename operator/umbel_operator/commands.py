@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from umbel.imports import without_collection, without_rest_of
+from umbel.common.imports import without_collection, without_rest_of
 
 # These packages import a second API client, which takes half a second.
 KUBERNETES = ("kubernetes", "kubernetes.aio", "kubernetes.aio.config")

@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 
 import aiohttp
 
-from umbel.imports import without_collection
+from umbel.common.imports import without_collection
 from umbel.wire.http.proxy_errors import without_password
 from umbel_operator.access import Access
 

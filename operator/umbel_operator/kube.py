@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
+from umbel.common.files import stamp
 from umbel.errors import UmbelError
-from umbel.files import stamp
 from umbel_operator import access, logs
 from umbel_operator.connection import JSON, ApiConnection
 

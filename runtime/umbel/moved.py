@@ -20,6 +20,11 @@ MOVED = {
         f"umbel.client.adapters.{name}": f"umbel.sdk.adapters.{name}"
         for name in ("jax", "keras", "sklearn", "torch", "torch_many")
     },
+    **{
+        f"umbel.{name}": f"umbel.common.{name}"
+        for name in ("backoff", "continuing", "exit_codes", "files", "imports", "kept_log", "lifeline", "pinned_keys")
+    },
+    "umbel.values": "umbel.common.values",
     "umbel.wire.grpc_transport": "umbel.wire.grpc.transport",
     "umbel.wire.http_transport": "umbel.wire.http.transport",
     "umbel.wire.layout": "umbel.tensors.layout",

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from umbel import backoff
 from umbel.client.session import Timing
+from umbel.common import backoff
 from umbel.job import FederatedJob, parse, resolve
 from umbel.rounds.members import membership
 from umbel.runner import restarts as of_a_run

@@ -27,7 +27,7 @@ from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.state import ClientFiles
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
-from umbel.continuing import JOB_VARIABLE, STATE_VARIABLE
+from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.host import complete

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from umbel.backoff import Backoff, pause
+from umbel.common.backoff import Backoff, pause
 
 
 def test_pauses_double_up_to_the_longest() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from unit.server import disk
 
-from umbel import files
+from umbel.common import files
 
 
 def test_content_is_replaced_and_nothing_else_is_left(tmp_path: Path) -> None:

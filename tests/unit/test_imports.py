@@ -1,4 +1,4 @@
-"""What `umbel.imports` leaves out or puts off is there when somebody needs it."""
+"""What `umbel.common.imports` leaves out or puts off is there when somebody needs it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_a_module_can_be_imported_without_running_its_packages_init(tmp_path: Pa
     (tmp_path / "outer/inner/part.py").write_text("import outer.inner.other\nfound = outer.inner.other.found")
     (tmp_path / "outer/inner/other.py").write_text("found = 7")
     code = """
-from umbel.imports import without_rest_of
+from umbel.common.imports import without_rest_of
 without_rest_of("outer", "outer.inner")
 from outer.inner import part
 print(part.found)

@@ -20,8 +20,8 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel import exit_codes
 from umbel.client.session import Member
+from umbel.common import exit_codes
 from umbel.server import app  # the whole process except for its hardening
 from umbel.server.options import Options
 from umbel.tensors.layout import Array

@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent import credentials, heartbeat, without_hub

@@ -5,7 +5,7 @@ They are no options, because the `umbel` of an older image would refuse an optio
 
 from __future__ import annotations
 
-from umbel.continuing import JOB_VARIABLE, STATE_VARIABLE
+from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.resources import effective
 from umbel_operator.agent.settings.site import SiteFile

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 import yaml
 
-from umbel.files import stamp, write_private
+from umbel.common.files import stamp, write_private
 from umbel.manifest.text import read_text
 from umbel_operator import kube, logs, silo_access
 from umbel_operator.access import Access, AccessError, kubeconfig, usual_proxy

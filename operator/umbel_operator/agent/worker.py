@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent import client_schema, federatedclient, identity

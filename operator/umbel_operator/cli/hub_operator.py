@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from umbel.cli.addresses import host_and_port
+from umbel.common.imports import without_collection
 from umbel.errors import CliError
-from umbel.imports import without_collection
 from umbel_operator.cli import hub_traces_option
 from umbel_operator.cli.chart_version import CHART_VERSION
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from umbel.files import replacing
+from umbel.common.files import replacing
 
 
 @contextlib.contextmanager

@@ -9,8 +9,8 @@ from typing import Any
 
 import aiohttp
 
+from umbel.common.pinned_keys import NO_KEY
 from umbel.errors import UmbelError
-from umbel.pinned_keys import NO_KEY
 from umbel.wire.pki import server_name
 from umbel_operator.hub.planning.observed import ServerTerms
 

@@ -13,8 +13,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.accumulator import BLOCK
+from umbel.common.values import value
 from umbel.tensors.layout import FLOATS, HALVES, Layout, Region, is_float
-from umbel.values import value
 
 NOT_FINITE = "NOT_FINITE"
 OUT_OF_RANGE = "OUT_OF_RANGE"

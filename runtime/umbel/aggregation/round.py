@@ -22,9 +22,9 @@ from umbel.aggregation.next_model import Means, next_model
 from umbel.aggregation.noised import NoisedMeans
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, StrategyError, UpdateFacts
+from umbel.common.values import value
 from umbel.privacy.noise import Noise
 from umbel.tensors.layout import Layout
-from umbel.values import value
 
 SLACK = 1 + 1e-9  # for rounding errors in the bounds that a strategy computes
 LARGEST_SUM = 1e200  # for one update's scalar, so that the sum of all fits into a float64

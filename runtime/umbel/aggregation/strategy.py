@@ -15,8 +15,8 @@ from typing import ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.common.values import value
 from umbel.errors import UmbelError
-from umbel.values import value
 
 Floats = NDArray[np.float64]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import CliError
 from umbel.images import architecture, check, credentials, pinning, recipe
 from umbel.images.builder import PROGRAMS, REFERENCE, Builder, registry_of

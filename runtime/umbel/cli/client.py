@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 
 import click
 
-from umbel import exit_codes, kept_log
 from umbel.cli.addresses import Url
 from umbel.cli.folder_checks import IDENTITY, check_identity, check_state
 from umbel.cli.stopping import ignore_term, until_stopped
@@ -33,6 +32,7 @@ from umbel.client.session import Member, Refused
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import Setup
+from umbel.common import exit_codes, kept_log
 from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
 from umbel.wire.credentials import Credentials

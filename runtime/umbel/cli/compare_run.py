@@ -12,8 +12,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from umbel import exit_codes
 from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
+from umbel.common import exit_codes
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.comparison import caveats, failures, table
 from umbel.report.units import short

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 from umbel.errors import CliError
 
 if TYPE_CHECKING:

@@ -15,10 +15,10 @@ from importlib import metadata
 
 import click
 
-from umbel import exit_codes, lifeline
 from umbel.cli import streams
+from umbel.common import exit_codes, lifeline
+from umbel.common.imports import without_collection
 from umbel.errors import CliError
-from umbel.imports import without_collection
 from umbel.wire import forks
 
 ENTRY_POINTS = "umbel.commands"

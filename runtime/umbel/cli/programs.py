@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 
 if TYPE_CHECKING:
     from umbel.job import FederatedJob

@@ -8,9 +8,9 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from umbel import exit_codes
 from umbel.cli import streams
 from umbel.cli.programs import print_result, table_options
+from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
 from umbel.manifest.stored import warn_of_changes

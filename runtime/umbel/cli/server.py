@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from umbel import kept_log
 from umbel.cli.addresses import Address, Urls
 from umbel.cli.folder_checks import check_identity, check_state
-from umbel.imports import without_collection
+from umbel.common import kept_log
+from umbel.common.imports import without_collection
 
 EXISTING = click.Path(exists=True, path_type=Path)
 

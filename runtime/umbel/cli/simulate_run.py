@@ -11,8 +11,8 @@ from typing import Any
 import click
 from rich.console import Console
 
-from umbel import exit_codes
 from umbel.cli.programs import print_result
+from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.stored import warn_of_changes

@@ -6,8 +6,8 @@ import contextlib
 import importlib.util
 import sys
 
-from umbel import exit_codes
-from umbel.imports import without_collection
+from umbel.common import exit_codes
+from umbel.common.imports import without_collection
 
 NEEDS_WSL = "umbel: Windows is not supported directly; install and run Umbel inside WSL 2 (`wsl --install`)"
 

@@ -13,9 +13,9 @@ import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from umbel.backoff import Backoff
 from umbel.client.ending import final_job
 from umbel.client.messages import hello
+from umbel.common.backoff import Backoff
 from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, SECURE_AGGREGATION
 from umbel.wire.transport import Connection, TransportError
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
-from umbel import files
 from umbel.client.files import read_tensors, write_tensors
-from umbel.continuing import EarlierJob
+from umbel.common import files
+from umbel.common.continuing import EarlierJob
 from umbel.tensors.layout import FILE_METADATA, Array
 
 BEST, CANDIDATE = "best-personal.safetensors", "evaluated-personal.safetensors"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 from umbel.privacy.budget import Plan
 
 FILE = "budget.json"

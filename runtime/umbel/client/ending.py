@@ -17,7 +17,7 @@ from safetensors import SafetensorError, safe_open
 
 from umbel.client import sent_rounds
 from umbel.client.notices import failing
-from umbel.files import replace
+from umbel.common.files import replace
 
 log = logging.getLogger("umbel.client")
 

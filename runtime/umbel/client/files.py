@@ -11,7 +11,7 @@ import numpy as np
 from safetensors import SafetensorError, safe_open
 from safetensors.numpy import save_file
 
-from umbel.files import beside
+from umbel.common.files import beside
 from umbel.tensors.layout import Array
 
 

@@ -20,11 +20,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from umbel import lifeline
 from umbel.client.environment import workdir
 from umbel.client.files import write_tensors
 from umbel.client.loader import LoadError, load
 from umbel.client.usercode import breakpoints, shared_imports
+from umbel.common import lifeline
 from umbel.errors import UmbelError, described, place_of
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsupported
 from umbel.sdk.arrays import as_array

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from umbel import files
 from umbel.aggregation import checks
 from umbel.aggregation.words import Words
 from umbel.client import explanations, notices, privacy_file
@@ -21,7 +20,8 @@ from umbel.client.notices import Notices
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import CodeFault
 from umbel.client.work import Reply, RunningTask
-from umbel.continuing import EarlierJob
+from umbel.common import files
+from umbel.common.continuing import EarlierJob
 from umbel.core.programs.answering import Answer
 from umbel.errors import CliError, UmbelError
 from umbel.masking import answers, training

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Sequence
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 
 log = logging.getLogger("umbel.client")
 

@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 from umbel.aggregation.query import BUFFER_VALUES
-from umbel.backoff import Backoff
 from umbel.client.eligibility.guard import Guard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.link import CurrentLink, Link
@@ -22,6 +21,7 @@ from umbel.client.protection import Protection
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
+from umbel.common.backoff import Backoff
 from umbel.errors import UmbelError
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError

@@ -12,11 +12,11 @@ import secrets
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from umbel import files
 from umbel.client.best_personal import BestPersonal
 from umbel.client.files import read_tensors, write_tensors
 from umbel.client.usercode.requests import Assignment
-from umbel.continuing import EarlierJob
+from umbel.common import files
+from umbel.common.continuing import EarlierJob
 from umbel.core import silo_state
 from umbel.core.silo_state import State
 from umbel.tensors.layout import FILE_METADATA, Array

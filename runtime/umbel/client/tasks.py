@@ -13,7 +13,6 @@ import hashlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
-from umbel.backoff import Backoff
 from umbel.client import explanations, notices
 from umbel.client.eligibility.guard import Guard
 from umbel.client.link import CurrentLink, Link
@@ -22,6 +21,7 @@ from umbel.client.protection import Protection
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
 from umbel.client.work import Key, RunningTask
+from umbel.common.backoff import Backoff
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire import zstd

@@ -6,7 +6,7 @@ import re
 from importlib import metadata, resources
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 
 CLIENT_IMAGE = "umbel-client"
 FILES = ("Containerfile", ".dockerignore")  # podman and buildah read Docker's ignore file too

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from types import ModuleType
 from typing import Any
 
-from umbel.imports import AfterImport
+from umbel.common.imports import AfterImport
 
 log = logging.getLogger("umbel.client")
 

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass
 from functools import lru_cache
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import UmbelError
 from umbel.privacy.loss_distribution import Grid, LossDistribution, sampled_gaussian
 from umbel.privacy.terms import NoiseTerms

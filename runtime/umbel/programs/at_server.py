@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from umbel import files
 from umbel.client.loader import LoadError
+from umbel.common import files
 from umbel.core.programs.answering import Answer
 from umbel.core.programs.asking import AskedSilos, packed_for, reason_of, result_of
 from umbel.programs.journal import Journal

@@ -13,7 +13,7 @@ from typing import Any
 
 import xxhash
 
-from umbel import files
+from umbel.common import files
 from umbel.core.programs.packing import unpack
 
 HEAD = struct.Struct("<16s16sQ")  # digests of the question and of the sum, and the length of the sum

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from umbel.values import value
+from umbel.common.values import value
 
 Comparison = Literal["Same", "Wider", "Other"]
 

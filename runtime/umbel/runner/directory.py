@@ -13,9 +13,9 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
+from umbel.common.files import replace
 from umbel.energy import settings as energy
 from umbel.errors import CliError
-from umbel.files import replace
 from umbel.runner import versions
 
 FACTS = "run.json"

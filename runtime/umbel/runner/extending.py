@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import yaml
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import FederatedJob, parse, resolve
 from umbel.manifest.notation import Dumper

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 from umbel.job import FederatedJob
 from umbel.manifest.risks import ineffective
 from umbel.privacy.terms import JobTerms, PrivacyFile, needs_terms

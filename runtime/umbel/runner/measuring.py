@@ -12,7 +12,7 @@ import logging
 from collections.abc import Iterator
 from typing import Any
 
-from umbel import files
+from umbel.common import files
 from umbel.energy import settings as energy
 from umbel.runner.directory import RunDirectory
 

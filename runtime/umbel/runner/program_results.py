@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.fields.app import STOCK_APP

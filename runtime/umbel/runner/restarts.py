@@ -6,7 +6,7 @@ import signal
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 
 PAUSES = (1.0, 2.0, 4.0, 8.0, 16.0)  # seconds before each new start
 STEADY_SECONDS = 60.0  # after this time alive, the number of starts begins again at 0

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from umbel import exit_codes, files
+from umbel.common import exit_codes, files
 from umbel.rounds.reasons import DEADLINE_EXCEEDED, PROGRAM_COMPLETE, TOO_FEW_EXAMPLES
 from umbel.runner import port as ports
 from umbel.runner import processes

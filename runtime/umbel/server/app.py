@@ -12,9 +12,9 @@ import logging
 import signal
 import sys
 
-from umbel import exit_codes
 from umbel import job as manifest
 from umbel.aggregation.strategy import StrategyError
+from umbel.common import exit_codes
 from umbel.job import JobError
 from umbel.server import hardening
 from umbel.server.initial_model import InitialModelError

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from umbel.common.pinned_keys import PinnedKeys
 from umbel.job import Fault, JobError
 from umbel.manifest.fields.config import Settings
-from umbel.pinned_keys import PinnedKeys
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.server.telemetry.logs import Log

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from umbel import files
+from umbel.common import files
 from umbel.job import FederatedJob
 from umbel.server import endpoints
 from umbel.server.control import OperatorControl

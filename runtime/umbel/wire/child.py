@@ -13,7 +13,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from umbel import lifeline
+from umbel.common import lifeline
 
 Message = tuple[dict[str, Any], bytes]
 LENGTHS = struct.Struct("<QQ")

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from umbel.files import replace, write_private
+from umbel.common.files import replace, write_private
 from umbel.wire.credentials import Credentials
 
 TRUST_DOMAIN = "umbel.local"

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from umbel import lifeline
+from umbel.common import lifeline
 from umbel.wire import forks
 
 

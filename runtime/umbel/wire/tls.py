@@ -14,7 +14,7 @@ from asyncio import sslproto
 from functools import lru_cache
 from typing import Any
 
-from umbel.files import stamp
+from umbel.common.files import stamp
 from umbel.wire import pki
 from umbel.wire.credentials import Credentials
 

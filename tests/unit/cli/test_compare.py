@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from umbel import exit_codes
 from umbel.cli import main
+from umbel.common import exit_codes
 from umbel.report import records
 from umbel.runner.directory import RunDirectory
 

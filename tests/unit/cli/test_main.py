@@ -11,8 +11,8 @@ import click
 import pytest
 from tiers import linux_only
 
-from umbel import exit_codes
 from umbel.cli import main
+from umbel.common import exit_codes
 from umbel.errors import CliError
 
 BOOM = click.Command("boom", callback=lambda: None, help="Another package's command.")

@@ -207,7 +207,7 @@ def test_a_fault_of_the_supervisor_reaches_the_caller() -> None:
 
 
 def test_nobody_outlives_a_killed_supervisor() -> None:
-    child = "from umbel import lifeline; lifeline.hold(); print('up', flush=True); import signal; signal.pause()"
+    child = "from umbel.common import lifeline; lifeline.hold(); print('up', flush=True); import signal; signal.pause()"
     parent = (
         "import subprocess, sys, os, signal; from umbel.runner import processes;"
         f"subprocess.Popen([sys.executable, '-c', {child!r}], env=processes.environment()); signal.pause()"

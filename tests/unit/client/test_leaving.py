@@ -13,8 +13,9 @@ from contextlib import asynccontextmanager
 import numpy as np
 import pytest
 
-from umbel import Update, exit_codes
+from umbel import Update
 from umbel.cli.stopping import until_stopped
+from umbel.common import exit_codes
 
 from .fakes import Adding, FakeServer, member
 

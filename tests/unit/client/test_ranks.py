@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from umbel import Client, Context, Evaluation, Update, exit_codes
+from umbel import Client, Context, Evaluation, Update
 from umbel.client.ranks import leader as leading
 from umbel.client.ranks import meeting
 from umbel.client.ranks.follower import follow
@@ -26,6 +26,7 @@ from umbel.client.usercode.control import Control
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import Setup
 from umbel.client.work import Reply, RunningTask
+from umbel.common import exit_codes
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials

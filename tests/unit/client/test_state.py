@@ -68,7 +68,7 @@ def test_the_state_of_another_job_is_never_read(tmp_path):
 def test_a_write_that_is_cut_off_leaves_the_older_state(tmp_path, monkeypatch):
     ClientFiles(tmp_path, "uid").begin({"h": np.array(5)})
     with monkeypatch.context() as patched:
-        patched.setattr("umbel.files.sync", lambda path: (_ for _ in ()).throw(OSError("disk full")))
+        patched.setattr("umbel.common.files.sync", lambda path: (_ for _ in ()).throw(OSError("disk full")))
         with pytest.raises(OSError, match="disk full"):
             train(tmp_path, 1, 0)
     assert [path.name for path in tmp_path.iterdir()] == ["private-000000.safetensors"]

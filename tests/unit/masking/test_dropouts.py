@@ -17,7 +17,7 @@ from reference.deployment import Crash, Deployment
 from reference.federation import Federation
 from reference.masked import MaskedDeployment
 
-from umbel.continuing import EarlierJob
+from umbel.common.continuing import EarlierJob
 from umbel.rounds import events as ev
 from umbel.wire import umbel_pb2 as pb
 

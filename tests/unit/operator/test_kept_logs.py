@@ -11,7 +11,7 @@ import pytest
 import yaml
 from commands import umbel
 
-from umbel import kept_log
+from umbel.common import kept_log
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import Owner
 

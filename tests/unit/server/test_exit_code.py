@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from umbel import exit_codes, files
+from umbel.common import exit_codes, files
 from umbel.server import app
 from umbel.server.options import Options
 from umbel.server.storage.lock import StateLock

@@ -13,7 +13,7 @@ from typing import Any
 import fsspec
 import pytest
 
-from umbel import files
+from umbel.common import files
 from umbel.server.storage import model_uri, tensors
 from umbel.server.storage.model_uri import ModelUriError
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator import logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent.approvals.answers import Answers, read_answers

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel_operator.agent.approvals.request import ApprovalRequest
 
 MOST = 10_000  # the number of requests that are remembered

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from umbel.files import stamp, write_private
+from umbel.common.files import stamp, write_private
 from umbel_operator import kube, names
 from umbel_operator.agent.federatedclient import SILO
 from umbel_operator.names import AGENT_MANAGER

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import aiohttp
 from cryptography import x509
 
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel.wire import proxies
 from umbel.wire.http.proxy_errors import without_password
 from umbel.wire.pki import CLOCK_SKEW

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel.errors import CliError
 from umbel_operator import kube, logs
 from umbel_operator.agent import credentials

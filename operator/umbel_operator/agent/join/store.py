@@ -6,7 +6,7 @@ import base64
 from pathlib import Path
 from typing import Protocol
 
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel_operator import kube
 from umbel_operator.agent.join import decisions
 from umbel_operator.agent.join.decisions import HubMembership, JoinError

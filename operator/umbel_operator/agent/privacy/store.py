@@ -12,7 +12,7 @@ from typing import Protocol
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import UmbelError
 from umbel_operator import kube, names
 from umbel_operator.agent.approvals.store import as_owner

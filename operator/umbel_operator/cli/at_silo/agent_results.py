@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, TypeVar
 
 import click
 
-from umbel import kept_log
+from umbel.common import kept_log
 from umbel.errors import CliError
 from umbel_operator import access, kube, names
 from umbel_operator.agent.backends import selection

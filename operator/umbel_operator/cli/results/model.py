@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import click
 
-from umbel import kept_log
+from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
 from umbel.errors import CliError

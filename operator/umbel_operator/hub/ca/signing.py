@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel.wire import pki
 from umbel_operator import logs
 from umbel_operator.access import AccessError

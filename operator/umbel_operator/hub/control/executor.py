@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from umbel import backoff
+from umbel.common import backoff
 from umbel_operator import logs, names
 from umbel_operator.conditions import shortened, timestamp
 from umbel_operator.digest import AppliedDigest, digest, stored

@@ -16,7 +16,7 @@ from typing import Any
 
 import kopf
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator import logs, names
 from umbel_operator.access import Access
 from umbel_operator.connection import session

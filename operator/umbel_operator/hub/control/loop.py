@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator import logs
 from umbel_operator.access import AccessError
 from umbel_operator.conditions import find

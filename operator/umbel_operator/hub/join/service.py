@@ -15,7 +15,7 @@ from pathlib import Path
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Counter
 
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel.wire import pki
 from umbel.wire.listening import stop_accepting
 from umbel_operator import joining, logs

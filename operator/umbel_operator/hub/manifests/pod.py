@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 
-from umbel.continuing import JOB_VARIABLE, STATE_VARIABLE
+from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.job import FederatedJob
 from umbel.manifest.fields.kubernetes import FIRST_PORT
 from umbel.wire.pki import operator_id

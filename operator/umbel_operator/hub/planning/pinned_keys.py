@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from cryptography import x509
 
-from umbel.pinned_keys import NO_KEY, fingerprint
+from umbel.common.pinned_keys import NO_KEY, fingerprint
 from umbel_operator.hub.view import JobView
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 from umbel_operator.conditions import find, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import SERVER

@@ -28,7 +28,7 @@ from umbel.analytics.tables.text_file import TextFile
 from umbel.analytics.tables.totals import Totals
 from umbel.analytics.tables.typed_files import ParquetFile, Workbook
 from umbel.analytics.tables.values import Converter
-from umbel.files import stamp, write_private
+from umbel.common.files import stamp, write_private
 from umbel.sdk.questions import QuestionContext
 
 SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")

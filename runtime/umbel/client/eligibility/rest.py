@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from umbel.files import replace
+from umbel.common.files import replace
 
 log = logging.getLogger("umbel.client")
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.backoff import Backoff
 from umbel.client.link import Link
 from umbel.client.programs.code import AnsweringCode
+from umbel.common.backoff import Backoff
 from umbel.core.programs.answering import MAX_PAYLOAD, Answer
 from umbel.sdk.questions import QUESTION_NAME, Refusal
 from umbel.wire import umbel_pb2 as pb

@@ -9,7 +9,6 @@ import signal
 from dataclasses import astuple, replace
 from pathlib import Path
 
-from umbel import exit_codes
 from umbel.client.ranks import meeting
 from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, send
 from umbel.client.ranks.place import Place
@@ -17,6 +16,7 @@ from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
 from umbel.client.usercode.requests import Setup
+from umbel.common import exit_codes
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
 

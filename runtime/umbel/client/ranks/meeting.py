@@ -20,7 +20,7 @@ from pathlib import Path
 
 from umbel.client.ranks.messages import LINE_BYTES, ChannelError
 from umbel.client.ranks.place import Place
-from umbel.files import write_private
+from umbel.common.files import write_private
 from umbel.wire import keepalive
 from umbel.wire.credentials import Credentials
 

@@ -11,8 +11,8 @@ import os
 import socket
 import sys
 
-from umbel import exit_codes, lifeline
-from umbel.imports import without_collection
+from umbel.common import exit_codes, lifeline
+from umbel.common.imports import without_collection
 
 
 class EnabledLogger(logging.Logger):

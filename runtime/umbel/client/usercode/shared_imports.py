@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder
 from types import ModuleType
 
-from umbel.imports import AfterImport
+from umbel.common.imports import AfterImport
 from umbel.wire import forks
 
 

@@ -15,8 +15,8 @@ import sys
 from collections.abc import Iterable
 from importlib.machinery import PathFinder
 
-from umbel import lifeline
-from umbel.imports import without_collection
+from umbel.common import lifeline
+from umbel.common.imports import without_collection
 from umbel.runner.forking import keeper, renewal
 from umbel.wire import forks
 

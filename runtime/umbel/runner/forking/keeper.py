@@ -15,8 +15,8 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
-from umbel import lifeline
 from umbel.client.usercode import children
+from umbel.common import lifeline
 from umbel.runner.forking import renewal
 
 # Slurm and systemd send these to all processes of a job. The keeper outlasts them, because its end would kill the

@@ -14,9 +14,9 @@ import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from umbel import lifeline
 from umbel.client.initial import make
 from umbel.client.loader import load
+from umbel.common import lifeline
 from umbel.errors import described
 from umbel.job import FederatedJob
 from umbel.sdk.adapters.common import Adapter

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from umbel.common.files import replace
 from umbel.energy import settings as energy
 from umbel.errors import CliError
-from umbel.files import replace
 from umbel.manifest.checks import released
 from umbel.report import compare_page, records
 from umbel.report.comparison import ComparedRun, Target, Variant

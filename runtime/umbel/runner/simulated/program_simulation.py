@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from umbel import files
 from umbel.client.loader import LoadError, imports_from
+from umbel.common import files
 from umbel.core.programs.answering import QUESTION_FAILED
 from umbel.core.programs.asking import reason_of
 from umbel.core.programs.in_process import Outcome, run_in_process

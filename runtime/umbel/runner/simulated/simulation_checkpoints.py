@@ -19,7 +19,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import CliError, described
 from umbel.job import load
 from umbel.runner.directory import RunDirectory

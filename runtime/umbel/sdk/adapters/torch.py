@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 import numpy as np
 import torch
 
-from umbel.imports import AfterImport
+from umbel.common.imports import AfterImport
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.adapters import lightning_hooks

@@ -11,7 +11,7 @@ import shutil
 from dataclasses import asdict
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 from umbel.core.programs.inquiry import Saved
 from umbel.sdk.questions import RESULT_FILE
 from umbel.server.storage.lock import StateLocked

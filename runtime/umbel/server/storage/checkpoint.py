@@ -24,7 +24,7 @@ import numpy as np
 from numpy.typing import NDArray
 from safetensors.numpy import load_file
 
-from umbel import files
+from umbel.common import files
 from umbel.core.global_model import MASTER
 from umbel.errors import UmbelError
 from umbel.server.storage import tensors

@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from umbel import files
-from umbel.continuing import EarlierJob
+from umbel.common import files
+from umbel.common.continuing import EarlierJob
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from umbel import files
+from umbel.common import files
 
 TAIL_BYTES = 64 * 1024
 

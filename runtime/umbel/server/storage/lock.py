@@ -10,7 +10,7 @@ import fcntl
 import os
 from pathlib import Path
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import UmbelError
 
 

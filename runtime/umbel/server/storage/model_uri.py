@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from umbel import files
+from umbel.common import files
 from umbel.errors import UmbelError
 
 OUTPUT, INITIAL = "spec.model.output.uri", "spec.model.initial.uri"

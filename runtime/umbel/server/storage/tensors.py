@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel import files
+from umbel.common import files
 from umbel.tensors.layout import FILE_METADATA, Array, Layout
 
 BLOCK_BYTES = 4 * 1024 * 1024

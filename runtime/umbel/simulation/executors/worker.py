@@ -13,8 +13,8 @@ import sys
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from umbel import lifeline
 from umbel.client.environment import workdir
+from umbel.common import lifeline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import Executor
 

@@ -17,7 +17,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, NoReturn
 
-from umbel import lifeline
+from umbel.common import lifeline
 from umbel.core.work import Work
 from umbel.sdk.device import WORKER
 from umbel.simulation.clients import ClientError

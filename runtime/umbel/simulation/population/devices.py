@@ -6,9 +6,9 @@ import hashlib
 import math
 from collections.abc import Callable, Sequence
 
+from umbel.common.values import value
 from umbel.rounds.actions import SendTask
 from umbel.simulation.settings import Plan
-from umbel.values import value
 
 Count = Callable[[Sequence[str]], Sequence[int]]
 

@@ -14,7 +14,7 @@ os.environ["GRPC_SSL_CIPHER_SUITES"] = "ECDHE-RSA-AES128-GCM-SHA256"
 
 import grpc
 
-from umbel.files import stamp
+from umbel.common.files import stamp
 from umbel.wire.credentials import Credentials
 
 

@@ -16,7 +16,7 @@ import xxhash
 from google.protobuf.message import Message
 from numpy.typing import NDArray
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel.wire import address, proxies, tls
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials

@@ -18,10 +18,10 @@ from unit.operator.agent.at_work import Hub, at_work, said, signed, until
 from unit.operator.agent.silo import IMAGE, NAME, UID, World, client, ended, federated_client, pod, site_file
 from unit.operator.agent.test_privacy import Silo, noisy, policy
 
-from umbel import files
 from umbel.client import sent_rounds
 from umbel.client.protection import Protection
 from umbel.client.work import RunningTask
+from umbel.common import files
 from umbel.errors import CliError
 from umbel.wire import umbel_pb2 as pb
 from umbel_operator import kube

@@ -8,7 +8,7 @@ from typing import Any
 import kopf
 import pytest
 
-from umbel.backoff import Backoff
+from umbel.common.backoff import Backoff
 from umbel_operator.hub.control import kopf_runner
 
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
 from umbel_operator.agent.lifecycle import final_of, rounds_so_far

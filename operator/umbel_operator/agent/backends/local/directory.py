@@ -28,10 +28,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from umbel import files
 from umbel.client.sent_rounds import SO_FAR
+from umbel.common import files
+from umbel.common.files import write_private
 from umbel.errors import UmbelError
-from umbel.files import write_private
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
 from umbel_operator.agent.federatedclient import JobReference
 from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from umbel import backoff, exit_codes
+from umbel.common import backoff, exit_codes
 from umbel_operator.agent.backends.local.records import ClientStart
 
 FIRST_SECONDS = 1.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from umbel import exit_codes
+from umbel.common import exit_codes
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import Allocation, allocation
 from umbel_operator.agent.backends.local import client_command

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from umbel import backoff
+from umbel.common import backoff
 from umbel_operator.agent.backends.slurm.scheduler.base import BatchError, BatchJob, BatchScheduler
 
 FIRST_SECONDS = 5.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from umbel import files
+from umbel.common import files
 from umbel.sdk.adapters.lasting.optimizer_state import from_bytes, to_bytes
 from umbel.sdk.context import Context
 
