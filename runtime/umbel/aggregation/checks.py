@@ -26,14 +26,14 @@ ROUNDING = 0.99
 
 
 @value
-class Examined:
+class ValueCheck:
     """``norm``: 2-norm of the trained components. ``fault``: a name of the protocol's RejectReason, or None."""
 
     norm: float
     fault: str | None
 
 
-def examine(update: NDArray[np.uint8], layout: Layout, max_abs: float) -> Examined:
+def examine(update: NDArray[np.uint8], layout: Layout, max_abs: float) -> ValueCheck:
     """Check one update. ``max_abs``: the limit for trained components."""
     squares = 0.0
     for region in layout.regions:
@@ -41,9 +41,9 @@ def examine(update: NDArray[np.uint8], layout: Layout, max_abs: float) -> Examin
         for start in range(0, region.count, BLOCK):
             square, fault = examine_block(values[start : start + BLOCK], region, max_abs)
             if fault:
-                return Examined(0.0, fault)
+                return ValueCheck(0.0, fault)
             squares += square
-    return Examined(math.sqrt(squares), None)
+    return ValueCheck(math.sqrt(squares), None)
 
 
 def examine_block(values: NDArray[Any], region: Region, max_abs: float) -> tuple[float, str | None]:
@@ -54,7 +54,7 @@ def examine_block(values: NDArray[Any], region: Region, max_abs: float) -> tuple
     return square if region.trained else 0.0, fault
 
 
-def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> list[Examined]:
+def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> list[ValueCheck]:
     """Check many small updates, one in each row. Only those with a large sum of squares are checked one by one."""
     if len(updates) == 1 or not all(region.trained for region in layout.regions):
         return [examine(update, layout, max_abs) for update in updates]
@@ -67,7 +67,7 @@ def examine_rows(updates: NDArray[np.uint8], layout: Layout, max_abs: float) -> 
                 squares += np.vecdot(block, block)
     harmless = ROUNDING * max_abs * max_abs
     return [
-        Examined(math.sqrt(square), None) if square <= harmless else examine(updates[row], layout, max_abs)
+        ValueCheck(math.sqrt(square), None) if square <= harmless else examine(updates[row], layout, max_abs)
         for row, square in enumerate(squares.tolist())
     ]
 

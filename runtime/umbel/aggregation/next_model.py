@@ -20,7 +20,7 @@ Values = NDArray[Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class StepResult:
     """``finite``: whether every component of the new model is finite. ``norm``: 2-norm of the mean update's trained
     part. ``changed``: whether that part is not zero, or a buffer has a new value."""
 
@@ -29,7 +29,7 @@ class Applied:
     changed: bool
 
 
-class Means(Protocol):
+class MeanSource(Protocol):
     """What the updates of a round come to: an `Accumulator`, or what a strategy for single updates has chosen."""
 
     @property
@@ -41,12 +41,12 @@ class Means(Protocol):
 def next_model(
     model: Bytes,
     down: Layout,
-    accumulator: Means,
+    accumulator: MeanSource,
     strategy: Strategy,
     aggregate: Aggregate,
     out: Bytes,
     masters: Mapping[str, Values],
-) -> Applied:
+) -> StepResult:
     """Write the new model to ``out``, which may be ``model``. If the result is not finite, ``out`` is unusable.
 
     The strategy decides by how much trained components change. Floating-point buffers become the weighted mean of
@@ -77,10 +77,10 @@ def next_model(
                     new[...] = change
             if region.trained:
                 done += region.count
-    return Applied(finite, math.sqrt(squares), changed or squares > 0)
+    return StepResult(finite, math.sqrt(squares), changed or squares > 0)
 
 
-def trained_mean(accumulator: Means) -> Floats:
+def trained_mean(accumulator: MeanSource) -> Floats:
     """Returns the mean of all trained components as one vector."""
     blocks = [
         accumulator.mean(index, start, min(start + BLOCK, region.count)).copy()

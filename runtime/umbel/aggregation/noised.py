@@ -16,7 +16,7 @@ import numpy as np
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.checks import ROUNDING
-from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, Reducer, Released, Releaser, Sum
+from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, MetricTotal, Reducer, ReleasedMetrics, Releaser
 from umbel.aggregation.strategy import Floats
 from umbel.privacy import counts
 from umbel.privacy.noise import Noise, Range
@@ -67,7 +67,7 @@ class NoisedReleaser(Releaser):
             return _EqualWeights({name: self._ranges[name] for name in self._widths})
         return Reducer({name: (-math.inf, math.inf) for metric in self._widths for name in counts.names_of(metric)})
 
-    def release(self, phase: str, version: int, reducer: Reducer) -> Released:
+    def release(self, phase: str, version: int, reducer: Reducer) -> ReleasedMetrics:
         shares = {} if self._of_members else _shares(self._widths, reducer)
         reducer = reducer if self._of_members else _with_metrics(shares, reducer)
         released = super().release(phase, version, reducer)
@@ -82,7 +82,7 @@ class NoisedReleaser(Releaser):
                 value, deviations[name] = released.values[name], counts.deviation_of(name, shares[name], of_share)
             values[name] = min(max(value, low), high)
         withheld = {it: count for it, count in released.withheld.items() if it not in (NOT_FINITE, UNDECLARED)}
-        return Released(values, released.examples, withheld, noise=deviations)
+        return ReleasedMetrics(values, released.examples, withheld, noise=deviations)
 
 
 def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
@@ -90,7 +90,7 @@ def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
     part is left out."""
     found = {}
     for metric in metrics:
-        sums = [reducer.sums.get(name, Sum()) for name in counts.names_of(metric)]
+        sums = [reducer.sums.get(name, MetricTotal()) for name in counts.names_of(metric)]
         if all(it.members and it.kinds == {""} and it.examples == sums[0].examples for it in sums):
             found[metric] = np.array([float(it.total / it.examples) for it in sums])
     return found

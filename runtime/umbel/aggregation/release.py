@@ -71,7 +71,7 @@ class Rounding:
 
 
 @dataclass(frozen=True, slots=True)
-class Released:
+class ReleasedMetrics:
     """The released metrics of one phase.
 
     ``examples``: the number of examples behind them; None if it is withheld. ``withheld``: how many values were
@@ -90,7 +90,7 @@ class Released:
 
 
 @dataclass
-class Sum:
+class MetricTotal:
     """The sum for one metric. ``total``: the sum of examples × value, without rounding, so that it is the same in any
     order."""
 
@@ -130,7 +130,7 @@ class Reducer:
     members: int = 0
     examples: int = 0
     dropped: Counter[str] = field(default_factory=Counter)
-    sums: dict[str, Sum] = field(default_factory=lambda: defaultdict(Sum))
+    sums: dict[str, MetricTotal] = field(default_factory=lambda: defaultdict(MetricTotal))
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:
         """Add the metrics of one silo. Without examples they are ignored."""
@@ -180,7 +180,7 @@ class Releaser:
         for name in names:
             self._released[phase, name] = version - 1
 
-    def release(self, phase: str, version: int, reducer: Reducer) -> Released:
+    def release(self, phase: str, version: int, reducer: Reducer) -> ReleasedMetrics:
         """Decide which sums of a phase may be released for the model of ``version``."""
         withheld = Counter(reducer.dropped)
         values: dict[str, float] = {}
@@ -204,4 +204,4 @@ class Releaser:
         self.remember(phase, version, values)
         above = self._floors.fault(reducer.members, reducer.examples) is None
         shown = {name: it.details(self._floors.min_examples) for name in values if (it := reducer.sums[name]).cells}
-        return Released(values, reducer.examples if above else None, withheld, clipped, infinite, shown)
+        return ReleasedMetrics(values, reducer.examples if above else None, withheld, clipped, infinite, shown)

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.departures import BUFFER_CLIP, ROUNDING
-from umbel.aggregation.next_model import Means, next_model
+from umbel.aggregation.next_model import MeanSource, next_model
 from umbel.aggregation.noised import NoisedMeans
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, StrategyError, UpdateFacts
@@ -187,7 +187,7 @@ class RoundAggregation:
             return RoundResult(True, 0, 0, 0.0)
         sums = {name: float(total) for name, total in self._sums.items()}
         aggregate = Aggregate(accumulator.weight, accumulator.members, sums)
-        means: Means = accumulator
+        means: MeanSource = accumulator
         if self._noise is not None:
             assert isinstance(accumulator, Accumulator), "the manifest refuses the others"
             means = NoisedMeans(accumulator, self._noise, self._divisor or self._start.members, self._start.round)

@@ -37,7 +37,7 @@ class Unencodable(UmbelError, ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class FormEntry:
     name: str
     type: str
     shape: tuple[int, ...]
@@ -54,7 +54,7 @@ class Entry:
 class Form:
     """The names, types and shapes of an answer, sorted by name."""
 
-    entries: tuple[Entry, ...]
+    entries: tuple[FormEntry, ...]
 
     @property
     def words(self) -> int:
@@ -68,7 +68,7 @@ class Form:
     def from_text(cls, text: str) -> Form:
         """Raises ValueError."""
         try:
-            form = cls(tuple(Entry(name, kind, tuple(shape)) for name, kind, shape in json.loads(text)))
+            form = cls(tuple(FormEntry(name, kind, tuple(shape)) for name, kind, shape in json.loads(text)))
         except (TypeError, RecursionError) as error:
             raise ValueError(f"this is not the form of an answer ({error})") from None
         if not all(map(_is_valid, form.entries)) or len(form.entries) > MAX_ENTRIES or form.words > MAX_WORDS:
@@ -82,7 +82,7 @@ class Form:
         return name, mine.get(name, "nothing"), theirs.get(name, "nothing")
 
 
-def _is_valid(entry: Entry) -> bool:
+def _is_valid(entry: FormEntry) -> bool:
     sizes = len(entry.shape) <= MAX_DIMENSIONS and all(type(it) is int and 0 <= it <= MAX_WORDS for it in entry.shape)
     return isinstance(entry.name, str) and entry.type in (INTEGER, FLOAT) and sizes
 
@@ -92,7 +92,9 @@ def encode(answer: object, silos: int) -> tuple[Form, Words]:
     if not isinstance(answer, Mapping) or not all(isinstance(name, str) for name in answer):
         raise Unencodable("InvalidAnswer", "the answer", "is not a dict of numbers and arrays by name")
     arrays = {name: _array(name, answer[name]) for name in sorted(answer)}
-    form = Form(tuple(Entry(name, FLOAT if it.dtype.kind == "f" else INTEGER, it.shape) for name, it in arrays.items()))
+    form = Form(
+        tuple(FormEntry(name, FLOAT if it.dtype.kind == "f" else INTEGER, it.shape) for name, it in arrays.items())
+    )
     if any(len(name) > MAX_NAME for name in arrays):
         raise Unencodable("InvalidAnswer", "the answer", f"has a name of more than {MAX_NAME} characters")
     if len(arrays) > MAX_ENTRIES or form.words > MAX_WORDS:

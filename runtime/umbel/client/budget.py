@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from umbel.common import files
-from umbel.privacy.budget import Plan
+from umbel.privacy.budget import BudgetPlan
 
 FILE = "budget.json"
 
@@ -17,7 +17,7 @@ class Budget:
     The count belongs to the state folder and not to a job's uid, which is the server's word.
     """
 
-    def __init__(self, state: Path, plan: Plan) -> None:
+    def __init__(self, state: Path, plan: BudgetPlan) -> None:
         self._path = state / FILE
         self._most = {"trainings": plan.trainings, "evaluations": plan.evaluations}
         self._spent: dict[str, int] | None = None

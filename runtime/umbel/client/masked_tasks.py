@@ -26,9 +26,9 @@ from umbel.core.programs.answering import Answer
 from umbel.errors import CliError, UmbelError
 from umbel.masking import answers, training
 from umbel.masking.identity import Identity, Objection
-from umbel.masking.journal import Journal
+from umbel.masking.journal import UnmaskingJournal
 from umbel.masking.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
-from umbel.masking.update_words import Unfit
+from umbel.masking.update_words import UnfitUpdate
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError
@@ -66,7 +66,7 @@ class MaskedTasks:
         path = self._state / "sums.jsonl"  # for every job's uid, since that is the server's word
         try:
             _take_over(path)
-            journal = Journal(_whole_lines(path), partial(_append, path))
+            journal = UnmaskingJournal(_whole_lines(path), partial(_append, path))
         except (OSError, ValueError):
             fault = "the journal of secure sums cannot be read, so a repeated sum could reveal an update"
             raise CodeFault(f"{path}: {fault}; restore it, or start a new job with a new state folder") from None
@@ -126,7 +126,7 @@ class MaskedTasks:
                 )
             assert reply.update is not None, "a decline needs no masks"
             return Reply(update=await self._masked(work, reply.update, transfer))
-        except Unfit as unfit:
+        except UnfitUpdate as unfit:
             self._object(explanations.refused(pb.RejectReason.Value(unfit.fault), self._terms.max_abs))
             if unfit.fault in (checks.NOT_FINITE, checks.OUT_OF_RANGE):
                 return work.declined(pb.DECLINE_OUT_OF_RANGE)

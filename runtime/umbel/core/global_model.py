@@ -141,7 +141,7 @@ class GlobalModel:
                 return "MISSING_SCALAR"
         return None
 
-    def examine(self, replies: Bytes) -> list[checks.Examined]:
+    def examine(self, replies: Bytes) -> list[checks.ValueCheck]:
         """Checks the values of one reply in each row. Any thread may call it."""
         found = checks.examine_rows(self.query.update_in(replies), self.query.up, self._max_abs)
         if self._replies is None:

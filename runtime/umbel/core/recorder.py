@@ -7,7 +7,7 @@ from typing import Any
 
 from umbel.aggregation.departures import RESCALE_CAP
 from umbel.aggregation.factory import floors_of, releaser_of
-from umbel.aggregation.release import NOT_UNMASKED, Reducer, Released, Rounding
+from umbel.aggregation.release import NOT_UNMASKED, Reducer, ReleasedMetrics, Rounding
 from umbel.aggregation.round import RoundResult
 from umbel.core.best import better
 from umbel.core.global_model import Arrival
@@ -155,7 +155,7 @@ class Recorder:
             self.unreleased = RoundRecord(round, 0, date, outcome="Committed", mark=now)
         return self.unreleased
 
-    def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> Released:
+    def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> ReleasedMetrics:
         self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation)
         record.take("evaluate", released)

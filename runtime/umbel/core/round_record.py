@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from umbel.aggregation.release import Released
+from umbel.aggregation.release import ReleasedMetrics
 from umbel.rounds.actions import RoundOutcomes
 
 PHASES = ("gather", "train", "close", "checkpoint", "evaluate", "release")
@@ -45,8 +45,8 @@ class RoundRecord:
     bytes_saved: int = 0
     update_error: float | None = None
     evaluation: dict[str, int] = field(default_factory=dict)
-    pooled: dict[str, Any] = field(default_factory=dict)  # see `Released`
-    noise: dict[str, float] = field(default_factory=dict)  # see `Released`
+    pooled: dict[str, Any] = field(default_factory=dict)  # see `ReleasedMetrics`
+    noise: dict[str, float] = field(default_factory=dict)  # see `ReleasedMetrics`
     epsilon: float | None = None  # what the job had spent of its privacy budget at the release
     departures: dict[str, int] = field(default_factory=dict)
     mark: float = 0.0  # when the current phase began
@@ -73,7 +73,7 @@ class RoundRecord:
             if count:
                 self.withheld[reason] = self.withheld.get(reason, 0) + count
 
-    def take(self, phase: str, released: Released) -> None:
+    def take(self, phase: str, released: ReleasedMetrics) -> None:
         """Take over the released metrics of ``phase``, which is train or evaluate."""
         if phase == "train":
             self.train, self.examples = released.values, released.examples

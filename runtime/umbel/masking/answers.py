@@ -7,16 +7,16 @@ from collections.abc import Callable, Iterable
 
 import numpy as np
 
-from umbel.aggregation.words import FLOAT, INTEGER, LIMB_BITS, LIMBS, Entry, Form
+from umbel.aggregation.words import FLOAT, INTEGER, LIMB_BITS, LIMBS, Form, FormEntry
 from umbel.core.programs.answering import Answer
 from umbel.core.programs.tally import Tally
-from umbel.masking.carries import LongNumbers, Order
+from umbel.masking.carries import LimbOrder, LongNumbers
 from umbel.masking.server_sum import ServerSum
 from umbel.masking.silo import ANSWERS, MaskingSilo, OpenSum, Token
 from umbel.privacy.endorsement import framed
 from umbel.wire import umbel_pb2 as pb
 
-CHECKSUM = Entry("", INTEGER, ())  # the last entry in the form of a masked answer
+CHECKSUM = FormEntry("", INTEGER, ())  # the last entry in the form of a masked answer
 
 
 def subject_of(name: str, payload: bytes) -> bytes:
@@ -28,7 +28,7 @@ def long_numbers(form: Form) -> list[LongNumbers]:
     runs, start = [], 0
     for entry in form.entries:
         if entry.type == FLOAT:
-            runs.append(LongNumbers(start, entry.words // LIMBS, LIMBS, LIMB_BITS, Order.BY_LIMB))
+            runs.append(LongNumbers(start, entry.words // LIMBS, LIMBS, LIMB_BITS, LimbOrder.BY_LIMB))
         start += entry.words
     return runs
 

@@ -24,7 +24,7 @@ AT_ONCE = 16 * 1024  # numbers, so that temporary arrays stay small
 ALL_BITS = np.uint64(2**64 - 1)
 
 
-class Order(Enum):
+class LimbOrder(Enum):
     """How the limbs of consecutive numbers lie in a vector."""
 
     LOWEST_FIRST = auto()  # number by number
@@ -40,7 +40,7 @@ class LongNumbers:
     count: int
     limbs: int
     bits: int
-    order: Order
+    order: LimbOrder
 
     @property
     def stop(self) -> int:
@@ -50,20 +50,20 @@ class LongNumbers:
         """Returns a view with one row for each limb, the lowest first. ``block``: the vector's words from ``offset``
         on. It must not begin or end within a number."""
         part = block[max(self.start - offset, 0) : self.stop - offset].view(np.int64)
-        if self.order is Order.BY_LIMB:
+        if self.order is LimbOrder.BY_LIMB:
             return part.reshape(self.limbs, self.count)
         rows = part.reshape(-1, self.limbs).T
-        return rows if self.order is Order.LOWEST_FIRST else rows[::-1]
+        return rows if self.order is LimbOrder.LOWEST_FIRST else rows[::-1]
 
     def narrow(self, widths: Words, offset: int) -> None:
         """Sets the bits that these numbers use of each word. ``widths``: for any words from ``offset`` on."""
         first = max(self.start, offset)
         part, skipped = widths[first - offset : self.stop - offset], first - self.start
         part[:] = 2**self.bits - 1
-        if self.order is Order.BY_LIMB:
+        if self.order is LimbOrder.BY_LIMB:
             part[max(self.count * (self.limbs - 1) - skipped, 0) :] = ALL_BITS
         else:
-            highest = self.limbs - 1 if self.order is Order.LOWEST_FIRST else 0
+            highest = self.limbs - 1 if self.order is LimbOrder.LOWEST_FIRST else 0
             part[(highest - skipped) % self.limbs :: self.limbs] = ALL_BITS
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from fractions import Fraction
 
-from umbel.masking.carries import LongNumbers, Order
+from umbel.masking.carries import LimbOrder, LongNumbers
 
 LIMBS, BITS, UNIT = 42, 52, 1074
 
@@ -18,7 +18,7 @@ def limbs_of(number: Fraction) -> list[int]:
 
 def run_of(start: int, count: int) -> LongNumbers:
     """Describes ``count`` exact numbers from the word ``start`` on."""
-    return LongNumbers(start, count, LIMBS, BITS, Order.LOWEST_FIRST)
+    return LongNumbers(start, count, LIMBS, BITS, LimbOrder.LOWEST_FIRST)
 
 
 def number_of(limbs: Sequence[int]) -> Fraction:

@@ -15,7 +15,7 @@ from umbel.wire import umbel_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class JournalEntry:
     """``survivors``: with their examples. ``numbers``: what the strategy weighs updates by. ``steps``: this silo's done
     and planned ones."""
 
@@ -25,7 +25,7 @@ class Entry:
     steps: list[int]
 
     @classmethod
-    def of(cls, context: pb.SumContext, survivors: Iterable[str], steps: list[int]) -> Entry:
+    def of(cls, context: pb.SumContext, survivors: Iterable[str], steps: list[int]) -> JournalEntry:
         numbers = [context.planned_steps, *(context.state[name] for name in sorted(context.state))]
         return cls(context.round, {silo: context.cohort[silo] for silo in survivors}, numbers, steps)
 
@@ -33,28 +33,28 @@ class Entry:
         """Whether the survivors that are in the cohort have the same weights."""
         return all(context.cohort.get(silo, examples) == examples for silo, examples in self.survivors.items())
 
-    def allows(self, other: Entry) -> bool:
+    def allows(self, other: JournalEntry) -> bool:
         """A later round may have the same model, if an update has changed nothing. It trains on other batches."""
         return self == other if self.round == other.round else self.survivors.keys() == other.survivors.keys()
 
 
-class Journal:
+class UnmaskingJournal:
     """``lines``: what ``append`` has stored so far. It returns once a line is on disk. Raises ValueError if a line is
     damaged."""
 
     def __init__(self, lines: Iterable[str], append: Callable[[str], None]) -> None:
         self._append = append
-        self._entries: dict[str, Entry] = {}
+        self._entries: dict[str, JournalEntry] = {}
         try:
             for key, fields in map(json.loads, lines):
-                self._entries[key] = Entry(**fields)
+                self._entries[key] = JournalEntry(**fields)
         except TypeError as error:
             raise ValueError(str(error)) from None
 
-    def find(self, context: pb.SumContext) -> Entry | None:
+    def find(self, context: pb.SumContext) -> JournalEntry | None:
         return self._entries.get(_key(context))
 
-    def write(self, context: pb.SumContext, entry: Entry) -> None:
+    def write(self, context: pb.SumContext, entry: JournalEntry) -> None:
         if self.find(context) != entry:
             self._append(json.dumps([_key(context), asdict(entry)], separators=(",", ":")))
             self._entries[_key(context)] = entry

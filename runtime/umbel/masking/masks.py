@@ -43,7 +43,7 @@ def pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll
     return derive(shared, "umbel pair mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
 
 
-class Streams:
+class MaskStreams:
     """Applies masks to consecutive parts of one vector. ``long``: its long numbers; the caller does the carrying."""
 
     def __init__(self, masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> None:
@@ -68,7 +68,7 @@ class Streams:
 
 def masked(blocks: Iterable[Words], masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> Iterator[Words]:
     """Masks the blocks in place, and yields them and then the checksum."""
-    streams, checksum = Streams(masks, long), np.zeros(1, np.uint64)
+    streams, checksum = MaskStreams(masks, long), np.zeros(1, np.uint64)
     for block in blocks:
         offset = streams.offset
         checksum += np.uint64(carries.checksum(block, long, offset))
@@ -82,6 +82,6 @@ def masked(blocks: Iterable[Words], masks: Iterable[Signed], long: Sequence[Long
 def unmask(total: Words, masks: Sequence[Signed], long: Sequence[LongNumbers] = ()) -> bool:
     """Removes masks from a sum of masked vectors. Returns whether its checksum is right."""
     for first in range(0, len(masks), BETWEEN_CARRIES):
-        Streams(((key, -sign) for key, sign in masks[first : first + BETWEEN_CARRIES]), long).apply(total)
+        MaskStreams(((key, -sign) for key, sign in masks[first : first + BETWEEN_CARRIES]), long).apply(total)
         carries.carry(total, long)
     return carries.checksum(total[:-1], long) == int(total[-1])

@@ -9,7 +9,7 @@ import numpy as np
 from umbel.aggregation.release import Reducer
 from umbel.job import FederatedJob
 from umbel.masking.metric_words import MetricWords
-from umbel.masking.server_sum import ServerSum, Stage
+from umbel.masking.server_sum import ServerSum, SumStage
 from umbel.privacy.terms import JobTerms
 from umbel.wire import umbel_pb2 as pb
 
@@ -45,10 +45,10 @@ class MetricSum(ServerSum):
             self._summed.add(silo)
 
     def tick(self, now: float) -> None:
-        if self.stage is Stage.KEYS:
+        if self.stage is SumStage.KEYS:
             self._keep_to_earlier_survivors()
         super().tick(now)
-        if self.stage is not Stage.COLLECTING:
+        if self.stage is not SumStage.COLLECTING:
             return
         if self._layout is None:
             names, least = JobTerms.of(self._job).sent_metrics, self._job.spec.privacy.min_cohort
@@ -65,7 +65,7 @@ class MetricSum(ServerSum):
     def result(self, into: Reducer) -> dict[str, frozenset[str]] | None:
         """Fills ``into``, and returns the silos behind each metric; None if there is no sum."""
         layout = self._layout
-        if self.stage is not Stage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
+        if self.stage is not SumStage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
             return None
         if not layout.decode(self._total[:-1], len(self.survivors), into):
             return None

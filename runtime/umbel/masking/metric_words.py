@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation import release
-from umbel.aggregation.release import Reducer, Sum
+from umbel.aggregation.release import MetricTotal, Reducer
 from umbel.aggregation.words import Words
 from umbel.masking import exact
 from umbel.masking.carries import LongNumbers
@@ -45,7 +45,7 @@ def _size(kind: str, cells: Mapping[int, int]) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Slot:
+class MetricSlot:
     """The words of one metric: members, examples, clipped values, and then its total or its cells."""
 
     name: str
@@ -67,7 +67,7 @@ class Slot:
             return 3 + 2 * self.size
         return 3 + exact.LIMBS * self.exact_numbers + self.size**2
 
-    def encode(self, own: Sum, into: Integers) -> None:
+    def encode(self, own: MetricTotal, into: Integers) -> None:
         into[:3] = own.members, own.examples, own.clipped
         if self.size:
             keys = np.array(list(own.cells))
@@ -77,7 +77,7 @@ class Slot:
             numbers = [Fraction(own.cells[key]) for key in range(4)] if self.kind else [own.total]
             into[3:] = [limb for number in numbers for limb in exact.limbs_of(number)]
 
-    def decode(self, words: Integers, into: Sum) -> None:
+    def decode(self, words: Integers, into: MetricTotal) -> None:
         into.members, into.examples, into.clipped = words[:3].tolist()
         into.kinds, rest = {self.kind}, words[3:]
         if self.size:
@@ -99,7 +99,7 @@ class MetricWords:
         self.withheld: Counter[str] = Counter()
         self.having: dict[str, frozenset[str]] = {}
         self._names = sorted(names)
-        self._slots: list[Slot] = []
+        self._slots: list[MetricSlot] = []
         for name in self._names:
             shapes = {silo: it for silo, of in keys.items() for it in of.metrics if it.name == name and _is_valid(it)}
             kinds = {it.kind for it in shapes.values()}
@@ -107,7 +107,7 @@ class MetricWords:
             if len(kinds) > 1:
                 self.withheld[release.INCONSISTENT] += 1
             elif len(shapes) - (len(keys) - threshold) >= min_cohort:
-                self._slots.append(Slot(name, kinds.pop(), max(it.size for it in shapes.values())))
+                self._slots.append(MetricSlot(name, kinds.pop(), max(it.size for it in shapes.values())))
             elif shapes:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
         self._head = 1 + len(COUNTED) + len(self._names)
@@ -120,7 +120,7 @@ class MetricWords:
             start += slot.length
         return runs
 
-    def _parts(self, words: Integers) -> Iterator[tuple[Slot, Integers]]:
+    def _parts(self, words: Integers) -> Iterator[tuple[MetricSlot, Integers]]:
         start = self._head
         for slot in self._slots:
             yield slot, words[start : start + slot.length]

@@ -15,14 +15,14 @@ from umbel.core.host import Host
 from umbel.job import FederatedJob
 from umbel.masking import update_words
 from umbel.masking.metric_sum import MetricSum
-from umbel.masking.server_sum import STEP_SECONDS, ServerSum, Stage
+from umbel.masking.server_sum import STEP_SECONDS, ServerSum, SumStage
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
 from umbel.rounds.attempt import NO_MASKS
 from umbel.wire import umbel_pb2 as pb
 
-ENDED = (Stage.DONE, Stage.FAILED)
+ENDED = (SumStage.DONE, SumStage.FAILED)
 
 
 class MaskedRounds:
@@ -100,7 +100,7 @@ class MaskedRounds:
 
     def _end(self) -> None:
         for each in self._sums():
-            if each.stage is not Stage.DONE:
+            if each.stage is not SumStage.DONE:
                 each.drop(each.present)
         self._opened = self._updates = self._metrics = self._unmask = None
 
@@ -137,7 +137,7 @@ class MaskedRounds:
         updates, metrics, action = self._updates, self._metrics, self._unmask
         if action is None or metrics is None or (updates is not None and updates.stage not in ENDED):
             return
-        if metrics.stage in ENDED or (updates is not None and updates.stage is Stage.FAILED):
+        if metrics.stage in ENDED or (updates is not None and updates.stage is SumStage.FAILED):
             self._end()
             self._host.queue(partial(self._finish, updates, metrics))
 
@@ -167,7 +167,7 @@ class MaskedRounds:
         if updates is None:
             silos = frozenset(() if reporters is None else metrics.survivors)
             self._core.handle(ev.EvaluationUnmasked(silos, reporters or {}))
-        elif updates.stage is not Stage.DONE:
+        elif updates.stage is not SumStage.DONE:
             self._core.handle(ev.UnmaskFailed(reasons.UNMASKING_FAILED))
         else:
             unmasked = await self._host.compute(partial(self._unmask_updates, updates))

@@ -27,7 +27,7 @@ UNMASKING_SECONDS = 45.0
 MAX_KEYS_BYTES = 32 * 1024  # they are passed on to every silo
 
 
-class Stage(Enum):
+class SumStage(Enum):
     KEYS = auto()
     SHARES = auto()
     COLLECTING = auto()
@@ -37,7 +37,12 @@ class Stage(Enum):
     FAILED = auto()
 
 
-ANSWERS = {Stage.KEYS: "keys", Stage.SHARES: "shares", Stage.CONFIRMING: "confirm", Stage.REVEALING: "reveal"}
+ANSWERS = {
+    SumStage.KEYS: "keys",
+    SumStage.SHARES: "shares",
+    SumStage.CONFIRMING: "confirm",
+    SumStage.REVEALING: "reveal",
+}
 
 
 class ServerSum:
@@ -50,7 +55,7 @@ class ServerSum:
         self.context = context
         self._begin = context.SerializeToString()
         self.id = hashlib.sha256(self._begin).digest()
-        self.stage = Stage.KEYS
+        self.stage = SumStage.KEYS
         self.present = set(context.cohort)
         self.deadline: float | None = now + patience
         self.keys: dict[str, pb.SiloKeys] = {}
@@ -94,15 +99,15 @@ class ServerSum:
 
     def _is_valid(self, silo: str) -> bool:
         answer = self._answers[silo]
-        if self.stage is Stage.KEYS:
+        if self.stage is SumStage.KEYS:
             try:
                 self.keys[silo] = pb.SiloKeys.FromString(answer.keys)
             except DecodeError:
                 return False
             return bool(answer.ByteSize() <= MAX_KEYS_BYTES)
-        if self.stage is Stage.SHARES:
+        if self.stage is SumStage.SHARES:
             return bool(answer.of.keys() == self.keys.keys() - {silo})
-        return self.stage is Stage.CONFIRMING or sorted(answer.of) == self._sharers
+        return self.stage is SumStage.CONFIRMING or sorted(answer.of) == self._sharers
 
     def drop(self, silos: Collection[str]) -> None:
         for silo in sorted(self.present.intersection(silos)):
@@ -115,7 +120,7 @@ class ServerSum:
         if self.stage not in ANSWERS:
             return
         threshold, late = self.context.threshold, self.deadline is not None and now >= self.deadline
-        unmasking = self.stage in (Stage.CONFIRMING, Stage.REVEALING)
+        unmasking = self.stage in (SumStage.CONFIRMING, SumStage.REVEALING)
         if unmasking and len(self._answers) >= threshold:
             return self._next(now)
         if late:
@@ -126,37 +131,37 @@ class ServerSum:
             self._next(now)
 
     def fail(self) -> None:
-        self.stage, self.deadline = Stage.FAILED, None
+        self.stage, self.deadline = SumStage.FAILED, None
 
     def _next(self, now: float) -> None:
         answers = self._answers
-        if self.stage is Stage.REVEALING:
-            self.stage, self.deadline = Stage.DONE, None
+        if self.stage is SumStage.REVEALING:
+            self.stage, self.deadline = SumStage.DONE, None
             return
         self._answers = {}
-        if self.stage is Stage.KEYS:
+        if self.stage is SumStage.KEYS:
             listed = {silo: answers[silo] for silo in self.present}
             self.keys, self._roll = {silo: self.keys[silo] for silo in listed}, roll_of(self._begin, listed)
-            self.stage, self.deadline = Stage.SHARES, now + self._patience
+            self.stage, self.deadline = SumStage.SHARES, now + self._patience
             self._tell_all(all_keys=pb.AllKeys(of=listed))
-        elif self.stage is Stage.SHARES:
-            self._sharers, self.stage, self.deadline = sorted(self.present), Stage.COLLECTING, None
+        elif self.stage is SumStage.SHARES:
+            self._sharers, self.stage, self.deadline = sorted(self.present), SumStage.COLLECTING, None
             for silo in self._sharers:
                 theirs = {peer: answers[peer].of[silo] for peer in self._sharers if peer != silo}
                 self._tell(silo, your_shares=pb.BySilo(of=theirs))
         else:
-            self.stage = Stage.REVEALING
+            self.stage = SumStage.REVEALING
             self._tell_all(signatures=pb.BySilo(of=answers))
 
     def collects_from(self, silo: str) -> bool:
-        return self.stage is Stage.COLLECTING and silo in self._sharers
+        return self.stage is SumStage.COLLECTING and silo in self._sharers
 
     def close(self, survivors: Collection[str], now: float) -> None:
         """``survivors``: the silos whose vectors are in the sum."""
-        if self.stage is not Stage.COLLECTING or len(survivors) < self.context.threshold:
+        if self.stage is not SumStage.COLLECTING or len(survivors) < self.context.threshold:
             return self.fail()
         self.drop(self.present.difference(survivors))
-        self.survivors, self.stage, self.deadline = sorted(survivors), Stage.CONFIRMING, now + UNMASKING_SECONDS
+        self.survivors, self.stage, self.deadline = sorted(survivors), SumStage.CONFIRMING, now + UNMASKING_SECONDS
         self._tell_all(survivors=pb.Names(names=self.survivors))
         self.tick(now)
 

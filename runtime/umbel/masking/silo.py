@@ -20,7 +20,7 @@ from umbel.manifest.traits import Trait
 from umbel.masking import masks
 from umbel.masking.carries import LongNumbers
 from umbel.masking.identity import Identity, Objection
-from umbel.masking.journal import Entry, Journal
+from umbel.masking.journal import JournalEntry, UnmaskingJournal
 from umbel.masking.metric_words import MetricWords, shapes_of
 from umbel.masking.silo_sum import SiloSum
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
@@ -39,7 +39,7 @@ def token_of(of: pb.SumContext | pb.Task) -> Token:
 
 
 @dataclass
-class Measured:
+class PendingMetrics:
     """Metrics that wait for their sum. ``subject``: the SHA-256 of their model."""
 
     token: Token
@@ -57,7 +57,7 @@ class OpenSum:
     sum: SiloSum | None = None
     answers: dict[bytes, list[pb.SumStep]] = field(default_factory=dict)
     steps: list[int] = field(default_factory=list)
-    measured: Measured | None = None
+    measured: PendingMetrics | None = None
     revealed: bool = False
     out: bool = False
 
@@ -75,7 +75,7 @@ class MaskingSilo:
         job_uid: str,
         terms: JobTerms,
         identity: Callable[[], Identity],
-        journal: Journal,
+        journal: UnmaskingJournal,
         object_: Callable[[str], None],
         *,
         old_encoding: bool = False,
@@ -83,7 +83,7 @@ class MaskingSilo:
         self.silo = silo
         self.terms = terms
         self.sums: dict[int, OpenSum] = {}
-        self.measured: dict[int, Measured] = {}
+        self.measured: dict[int, PendingMetrics] = {}
         self._uid = job_uid
         self._identity = identity
         self._journal = journal
@@ -191,9 +191,9 @@ class MaskingSilo:
         for offset in range(0, len(data), PIECE_BYTES):
             yield {"words": pb.Words(offset=offset, data=data[offset : offset + PIECE_BYTES])}
 
-    def _entry(self, held: OpenSum, current: SiloSum) -> Entry:
+    def _entry(self, held: OpenSum, current: SiloSum) -> JournalEntry:
         """Raises Objection if this sum must not be unmasked."""
-        entry, earlier = Entry.of(held.context, current.survivors, held.steps), self._journal.find(held.context)
+        entry, earlier = JournalEntry.of(held.context, current.survivors, held.steps), self._journal.find(held.context)
         if earlier is not None and not earlier.allows(entry):
             raise Objection(f"{REPEATED}, with other survivors, weights or steps")
         if held.context.kind == UPDATES and sum(entry.survivors.values()) < self.terms.min_examples:

@@ -10,8 +10,8 @@ from umbel.aggregation.words import Words
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.work import JoinedJob
 from umbel.masking.identity import Objection
-from umbel.masking.silo import MaskingSilo, Measured, OpenSum, token_of
-from umbel.masking.update_words import Frames, Unfit, UpdateWords, has_buffers, layout_digest
+from umbel.masking.silo import MaskingSilo, OpenSum, PendingMetrics, token_of
+from umbel.masking.update_words import Frames, UnfitUpdate, UpdateWords, has_buffers, layout_digest
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of
 
@@ -60,7 +60,7 @@ def masked_evaluation(silo: MaskingSilo, task: pb.Task, report: pb.Evaluation, m
     """Returns a report that says only that this silo has evaluated. Raises Objection."""
     _check(silo, task)
     if report.num_examples > silo.terms.max_examples:
-        raise Unfit("BAD_EXAMPLES")
+        raise UnfitUpdate("BAD_EXAMPLES")
     _keep(
         silo, pb.SumContext.EVALUATION_METRICS, task, model, report.num_examples, metrics_of(report, silo.terms.metrics)
     )
@@ -79,4 +79,4 @@ def _keep(silo: MaskingSilo, kind: int, task: pb.Task, model: bytes, examples: i
     terms = silo.terms
     own = Reducer(dict.fromkeys(terms.sent_metrics, (-math.inf, math.inf)) if terms.noise else terms.ranges)
     own.add(examples, of)
-    silo.measured[kind] = Measured(token_of(task), model, own)
+    silo.measured[kind] = PendingMetrics(token_of(task), model, own)

@@ -25,7 +25,7 @@ from umbel.aggregation.strategy import RoundStart, Strategy, StrategyError, Upda
 from umbel.aggregation.value_sum import BITS, positions_of
 from umbel.aggregation.words import Words
 from umbel.masking import exact
-from umbel.masking.carries import LongNumbers, Order
+from umbel.masking.carries import LimbOrder, LongNumbers
 from umbel.masking.identity import Objection
 from umbel.privacy.terms import JobTerms
 from umbel.rounds import events as ev
@@ -42,7 +42,7 @@ MOST_STEPS = 2**48
 Frames = Callable[[], Iterable[memoryview]]
 
 
-class Unfit(Objection):
+class UnfitUpdate(Objection):
     """The server would have refused this update. ``fault``: a name of the protocol's RejectReason."""
 
     def __init__(self, fault: str) -> None:
@@ -82,7 +82,7 @@ def long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNu
     for region in (region for layout in _layouts(query) for region in layout.regions):
         limbs, bits = (1 + fine, REST_BITS) if region.trained else (len(positions_of(region.dtype)), BITS)
         if limbs > 1:
-            runs.append(LongNumbers(start, region.count, limbs, bits, Order.HIGHEST_FIRST))
+            runs.append(LongNumbers(start, region.count, limbs, bits, LimbOrder.HIGHEST_FIRST))
         start += region.count * limbs
     return [*runs, exact.run_of(start + COUNTS, len(strategy.summed))]
 
@@ -101,7 +101,7 @@ def take_total(model: GlobalModel, total: Words, cohort: Mapping[str, int]) -> e
 
 
 class UpdateWords:
-    """``frames``: yields the reply from its start at each call. Raises Unfit."""
+    """``frames``: yields the reply from its start at each call. Raises UnfitUpdate."""
 
     def __init__(
         self, terms: JobTerms, query: Query, context: pb.SumContext, silo: str, header: pb.UpdateHeader, frames: Frames
@@ -123,13 +123,13 @@ class UpdateWords:
         event = _event(header, self._examine())
         rescale = scale_of_update(terms, event, event.round)
         if rescale is None:
-            raise Unfit("PARTIAL_REFUSED")
+            raise UnfitUpdate("PARTIAL_REFUSED")
         weight = weighted(context.cohort, terms.weights)[silo]
         facts = UpdateFacts(weight, event.steps_done, event.steps_planned, event.norm, event.scalars)
         try:
             self._admission = aggregation.admit(facts, rescale).admission
         except StrategyError:
-            raise Unfit("STRATEGY_REFUSED") from None
+            raise UnfitUpdate("STRATEGY_REFUSED") from None
         self._scale = self._admission.scale * rescale
         sums = (exact.limbs_of(Fraction(self._admission.sums[name])) for name in strategy.summed)
         counts = (event.partial, min(event.steps_planned, MOST_STEPS), event.steps_planned > 0)
@@ -143,7 +143,7 @@ class UpdateWords:
             for index, values in reader.blocks(accumulator.layout):
                 square, fault = checks.examine_block(values, accumulator.layout.regions[index], limit)
                 if fault:
-                    raise Unfit(fault)
+                    raise UnfitUpdate(fault)
                 squares += square
                 self._digests.append(xxhash.xxh3_64_intdigest(values.view(np.uint8).data))
         return math.sqrt(squares)

@@ -62,7 +62,7 @@ class Allowance:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BudgetPlan:
     """How a job divides its budget. ``training``, ``evaluation``: the share of one attempt. ``trainings``,
     ``evaluations``: how many attempts there may be."""
 
@@ -72,7 +72,7 @@ class Plan:
     evaluations: int
 
     @classmethod
-    def of(cls, rounds: int, evaluations: int) -> Plan:
+    def of(cls, rounds: int, evaluations: int) -> BudgetPlan:
         """``evaluations``: those that release a metric."""
         metrics = (FOR_METRICS if rounds else 1.0) if evaluations else 0.0
         trainings, most = _with_repeats(rounds), _with_repeats(evaluations)

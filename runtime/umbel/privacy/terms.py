@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from umbel.manifest.merging import merge
 from umbel.privacy import counts
-from umbel.privacy.budget import Allowance, Plan, epsilon_at, gaussian_epsilon
+from umbel.privacy.budget import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
 
 if TYPE_CHECKING:
     from umbel.job import FederatedJob
@@ -58,8 +58,8 @@ class NoiseTerms:
         return Allowance.of(self.epsilon, self.delta)
 
     @cached_property
-    def plan(self) -> Plan:
-        return Plan.of(self.rounds, self.evaluations)
+    def plan(self) -> BudgetPlan:
+        return BudgetPlan.of(self.rounds, self.evaluations)
 
     @property
     def text(self) -> str:

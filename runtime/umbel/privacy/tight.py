@@ -31,7 +31,7 @@ class DamagedSchedule(UmbelError):
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class NoiseSchedule:
     """One attempt's ``steps`` on Poisson batches with a sampling ``rate``, and their noise ``multiplier``."""
 
     rate: float
@@ -55,11 +55,11 @@ def tight_multiplier(terms: NoiseTerms, state: str, rate: float, steps: int) -> 
     return first.multiplier
 
 
-def _stored(path: Path) -> dict[str, Schedule]:
+def _stored(path: Path) -> dict[str, NoiseSchedule]:
     """Returns the first schedule by the terms that it was made for. It says nothing of the noise for other terms."""
     try:
         return {
-            text: Schedule(float(fields["rate"]), int(fields["steps"]), float(fields["multiplier"]))
+            text: NoiseSchedule(float(fields["rate"]), int(fields["steps"]), float(fields["multiplier"]))
             for text, fields in json.loads(path.read_bytes()).items()
         }
     except FileNotFoundError:
@@ -69,7 +69,7 @@ def _stored(path: Path) -> dict[str, Schedule]:
 
 
 @lru_cache(maxsize=1024)
-def _calibrated(terms: NoiseTerms, rate: float, steps: int) -> Schedule:
+def _calibrated(terms: NoiseTerms, rate: float, steps: int) -> NoiseSchedule:
     plan, grid = terms.plan, _grid(terms, steps)
     metrics = []
     if plan.evaluations:  # releases with Gaussian noise add up to one such release
@@ -83,18 +83,18 @@ def _calibrated(terms: NoiseTerms, rate: float, steps: int) -> Schedule:
                 return False
         return True
 
-    return Schedule(rate, steps, _least(keeps_budget))
+    return NoiseSchedule(rate, steps, _least(keeps_budget))
 
 
 @lru_cache(maxsize=64)
-def _as_private_as(terms: NoiseTerms, first: Schedule, rate: float, steps: int) -> float:
+def _as_private_as(terms: NoiseTerms, first: NoiseSchedule, rate: float, steps: int) -> float:
     if rate <= first.rate and steps <= first.steps:
         return first.multiplier
     grid, slack = _grid(terms, first.steps), terms.delta * SLACK / terms.plan.trainings
     limits = [it.deltas() + slack for it in first.losses(grid)]
 
     def is_covered(multiplier: float) -> bool:
-        found = Schedule(rate, steps, multiplier).losses(grid)
+        found = NoiseSchedule(rate, steps, multiplier).losses(grid)
         return all((it.deltas() <= limit).all() for it, limit in zip(found, limits, strict=True))
 
     return _least(is_covered)

@@ -21,7 +21,7 @@ from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.events import UpdateArrived
 
 if TYPE_CHECKING:  # a silo that masks imports this module, and has no use for pydantic
-    from umbel.rounds.terms import Terms
+    from umbel.rounds.terms import RoundSettings
 
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
 BUDGET_SPENT = "DECLINE_BUDGET_SPENT"
@@ -43,7 +43,7 @@ class MemberProgress(Enum):
 
 
 @dataclass(slots=True)
-class Participant:
+class CohortMember:
     """A member of the cohort. ``reason`` says why it declined or why its update was rejected."""
 
     examples: int
@@ -61,7 +61,7 @@ class Verdict:
 
 
 @dataclass(slots=True, eq=False)
-class Task:
+class TrainingTask:
     """The training that some members were asked for at the same time.
 
     ``paused``: seconds since then in which no round was open. An update that arrives in such a time has to wait, so
@@ -81,7 +81,7 @@ class Task:
 
 
 @dataclass(slots=True, eq=False)
-class Attempt(Task):
+class Attempt(TrainingTask):
     """``goal``: updates that end the attempt early. ``quorum``: updates that suffice at the deadline; a later change of
     the job's quorum applies to later attempts.
 
@@ -92,14 +92,14 @@ class Attempt(Task):
 
     goal: int
     quorum: int
-    cohort: dict[str, Participant]
+    cohort: dict[str, CohortMember]
     planned: list[int] = field(default_factory=list)  # steps planned, of each accepted update that says so
-    training: dict[str, Participant] = field(default_factory=dict)  # the part of the cohort that is still awaited
+    training: dict[str, CohortMember] = field(default_factory=dict)  # the part of the cohort that is still awaited
     accepted: int = 0
     accepted_examples: int = 0
     awaited_examples: int = 0  # the sum over the members in ``training``
-    own_tasks: dict[str, Task] = field(default_factory=dict)
-    other_tasks: list[Task] = field(default_factory=list)
+    own_tasks: dict[str, TrainingTask] = field(default_factory=dict)
+    other_tasks: list[TrainingTask] = field(default_factory=list)
     standby: dict[str, int] = field(default_factory=dict)  # members that may still get a task, with their examples
     replaced: int = 0  # standbys that have got one
     closed_at: float = 0.0
@@ -113,17 +113,17 @@ class Attempt(Task):
 
     def call_up(self, silo: str, examples: int, deadline: float, grace: float) -> None:
         """Add a standby to the cohort, with a deadline of its own."""
-        self.own_tasks[silo] = task = Task(self.round, self.number, deadline, deadline - grace)
+        self.own_tasks[silo] = task = TrainingTask(self.round, self.number, deadline, deadline - grace)
         self.other_tasks.append(task)
-        self.cohort[silo] = self.training[silo] = Participant(examples)
+        self.cohort[silo] = self.training[silo] = CohortMember(examples)
         self.awaited_examples += examples
         self.replaced += 1
 
-    def giver(self, silo: str) -> Task:
+    def giver(self, silo: str) -> TrainingTask:
         """Returns a member's task: that of this attempt, or its own."""
         return self.own_tasks.get(silo, self)
 
-    def doing(self, task: Task) -> list[str]:
+    def doing(self, task: TrainingTask) -> list[str]:
         """Returns the awaited members that do a task."""
         return [silo for silo in self.training if self.giver(silo) is task]
 
@@ -160,7 +160,7 @@ class Attempt(Task):
 
     # ---- how the attempt ends
 
-    def verdict(self, terms: Terms, now: float, all_gone_at: float | None) -> Verdict | None:
+    def verdict(self, terms: RoundSettings, now: float, all_gone_at: float | None) -> Verdict | None:
         """Decide how the attempt ends; None: it goes on.
 
         It ends at once when the goal is reached, and also when waiting cannot change the result any more: every awaited
@@ -181,7 +181,9 @@ class Attempt(Task):
             return Verdict(False, self._shortage(most, reasons.QUORUM_LOST), False)
         return None
 
-    def failed_by_ineligibility(self, terms: Terms, *, deadline: bool, connected: Callable[[str], bool]) -> bool:
+    def failed_by_ineligibility(
+        self, terms: RoundSettings, *, deadline: bool, connected: Callable[[str], bool]
+    ) -> bool:
         """Whether the quorum was missed only because silos were not eligible, so that the job is not at fault.
 
         ``deadline``: the time was up, so that members that are still training came too late.
@@ -212,7 +214,7 @@ class Attempt(Task):
         moments += [task.wrap_up_at for task in self.next_to_wrap_up()]
         return moments if all_gone_at is None else [*moments, all_gone_at]
 
-    def next_to_wrap_up(self) -> list[Task]:
+    def next_to_wrap_up(self) -> list[TrainingTask]:
         """Returns this task and the oldest other one, of those whose members were not told to wrap up yet."""
         oldest = next((task for task in self.other_tasks if not task.wrapped_up), None)
         return [task for task in (self, oldest) if task is not None and not task.wrapped_up]
@@ -235,7 +237,7 @@ class Attempt(Task):
 
 
 def new_attempt(
-    terms: Terms,
+    terms: RoundSettings,
     round: int,
     number: int,
     goal: int,
@@ -245,9 +247,9 @@ def new_attempt(
 ) -> Attempt:
     """``cohort``: the number of examples of each invited member. ``before``: the last attempt, if its members go on."""
     deadline = now + terms.timeout
-    participants = {silo: Participant(examples) for silo, examples in cohort.items()}
+    participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
     if before is not None:
-        participants |= {silo: Participant(it.examples) for silo, it in before.training.items()}
+        participants |= {silo: CohortMember(it.examples) for silo, it in before.training.items()}
     attempt = Attempt(round, number, deadline, deadline - terms.grace, goal, terms.quorum, participants)
     if before is not None:
         attempt.own_tasks = {silo: before.giver(silo) for silo in before.training}

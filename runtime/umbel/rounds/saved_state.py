@@ -13,7 +13,7 @@ from typing import Any
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.comparison import SiloSet
 from umbel.rounds.return_rate import ReturnRate
-from umbel.rounds.stopping import Stopping
+from umbel.rounds.stopping import EarlyStopping
 
 # The end of the message of a job that is Complete with its initial model.
 UNCHANGED = "but no silo has changed the model: check that the client trains the weights that it returns"
@@ -34,7 +34,7 @@ class SavedState:
     evaluations: int = 0
     unchanged: int = 0  # committed rounds whose updates did not change the model
     returns: ReturnRate = field(default_factory=ReturnRate)
-    stopping: Stopping = field(default_factory=Stopping)
+    stopping: EarlyStopping = field(default_factory=EarlyStopping)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
     edits: dict[str, tuple[float, float]] = field(default_factory=dict)  # name: (in the manifest, edited)
     outcome: str = ""
@@ -96,7 +96,7 @@ class SavedState:
             evaluations=evaluations,
             unchanged=data.get("unchanged", 0),
             returns=ReturnRate.from_json(data["returns"]),
-            stopping=Stopping.from_json(data["stopping"]),
+            stopping=EarlyStopping.from_json(data["stopping"]),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},
             edits={name: (pair[0], pair[1]) for name, pair in data["edits"].items()},
         )

@@ -8,11 +8,11 @@ from typing import Any
 
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
-from umbel.rounds.attempt import Attempt, Participant, Task
+from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.terms import Terms
+from umbel.rounds.terms import RoundSettings
 
 STARTING_SECONDS = 600.0  # from the server's start: how long members that are known to be starting are waited for
 
@@ -46,7 +46,7 @@ class State:
         self.epoch = epoch
         self.now = now
         self.saved = SavedState.from_json(snapshot) if snapshot else SavedState()
-        self.terms = Terms(job, self.saved)
+        self.terms = RoundSettings(job, self.saved)
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
         self.phase = Phase.GATHERING
         self.gathering_since = now
@@ -73,7 +73,7 @@ class State:
         """Whether a member is known to be on its way to its first session with this process."""
         return self.now < self.starting_until and any(map(self.membership.is_yet_to_join, self.starting))
 
-    def going_on(self) -> Mapping[str, Participant]:
+    def going_on(self) -> Mapping[str, CohortMember]:
         """Returns the members that still train although the last round is closed. The next one takes them over."""
         return self.attempt.training if self.attempt is not None and self.attempt.continues else {}
 
@@ -130,7 +130,7 @@ class State:
             exact = self.terms.is_result(round) if evaluation else self.terms.is_candidate(round - 1)
             self.actions.append(do.SendTask(silo, session, round, attempt, evaluation, left, grace, exact))
 
-    def send_wrap_up(self, silo: str, task: Task) -> None:
+    def send_wrap_up(self, silo: str, task: TrainingTask) -> None:
         session = self.membership.session_number(silo)
         if session is not None:
             left = max(0.0, task.deadline - self.now)

@@ -15,7 +15,7 @@ FAR = 10.0  # a loss is far above the best one if it is higher by more than this
 
 
 @dataclass(slots=True)
-class Stopping:
+class EarlyStopping:
     """Counts over the released evaluations. Withheld metrics change nothing.
 
     ``first``, ``best``: the first and the lowest evaluation loss. ``far``: the number of evaluations in a row whose
@@ -109,6 +109,6 @@ class Stopping:
         return {name: getattr(self, name) for name in self.__slots__}
 
     @classmethod
-    def from_json(cls, data: Mapping[str, Any]) -> Stopping:
+    def from_json(cls, data: Mapping[str, Any]) -> EarlyStopping:
         """Reads files of earlier versions too. These have no losses, which are then counted from now on."""
         return cls(**{name: data[name] for name in cls.__slots__ if name in data})

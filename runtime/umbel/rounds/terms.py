@@ -9,7 +9,7 @@ from umbel.rounds import events as ev
 from umbel.rounds.saved_state import SavedState
 
 
-class Terms:
+class RoundSettings:
     """The values of the resolved manifest, as edited while the job runs. Durations are in seconds."""
 
     def __init__(self, job: FederatedJob, saved: SavedState) -> None:

@@ -17,16 +17,16 @@ from umbel.server.telemetry.publication import Publication
 EDITED_FIELDS = {"total": "total", "updates": "silos", "activeDeadlineSeconds": "activeDeadlineSeconds"}
 
 
-class Engine(Protocol):
+class ControlledEngine(Protocol):
     @property
     def least_quorum(self) -> int: ...
 
 
-class Driver(Protocol):
+class ControlledDriver(Protocol):
     """Drives the rounds of a job, or the questions of its program."""
 
     @property
-    def engine(self) -> Engine: ...
+    def engine(self) -> ControlledEngine: ...
 
     def feed(self, event: ev.Event, /) -> object: ...
 
@@ -36,7 +36,7 @@ class Driver(Protocol):
 class OperatorControl:
     """Carries out what the operator asks for over the admin port."""
 
-    def __init__(self, driver: Driver, publication: Publication, settings: Settings, log: Log) -> None:
+    def __init__(self, driver: ControlledDriver, publication: Publication, settings: Settings, log: Log) -> None:
         self._driver = driver
         self._publication = publication
         self._settings = settings

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from umbel.aggregation.checks import Examined
+from umbel.aggregation.checks import ValueCheck
 from umbel.aggregation.strategy import RoundStart, weighted
 from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import RoundRecord
@@ -24,7 +24,7 @@ class Received:
     work: Work
     trained: Trained
     replies: Bytes
-    examined: Sequence[Examined]
+    examined: Sequence[ValueCheck]
     errors: Sequence[float]
 
 

@@ -16,7 +16,7 @@ from umbel.aggregation.release import (
     REPEATED,
     UNDECLARED,
     Floors,
-    Released,
+    ReleasedMetrics,
     Releaser,
 )
 
@@ -28,7 +28,9 @@ def releaser() -> Releaser:
     return Releaser(RANGES, Floors(min_cohort=3, min_examples=11))
 
 
-def release(reports: list[Report], by: Releaser | None = None, phase: str = "train", version: int = 1) -> Released:
+def release(
+    reports: list[Report], by: Releaser | None = None, phase: str = "train", version: int = 1
+) -> ReleasedMetrics:
     by = by or releaser()
     reducer = by.reducer()
     for examples, values in reports:
@@ -84,7 +86,7 @@ def test_clipped_values_are_counted_for_each_released_metric() -> None:
     assert released.clipped == {"loss": 2}
 
 
-def free(reports: list[Report]) -> Released:
+def free(reports: list[Report]) -> ReleasedMetrics:
     return release(reports, Releaser({"mse": (-math.inf, math.inf)}, Floors(min_cohort=3, min_examples=11)))
 
 

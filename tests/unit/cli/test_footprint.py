@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from umbel.aggregation.release import Released
+from umbel.aggregation.release import ReleasedMetrics
 from umbel.core.round_record import RoundRecord
 from umbel.energy.grids import GRIDS
 from umbel.energy.settings import Energy, read
@@ -50,7 +50,7 @@ def test_the_sum_of_times_is_released_with_the_sum_of_examples(examples: int | N
     made.update_arrived(12.0)
     made.update_arrived(15.0)
     assert made.to_json()["clientSeconds"] is None
-    made.take("train", Released(values={}, examples=examples, withheld={}, clipped={}))
+    made.take("train", ReleasedMetrics(values={}, examples=examples, withheld={}, clipped={}))
     assert made.to_json()["clientSeconds"] == (None if examples is None else 7.0)
 
 

@@ -32,8 +32,8 @@ def test_any_threshold_of_shares_gives_the_secret_and_fewer_do_not() -> None:
 
 def test_a_mask_is_the_key_stream_of_aes_256_however_it_is_cut() -> None:
     whole, cut = np.zeros(3 * masks.PIECE + 5, np.uint64), np.zeros(3 * masks.PIECE + 5, np.uint64)
-    masks.Streams([(bytes(32), 1)]).apply(whole)
-    streams = masks.Streams([(bytes(32), 1)])
+    masks.MaskStreams([(bytes(32), 1)]).apply(whole)
+    streams = masks.MaskStreams([(bytes(32), 1)])
     for part in np.split(cut, [1, 4, masks.PIECE + 9]):
         streams.apply(part)
     assert whole[:2].tobytes().hex() == "dc95c078a2408989ad48a21492842087"  # the GCM specification, test case 13

@@ -19,7 +19,7 @@ from reference.masked import AUTHORITY, MaskedDeployment
 from umbel.client.protection import Protection
 from umbel.job import parse, resolve
 from umbel.masking.identity import Identity, Objection
-from umbel.masking.journal import Journal
+from umbel.masking.journal import UnmaskingJournal
 from umbel.masking.silo import UPDATES, MaskingSilo
 from umbel.privacy import endorsement
 from umbel.privacy.terms import JobTerms, PrivacyFile
@@ -51,7 +51,7 @@ class Silo:
             "uid",
             terms,
             lambda: identity,
-            Journal([], self.lines.append),
+            UnmaskingJournal([], self.lines.append),
             self.objections.append,
             old_encoding=old,
         )

@@ -21,7 +21,7 @@ from umbel.aggregation.release import Reducer
 from umbel.aggregation.words import decode, encode
 from umbel.job import parse, resolve
 from umbel.masking import answers, carries, exact, masks
-from umbel.masking.carries import LongNumbers, Order
+from umbel.masking.carries import LimbOrder, LongNumbers
 from umbel.masking.metric_words import MetricWords, shapes_of
 from umbel.masking.update_words import UpdateWords
 from umbel.privacy.terms import JobTerms
@@ -111,8 +111,8 @@ def test_answers(seed: int) -> None:
     assert decode(form, total)["x"].tolist() == [math.fsum(it) for it in both[0].T]
 
 
-@pytest.mark.parametrize("order", Order)
-def test_a_masked_number_is_uniform_in_all_its_limbs(order: Order) -> None:
+@pytest.mark.parametrize("order", LimbOrder)
+def test_a_masked_number_is_uniform_in_all_its_limbs(order: LimbOrder) -> None:
     run, words = LongNumbers(2, 8000, 3, 4, order), np.full(24005, 2**40, np.uint64)
     limbs = run.limbs_in(next(masks.masked([words], [(bytes(32), 1)], [run])), 0)
     assert 0 <= limbs[:2].min() <= limbs[:2].max() < 16

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from umbel.privacy.budget import Allowance, Plan, epsilon_at, gaussian_epsilon
+from umbel.privacy.budget import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
 
 GOLDEN = [  # the sum of 1/z², δ, ε
     (1 / 4**2, 1e-6, 1.1432),
@@ -35,5 +35,5 @@ def test_a_part_needs_more_noise_and_another_order_the_same() -> None:
 def test_the_planned_attempts_and_their_repeats_use_the_whole_budget(
     rounds: int, evaluations: int, attempts: tuple[int, int]
 ) -> None:
-    plan = Plan.of(rounds, evaluations)
+    plan = BudgetPlan.of(rounds, evaluations)
     assert attempts[0] * plan.training + attempts[1] * plan.evaluation == pytest.approx(1)

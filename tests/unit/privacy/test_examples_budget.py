@@ -18,7 +18,7 @@ from umbel.client.usercode.requests import Assignment
 from umbel.client.work import RunningTask
 from umbel.core import example_privacy
 from umbel.core.work import JoinedJob
-from umbel.privacy.budget import Plan, gaussian_epsilon
+from umbel.privacy.budget import BudgetPlan, gaussian_epsilon
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.rounds import actions as do
@@ -29,7 +29,7 @@ from umbel.wire import umbel_pb2 as pb
 
 from ..rounds import play
 
-PLAN = Plan.of(10, 10)
+PLAN = BudgetPlan.of(10, 10)
 
 
 def room(folder: Path, round_: int = 1) -> int:

@@ -20,7 +20,7 @@ from sklearn import metrics as central
 
 import umbel
 from umbel import metrics
-from umbel.aggregation.release import Floors, Released, Releaser
+from umbel.aggregation.release import Floors, ReleasedMetrics, Releaser
 from umbel.client.usercode.requests import EvaluationReply
 from umbel.masking.metric_words import MetricWords, shapes_of
 from umbel.sdk.reported_metrics import MOST_CELLS, valid_metrics
@@ -35,7 +35,7 @@ SCORES = softmax(DRAW.normal(size=(600, 4)) + np.eye(4)[LABELS] * [0.5, 1, 2, 3]
 SILOS = np.split(np.arange(600), [100, 350])
 
 
-def in_plain(values: list[float], examples: int = 1000) -> Released:
+def in_plain(values: list[float], examples: int = 1000) -> ReleasedMetrics:
     releaser = Releaser(ANY, Floors(3, 11))
     reducer = releaser.reducer()
     for value in values:
@@ -45,7 +45,7 @@ def in_plain(values: list[float], examples: int = 1000) -> Released:
     return releaser.release("evaluate", 1, reducer)
 
 
-def under_masks(values: list[float], examples: int = 1000) -> Released:
+def under_masks(values: list[float], examples: int = 1000) -> ReleasedMetrics:
     releaser = Releaser(ANY, Floors(3, 11))
     own, total = [releaser.reducer() for _ in values], releaser.reducer()
     for reducer, value in zip(own, values, strict=True):

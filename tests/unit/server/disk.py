@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.server.storage.checkpoint import CheckpointStore, Loaded
+from umbel.server.storage.checkpoint import CheckpointStore, LoadedCheckpoint
 from umbel.tensors.layout import Layout
 
 UID, EPOCH = "uid-1", 3
@@ -48,13 +48,13 @@ def save(into: CheckpointStore, round: int) -> None:
     into.save(round, model(round), LAYOUT, {"momentum": np.full(4, round, np.float64)}, {"engine": {"round": round}})
 
 
-def load(directory: Path, epoch: int = EPOCH) -> Loaded:
+def load(directory: Path, epoch: int = EPOCH) -> LoadedCheckpoint:
     loaded = store(directory, epoch=epoch).load()
     assert loaded is not None
     return loaded
 
 
-def agrees(loaded: Loaded) -> bool:
+def agrees(loaded: LoadedCheckpoint) -> bool:
     """Whether model, strategy and state belong to the same round."""
     round = loaded.info.round
     momentum = loaded.strategy_state["momentum"]

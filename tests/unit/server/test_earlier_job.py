@@ -10,7 +10,7 @@ import pytest
 
 import umbel
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.stopping import Stopping
+from umbel.rounds.stopping import EarlyStopping
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint import CheckpointStore
 from umbel.tensors.layout import Layout
@@ -19,7 +19,7 @@ from umbel.tensors.layout import Layout
 def test_early_stopping_begins_anew_since_it_may_watch_another_metric(tmp_path: Path) -> None:
     layout = Layout.of({"w": np.zeros(1)}, ())
     earlier, own = (CheckpointStore(tmp_path / name / "checkpoints", name, 1) for name in ("earlier", "own"))
-    saved = SavedState(committed=3, stopping=Stopping(low=32.0, high=38.0, first=38.0, best=32.0, confirmed=1))
+    saved = SavedState(committed=3, stopping=EarlyStopping(low=32.0, high=38.0, first=38.0, best=32.0, confirmed=1))
     earlier.save(3, layout.empty(), layout, {}, {"engine": saved.to_json()})
     earlier_job.take_over(umbel.Job("client:app").manifest, layout, earlier.load(), tmp_path / "earlier", own)
     assert SavedState.from_json(own.load().state["engine"]) == SavedState(committed=3)

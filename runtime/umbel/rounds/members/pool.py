@@ -38,7 +38,7 @@ class PoolMembership(Membership):
         self._rest = rest
         self._generator = random.Random(f"{seed}/pool")
         self._pace = Pace(ARRIVALS * updates, self._generator)
-        self._idle = Draw()
+        self._idle = DrawableDevices()
         self._examples = 0  # the sum over all idle devices
         self._seen = 0  # devices that could have been idle since the last round opened
         self._cohort: set[str] = set()  # the devices of the last round
@@ -169,7 +169,7 @@ class PoolMembership(Membership):
         return since + patience
 
 
-class Draw:
+class DrawableDevices:
     """Devices with the numbers of their examples. One of them can be drawn at random without looking at all."""
 
     def __init__(self) -> None:

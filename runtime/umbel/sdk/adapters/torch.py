@@ -164,7 +164,7 @@ class TorchClient(Adapter):
             raise refusals.refusal(refusals.TRAINER)
         self._check_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
-        from umbel.sdk.adapters.torch_dp.noise import Draws
+        from umbel.sdk.adapters.torch_dp.noise import RandomSource
         from umbel.sdk.adapters.torch_dp.probe import Probe
         from umbel.sdk.adapters.torch_dp.training import PrivateTraining
 
@@ -172,7 +172,7 @@ class TorchClient(Adapter):
         if parameters is not None:
             made.load(parameters)
         probe = Probe(loader, partial(made.restored, self._guest), partial(self._try, ctx=ctx))
-        self._loss_is_mean = probe.run(Draws.of(changed(ctx, {}), ctx._dp_sgd.secret), self._loss_is_mean)
+        self._loss_is_mean = probe.run(RandomSource.of(changed(ctx, {}), ctx._dp_sgd.secret), self._loss_is_mean)
         seed_globals(ctx.seed, ctx.round, ctx.silo)
         return PrivateTraining(ctx, ctx._dp_sgd, loader, self._length(ctx), self._loss_is_mean)
 

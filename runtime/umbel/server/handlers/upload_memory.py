@@ -34,7 +34,7 @@ def uploads_at_once(nbytes: int, sent: int, members: int, wanted: int | None = N
     return max(1, min(members, max(total // max(nbytes, 1), (total - nbytes) // max(sent, 1))))
 
 
-class Turn(IntEnum):
+class UploadPriority(IntEnum):
     """Who gets a buffer first."""
 
     COMPLETE = 0  # it only has to be decoded
@@ -43,8 +43,8 @@ class Turn(IntEnum):
 
 
 @dataclass(order=True)
-class Waiting:
-    turn: Turn
+class WaitingUpload:
+    turn: UploadPriority
     number: int
     silo: str = field(compare=False)
     size: int = field(compare=False)
@@ -61,19 +61,19 @@ class UploadMemory:
         self._budget = budget(self.whole, wanted)
         self._used = self._used_by_small = 0
         self._free: list[Buffer] = []  # whole ones
-        self._queue: list[Waiting] = []  # a heap
+        self._queue: list[WaitingUpload] = []  # a heap
         self._numbers = itertools.count()
 
     def waiting(self) -> list[str]:
         """Returns the silos that wait, in their order."""
         return [it.silo for it in sorted(self._queue) if not it.buffer.done()]
 
-    async def acquire(self, silo: str, length: int, turn: Turn) -> Buffer:
+    async def acquire(self, silo: str, length: int, turn: UploadPriority) -> Buffer:
         """Waits for a buffer of at least ``length`` bytes."""
         small, whole = (uploads_at_once(self.whole, it, self._members, self._budget) for it in (length, self.whole))
         buffer: asyncio.Future[Buffer] = asyncio.get_running_loop().create_future()
         size = length if small > whole else self.whole
-        heapq.heappush(self._queue, Waiting(turn, next(self._numbers), silo, size, buffer))
+        heapq.heappush(self._queue, WaitingUpload(turn, next(self._numbers), silo, size, buffer))
         self._give_out()
         try:
             return await buffer

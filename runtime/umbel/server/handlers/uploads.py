@@ -19,7 +19,7 @@ import xxhash
 
 from umbel.errors import UmbelError
 from umbel.server.handlers.slow_uploads import RunningUpload, upload_to_end
-from umbel.server.handlers.upload_memory import Buffer, Turn, UploadMemory
+from umbel.server.handlers.upload_memory import Buffer, UploadMemory, UploadPriority
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
@@ -194,7 +194,7 @@ class Uploads:
             self._drop(upload.silo, update)
             update = None
         if update is None:
-            turn = Turn.ENDED_BEFORE if upload.silo in self._ended else Turn.NEW
+            turn = UploadPriority.ENDED_BEFORE if upload.silo in self._ended else UploadPriority.NEW
             memory = self._memory
             buffer = await memory.acquire(upload.silo, upload.length, turn)
             now = self._clock()
@@ -207,7 +207,7 @@ class Uploads:
         """Moves a complete update to the end of a buffer in which it can be decoded, unless it is in one."""
         small = update.buffer
         if len(small) < self._memory.whole:
-            update.buffer = await self._memory.acquire(silo, self._memory.whole, Turn.COMPLETE)
+            update.buffer = await self._memory.acquire(silo, self._memory.whole, UploadPriority.COMPLETE)
             update.start = len(update.buffer) - len(small)
             update.buffer[update.start :] = small
             small.fill(0)

@@ -13,7 +13,7 @@ from umbel.core.programs.answering import Answer
 from umbel.core.programs.inquiry import Inquiry
 from umbel.core.programs.tally import Tally
 from umbel.masking.answers import AnswerSum, subject_of
-from umbel.masking.server_sum import Stage
+from umbel.masking.server_sum import SumStage
 from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
 from umbel.rounds.view import View
@@ -137,14 +137,14 @@ class InquiryDriver:
 
     def _unmask(self, secure: AnswerSum, tally: Tally) -> None:
         now = time.monotonic()
-        if secure.stage is Stage.COLLECTING and tally.has_sum:
+        if secure.stage is SumStage.COLLECTING and tally.has_sum:
             secure.close(self.engine.silos, now)
-        if secure.stage is Stage.FAILED or len(secure.present) < len(self.engine.silos):
+        if secure.stage is SumStage.FAILED or len(secure.present) < len(self.engine.silos):
             self.engine.fail_attempt(f"a silo restarted or refused to mask its answer to {tally.name} (see its log)")
-        elif secure.stage is Stage.DONE and secure.unmasked(tally):
+        elif secure.stage is SumStage.DONE and secure.unmasked(tally):
             self.engine.settle(now)
             self._deliver(tally)
-        elif secure.stage is Stage.DONE:
+        elif secure.stage is SumStage.DONE:
             self.engine.fail_attempt(f"the masked answers to {tally.name} gave a wrong sum")
 
     def _advance(self) -> None:

@@ -55,7 +55,7 @@ class CheckpointInfo:
 
 
 @dataclass(frozen=True)
-class Loaded:
+class LoadedCheckpoint:
     """``skipped``: names of newer checkpoints that are damaged."""
 
     info: CheckpointInfo
@@ -177,7 +177,7 @@ class CheckpointStore:
 
     # ---- reading
 
-    def load(self) -> Loaded | None:
+    def load(self) -> LoadedCheckpoint | None:
         """Returns the newest checkpoint that is not damaged; None if there is none at all.
 
         Raises CheckpointError if all are damaged, because a job must not begin anew unnoticed.
@@ -196,7 +196,7 @@ class CheckpointStore:
             )
         return None
 
-    def _read(self, path: Path, skipped: tuple[str, ...]) -> Loaded | None:
+    def _read(self, path: Path, skipped: tuple[str, ...]) -> LoadedCheckpoint | None:
         """Returns None if the checkpoint is damaged. Raises CheckpointError if it must not be used."""
         try:
             if (body := _body_of(path)) is None:
@@ -215,7 +215,7 @@ class CheckpointStore:
                 return None
             raise CheckpointError("io_error", f"{path} cannot be read: {error.strerror}") from None
         info = CheckpointInfo(body["round"], path / MODEL, digests[MODEL], written)
-        return Loaded(info, layout, model, arrays, body["state"], skipped)
+        return LoadedCheckpoint(info, layout, model, arrays, body["state"], skipped)
 
     def _check_owner(self, body: Mapping[str, Any]) -> None:
         where = self.directory

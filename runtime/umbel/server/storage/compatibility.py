@@ -6,13 +6,13 @@ import json
 
 from umbel.job import FederatedJob
 from umbel.manifest.changes import changed_since
-from umbel.server.storage.checkpoint import CheckpointError, Loaded
+from umbel.server.storage.checkpoint import CheckpointError, LoadedCheckpoint
 from umbel.tensors.layout import matches
 
 NEW_JOB = "start a new job from the last model with spec.model.initial"
 
 
-def check_compatible(job: FederatedJob, loaded: Loaded, *, continued: bool = False) -> None:
+def check_compatible(job: FederatedJob, loaded: LoadedCheckpoint, *, continued: bool = False) -> None:
     """Raises CheckpointError if a setting has changed on which the stored state depends.
 
     ``continued``: the checkpoint is that of the job which ``spec.continueFrom`` names.

@@ -14,14 +14,14 @@ from umbel.common.continuing import EarlierJob
 from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState
-from umbel.rounds.stopping import Stopping
+from umbel.rounds.stopping import EarlyStopping
 from umbel.server.storage import tensors
-from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, Loaded
+from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
 from umbel.tensors.layout import Layout
 
 
-def last_checkpoint(job: FederatedJob) -> tuple[Loaded, Path]:
+def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
     """Also returns the earlier server's state folder. Raises CheckpointError."""
     if (earlier := EarlierJob.from_environment()) is None:
         raise _refusal("works only on a cluster; here, use `umbel run --resume DIR --rounds N`")
@@ -35,7 +35,9 @@ def last_checkpoint(job: FederatedJob) -> tuple[Loaded, Path]:
     return loaded, earlier.state
 
 
-def take_over(job: FederatedJob, layout: Layout, loaded: Loaded, earlier: Path, store: CheckpointStore) -> None:
+def take_over(
+    job: FederatedJob, layout: Layout, loaded: LoadedCheckpoint, earlier: Path, store: CheckpointStore
+) -> None:
     """``layout``: that of this job's own initial model. The checkpoint is written last, so a server that is killed
     meanwhile begins again. Raises CheckpointError or OSError."""
     if difference := _difference(loaded.layout, layout):
@@ -48,7 +50,7 @@ def take_over(job: FederatedJob, layout: Layout, loaded: Loaded, earlier: Path, 
         with files.beside(copy, durable=True, mark="earlier") as temporary:
             shutil.copyfile(source, temporary)
     # This job may watch another metric, or measure it on other data.
-    saved = replace(SavedState.from_json(loaded.state["engine"]), edits={}, stopping=Stopping())
+    saved = replace(SavedState.from_json(loaded.state["engine"]), edits={}, stopping=EarlyStopping())
     saved.reopen()
     state = {**loaded.state, "engine": saved.to_json(), "settings": state_settings(job)}
     if (best := state.get("board", {}).get("best")) and not _is_intact(own / "best", best):

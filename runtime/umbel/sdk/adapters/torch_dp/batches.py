@@ -20,7 +20,7 @@ LOADING = ("collate_fn", "num_workers", "pin_memory", "timeout", "worker_init_fn
 
 
 @dataclass(eq=False, slots=True)
-class Drawn:
+class DrawnBatch:
     """A batch of ``rows``, of which the first ``examples`` count. The others only fill it up."""
 
     examples: int
@@ -39,7 +39,7 @@ class StandIn:
         self.expected_size = min(self.batch_size, len(self._indices))
         self.rate = self.expected_size / len(self._indices)
         self.sampler = self._indices
-        self.current: Drawn | None = None
+        self.current: DrawnBatch | None = None
 
     def __len__(self) -> int:
         return len(self._loader)
@@ -59,17 +59,17 @@ class PoissonBatches(StandIn):
         self._uniform = uniform
 
     def __iter__(self) -> Iterator[Any]:
-        waiting: deque[Drawn] = deque()  # workers load ahead
+        waiting: deque[DrawnBatch] = deque()  # workers load ahead
         settings = {name: getattr(self._loader, name) for name in LOADING}
         for batch in data.DataLoader(self.dataset, batch_sampler=self._draw(waiting), **settings):
             self.current = waiting.popleft()
             yield batch
 
-    def _draw(self, waiting: deque[Drawn]) -> Iterator[list[Any]]:
+    def _draw(self, waiting: deque[DrawnBatch]) -> Iterator[list[Any]]:
         for _ in range(len(self)):
             chosen = np.flatnonzero(self._uniform(len(self._indices)) < self.rate).tolist()
             rows = chosen if len(chosen) >= FEWEST_ROWS else (chosen or [0]) * FEWEST_ROWS
-            waiting.append(Drawn(len(chosen), len(rows)))
+            waiting.append(DrawnBatch(len(chosen), len(rows)))
             yield [self._indices[row] for row in rows]
 
 
@@ -85,7 +85,7 @@ class FixedBatches(StandIn):
 
     def __iter__(self) -> Iterator[Any]:
         for _ in range(len(self)):
-            self.current = Drawn(len(self.items), len(self.items))
+            self.current = DrawnBatch(len(self.items), len(self.items))
             yield self._loader.collate_fn(list(self.items))
 
 

@@ -18,8 +18,8 @@ from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.adapters.torch_dp.tally import GradientTally
-from umbel.sdk.adapters.torch_dp.units import Part, Stack
+from umbel.sdk.adapters.torch_dp.tally import GradientCounts
+from umbel.sdk.adapters.torch_dp.units import ExampleStack, UnitGroup
 from umbel.sdk.api import Unsupported
 
 log = logging.getLogger("umbel.client")
@@ -47,7 +47,7 @@ class ClippedGradients:
         self._named = {name: it for name, it in self._with_loss.named_parameters() if it.requires_grad}
         self.parameters = list(self._named.values())
         self._at_once = part_size(module)
-        self.tally = GradientTally()
+        self.tally = GradientCounts()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
 
@@ -55,7 +55,7 @@ class ClippedGradients:
         """Returns a tensor like each parameter, in at least float32."""
         return [p.new_zeros((*rows, *p.shape), dtype=_wide(p)) for p in self.parameters]
 
-    def add(self, part: Part, totals: list[Tensor]) -> None:
+    def add(self, part: UnitGroup, totals: list[Tensor]) -> None:
         """Adds the units of a part to ``totals``. With a clip, a gradient that is not finite counts as zero."""
         if len(part.sizes) == sum(part.sizes):
             for _, gradients in self._by_example(part):
@@ -82,7 +82,7 @@ class ClippedGradients:
             counted = values if finite.all() else values[finite.to(values.device)]
             total += (factors.to(counted) @ counted).view(total.shape)
 
-    def _by_example(self, part: Part) -> Iterator[tuple[list[int], list[Tensor]]]:
+    def _by_example(self, part: UnitGroup) -> Iterator[tuple[list[int], list[Tensor]]]:
         """Yields the places of some examples, and for each parameter their gradients as rows."""
         for stack in part.stacks:
             for start in range(0, len(stack.places), self._at_once):
@@ -93,7 +93,7 @@ class ClippedGradients:
                     for number in range(len(stack.places))[some]:
                         yield [stack.places[number]], self._alone(stack.single(number))
 
-    def _together(self, stack: Stack, some: slice) -> list[Tensor] | None:
+    def _together(self, stack: ExampleStack, some: slice) -> list[Tensor] | None:
         """Returns None if vmap cannot compute these gradients, or would gain nothing."""
         if not (self.vectorized and stack.stacked and len(stack.places[some]) > 1):
             return None

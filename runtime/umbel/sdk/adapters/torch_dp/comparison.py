@@ -18,7 +18,7 @@ from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp.batches import indices_of
 from umbel.sdk.adapters.torch_dp.clipping import Loss, gradients_of
-from umbel.sdk.adapters.torch_dp.repeatable import HALVES, MEAN, Repeatable
+from umbel.sdk.adapters.torch_dp.repeatable import HALVES, MEAN, RepeatableMode
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
@@ -63,7 +63,7 @@ def compare(module: nn.Module, loss: Loss, loader: Any, ctx: Context) -> list[Re
     return [DIFFERS] if DIFFERS in found else found[:1]
 
 
-class _Watching(Repeatable):
+class _Watching(RepeatableMode):
     """A repeatable mode that refuses nothing. It sees class weights cancel even if the rows lack the rare class."""
 
     def __init__(self) -> None:

@@ -12,10 +12,10 @@ from torch import nn
 
 from umbel.sdk.adapters.torch_dp.clipping import ClippedGradients, Loss, part_size
 from umbel.sdk.adapters.torch_dp.comparison import compare
-from umbel.sdk.adapters.torch_dp.guard import Guard
-from umbel.sdk.adapters.torch_dp.noise import Draws
+from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
+from umbel.sdk.adapters.torch_dp.noise import RandomSource
 from umbel.sdk.adapters.torch_dp.training import RoundNoise
-from umbel.sdk.adapters.torch_dp.units import Part, Persons, UnitBatches
+from umbel.sdk.adapters.torch_dp.units import Persons, UnitBatches, UnitGroup
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
@@ -36,7 +36,7 @@ class DeclaredTraining:
         loss: Loss,
     ) -> None:
         terms = ctx._dp_sgd
-        draws = Draws.of(ctx, terms is not None and terms.secret)
+        draws = RandomSource.of(ctx, terms is not None and terms.secret)
         self.batches = UnitBatches(loader, persons, draws.uniform, part_size(module))
         self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
         self._gradients = ClippedGradients(module, loss, math.inf if terms is None else terms.clip)
@@ -56,13 +56,13 @@ class DeclaredTraining:
         with self._guarded():
             self._gradients.add(self.batches.first(), self._gradients.zeros())
 
-    def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[Part]]) -> None:
+    def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[UnitGroup]]) -> None:
         """Takes one step for each batch, also for an empty one. Raises Unsupported."""
         with self._guarded():
             for batch in batches:
                 self._step(optimizer, batch)
 
-    def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[Part]) -> None:
+    def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[UnitGroup]) -> None:
         parameters = self._gradients.parameters
         totals = self._gradients.zeros() if self.noise is None else self.noise.for_step(parameters)
         for part in batch:
@@ -74,7 +74,7 @@ class DeclaredTraining:
 
     @contextlib.contextmanager
     def _guarded(self) -> Iterator[None]:
-        guard = Guard(self._module)
+        guard = ModuleGuard(self._module)
         with guard.attached(), torch.enable_grad():
             yield
         guard.check()

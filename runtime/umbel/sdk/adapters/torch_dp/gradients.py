@@ -21,7 +21,7 @@ from torch import Tensor, nn
 from torch.nn.utils.rnn import PackedSequence
 
 from umbel.sdk.adapters.torch_dp import refusals
-from umbel.sdk.adapters.torch_dp.batches import Drawn, StandIn
+from umbel.sdk.adapters.torch_dp.batches import DrawnBatch, StandIn
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.api import Unsupported
 
@@ -30,11 +30,11 @@ EXACT, ROUGH = 1e-4, 5e-2  # relative errors of a sum: in float32, and in half p
 
 
 @dataclass
-class Backward:
+class BackwardPass:
     """One call of `backward`. ``by_example``: the gradients of each parameter, with a row for each row of the batch.
     ``at_outputs``: each row's squared norm of the gradients at the layers' outputs."""
 
-    batch: Drawn
+    batch: DrawnBatch
     by_example: dict[Tensor, Tensor] = field(default_factory=dict)
     at_outputs: list[Tensor] = field(default_factory=list)
     summed: dict[Tensor, Tensor] = field(default_factory=dict)
@@ -54,13 +54,13 @@ class ByExample:
     """
 
     def __init__(
-        self, module: nn.Module, batches: StandIn, then: Callable[[Backward], None], exact: bool = False
+        self, module: nn.Module, batches: StandIn, then: Callable[[BackwardPass], None], exact: bool = False
     ) -> None:
         _check_layers(module)
         self._layers = {layer: _named(path, layer) for path, layer in _layers_of(module, "")}
         self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
         self._batches, self._then, self._exact = batches, then, exact
-        self._running: Backward | None = None
+        self._running: BackwardPass | None = None
         self._recurrent = [layer for layer in module.modules() if isinstance(layer, DPRNNBase)]
         self._order: Tensor | None = None  # of the examples, while a recurrent layer reads a packed sequence
 
@@ -105,7 +105,12 @@ class ByExample:
         return output
 
     def _at_output(
-        self, layer: nn.Module, activations: list[Tensor], batch: Drawn | None, order: Tensor | None, gradient: Tensor
+        self,
+        layer: nn.Module,
+        activations: list[Tensor],
+        batch: DrawnBatch | None,
+        order: Tensor | None,
+        gradient: Tensor,
     ) -> None:
         backward, name = self._backward(), self._layers[layer]
         if batch is not backward.batch:
@@ -133,13 +138,13 @@ class ByExample:
     def _accumulated(self, parameter: Tensor) -> None:
         self._backward().accumulates = True
 
-    def _backward(self) -> Backward:
+    def _backward(self) -> BackwardPass:
         """Returns the call that is running, which begins with the first hook."""
         batch = self._batches.current
         if batch is None or batch.used:
             raise refusal(refusals.OTHER_DATA)
         if self._running is None or self._running.batch is not batch:
-            self._running = Backward(batch)
+            self._running = BackwardPass(batch)
             torch.autograd.Variable._execution_engine.queue_callback(self._end)
         return self._running
 

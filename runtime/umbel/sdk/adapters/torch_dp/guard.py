@@ -17,7 +17,7 @@ from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 
 
-class Guard:
+class ModuleGuard:
     """Keeps a copy of the module's trained parameters and buffers, since a change through ``.data`` leaves no trace."""
 
     def __init__(self, module: nn.Module) -> None:

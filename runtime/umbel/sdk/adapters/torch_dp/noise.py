@@ -21,12 +21,12 @@ HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accounta
 
 
 @dataclass(frozen=True, slots=True)
-class Draws:
+class RandomSource:
     uniform: Callable[[int], NDArray[np.float64]]
     normal: Callable[[int], NDArray[np.float64]]
 
     @classmethod
-    def of(cls, ctx: Context, secret: bool) -> Draws:
+    def of(cls, ctx: Context, secret: bool) -> RandomSource:
         if secret:
             return cls(randomness.uniform, randomness.normal)
         (seeded,) = ctx.generator.spawn(1)

@@ -16,11 +16,11 @@ from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import FixedBatches, StandIn
-from umbel.sdk.adapters.torch_dp.gradients import Backward, ByExample
-from umbel.sdk.adapters.torch_dp.guard import Guard
-from umbel.sdk.adapters.torch_dp.noise import Draws
+from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
+from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
+from umbel.sdk.adapters.torch_dp.noise import RandomSource
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.adapters.torch_dp.repeatable import HALVES, Repeatable
+from umbel.sdk.adapters.torch_dp.repeatable import HALVES, RepeatableMode
 
 EXAMPLES, FIRST_PART = 7, 2
 TOLERANCE = 3e-4  # relative to a gradient's norm, on every device
@@ -30,7 +30,7 @@ COLUMNS = 1 << 16  # of the gradients that are compared at a time
 class _Reached(BaseException):
     """Ends the script after its first `backward`, also one that catches every Exception."""
 
-    def __init__(self, backward: Backward) -> None:
+    def __init__(self, backward: BackwardPass) -> None:
         super().__init__()  # autograd turns the arguments into text, which would print every gradient
         self.backward = backward
 
@@ -43,7 +43,7 @@ class Probe:
     ) -> None:
         self._batches, self._module, self._train = FixedBatches(loader), module, train
 
-    def run(self, draws: Draws, is_mean: bool | None) -> bool:
+    def run(self, draws: RandomSource, is_mean: bool | None) -> bool:
         """Returns whether the loss is a mean; ``is_mean`` is the answer of an earlier run. Raises Unsupported.
 
         Two batches exchange some of their examples, and every example has to keep its gradient. All four batches have
@@ -59,7 +59,7 @@ class Probe:
             raise refusal(refusals.ACROSS)
         return is_mean
 
-    def _is_mean(self, items: list[Any], whole: Backward) -> bool:
+    def _is_mean(self, items: list[Any], whole: BackwardPass) -> bool:
         """Compares the gradients' norms in a batch with those in two parts of it."""
         parts = [self._first_backward(part) for part in (items[:FIRST_PART], items[FIRST_PART:])]
         if not _sizes(whole).any():
@@ -71,16 +71,16 @@ class Probe:
                 return is_mean
         raise refusal(refusals.ACROSS)
 
-    def _first_backward(self, items: list[Any]) -> Backward:
+    def _first_backward(self, items: list[Any]) -> BackwardPass:
         module, batches = self._module(), self._batches
         batches.items, batches.current = items, None
         for parameter in module.parameters():
             if parameter.requires_grad and parameter.dtype in HALVES:
                 parameter.data = parameter.data.float()  # the module is restored before its next use
-        guard, gradients = Guard(module), ByExample(module, batches, _stop, exact=True)
+        guard, gradients = ModuleGuard(module), ByExample(module, batches, _stop, exact=True)
         try:
             with contextlib.ExitStack() as stack:
-                for part in (gradients.attached(), guard.attached(), Repeatable(len(items))):
+                for part in (gradients.attached(), guard.attached(), RepeatableMode(len(items))):
                     stack.enter_context(part)
                 self._train(module, batches)
         except _Reached as reached:
@@ -91,17 +91,17 @@ class Probe:
         raise refusal(refusals.FEWER_STEPS, "none of its")
 
 
-def _stop(backward: Backward) -> None:
+def _stop(backward: BackwardPass) -> None:
     raise _Reached(backward)
 
 
-def _sizes(backward: Backward, is_mean: bool = False) -> Tensor:
+def _sizes(backward: BackwardPass, is_mean: bool = False) -> Tensor:
     """Returns a measure of each example's gradient, which is 0 for one that is not finite."""
     at_outputs = torch.stack([part.cpu().double() for part in backward.at_outputs]).sum(0).sqrt()
     return (backward.norms() + at_outputs).nan_to_num(0, 0, 0) * (backward.batch.rows if is_mean else 1)
 
 
-def _same_gradients(before: Sequence[Backward], after: Sequence[Backward]) -> bool:
+def _same_gradients(before: Sequence[BackwardPass], after: Sequence[BackwardPass]) -> bool:
     """Whether both sides have the same gradient vectors, in any order. One that is not finite counts as zero."""
     both = (*before, *after)
     finite = torch.cat([backward.norms() for backward in both]).isfinite()
@@ -122,7 +122,7 @@ def _same_gradients(before: Sequence[Backward], after: Sequence[Backward]) -> bo
     return True
 
 
-def _rows(backward: Backward, parameter: Tensor) -> Tensor:
+def _rows(backward: BackwardPass, parameter: Tensor) -> Tensor:
     found = backward.by_example.get(parameter)
     rows = backward.batch.rows
     return parameter.new_zeros(rows, parameter.numel()) if found is None else found.reshape(rows, -1)

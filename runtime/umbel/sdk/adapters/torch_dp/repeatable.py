@@ -18,7 +18,7 @@ MEAN = 1  # torch's number for this reduction
 PRODUCTS = ("mm", "mv", "convolution", "convolution_backward", "rnn", "rnn_layer")  # endings of operators' names
 
 
-class Repeatable(TorchDispatchMode):  # type: ignore[misc]
+class RepeatableMode(TorchDispatchMode):  # type: ignore[misc]
     """A mode in which torch treats an example the same in every batch of ``rows`` examples.
 
     Random numbers become constants. Every conversion to half precision gives float32, which undoes autocast: rounding

@@ -20,7 +20,7 @@ ALL_ZERO = Remark(
 
 
 @dataclass(slots=True)
-class GradientTally:
+class GradientCounts:
     """The numbers of gradients in a round. An example counts once for each batch that it is in."""
 
     total: int = 0

@@ -11,11 +11,11 @@ from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import PoissonBatches
-from umbel.sdk.adapters.torch_dp.gradients import Backward, ByExample
-from umbel.sdk.adapters.torch_dp.guard import Guard
-from umbel.sdk.adapters.torch_dp.noise import Draws, needed_noise
+from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
+from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
+from umbel.sdk.adapters.torch_dp.noise import RandomSource, needed_noise
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.adapters.torch_dp.tally import GradientTally
+from umbel.sdk.adapters.torch_dp.tally import GradientCounts
 from umbel.sdk.context import Context
 from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.loaders import length_of, passes_of
@@ -32,7 +32,7 @@ class RoundNoise:
         self,
         ctx: Context,
         terms: DpSgd,
-        draws: Draws,
+        draws: RandomSource,
         batches: PoissonBatches | UnitBatches,
         length: tuple[float, int | None],
     ) -> None:
@@ -76,11 +76,11 @@ class PrivateTraining:
     def __init__(
         self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
     ) -> None:
-        self._clip, self._is_mean, draws = terms.clip, is_mean, Draws.of(ctx, terms.secret)
+        self._clip, self._is_mean, draws = terms.clip, is_mean, RandomSource.of(ctx, terms.secret)
         self.batches = PoissonBatches(loader, draws.uniform)
         self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
         self._parameters: list[Tensor] = []
-        self._tally, self._round, self._progress = GradientTally(), ctx.round, ctx._progress
+        self._tally, self._round, self._progress = GradientCounts(), ctx.round, ctx._progress
 
     def __str__(self) -> str:
         return str(self._noise)
@@ -88,7 +88,7 @@ class PrivateTraining:
     @contextlib.contextmanager
     def epoch(self, module: nn.Module) -> Iterator[None]:
         """Makes one call of `train` private. Raises Unsupported."""
-        guard = Guard(module)
+        guard = ModuleGuard(module)
         self._parameters = [parameter for parameter in module.parameters() if parameter.requires_grad]
         with ByExample(module, self.batches, self._add_gradient).attached(), guard.attached():
             yield
@@ -99,7 +99,7 @@ class PrivateTraining:
         self._progress.remarks += self._tally.report(self._round)
         self._noise.vouch()
 
-    def _add_gradient(self, backward: Backward) -> None:
+    def _add_gradient(self, backward: BackwardPass) -> None:
         trained = [parameter for parameter in self._parameters if parameter.requires_grad]
         totals, rows = self._noise.for_step(trained), backward.batch.rows
         undo_mean = rows if self._is_mean else 1

@@ -67,7 +67,7 @@ class _Singles(Sequence[Sequence[Any]]):
 
 
 @dataclass(frozen=True, slots=True)
-class Stack:
+class ExampleStack:
     """Examples of the same form, each as a batch of one row.
 
     Every tensor in ``batches`` has a further first dimension, with one entry for each of the ``places``, which are the
@@ -83,11 +83,11 @@ class Stack:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class UnitGroup:
     """The examples of some whole units. ``sizes``: each unit's number of examples, which follow one another."""
 
     sizes: list[int]
-    stacks: list[Stack]
+    stacks: list[ExampleStack]
 
 
 class UnitBatches:
@@ -112,7 +112,7 @@ class UnitBatches:
     def __len__(self) -> int:
         return self._length
 
-    def __iter__(self) -> Iterator[Iterator[Part]]:
+    def __iter__(self) -> Iterator[Iterator[UnitGroup]]:
         waiting: deque[int] = deque()  # each batch's number of parts; workers load ahead
         settings = {name: getattr(self._loader, name) for name in LOADING} | {"collate_fn": _unchanged}
         loaded = iter(data.DataLoader(self._parts(), batch_size=None, sampler=self._draw(waiting), **settings))
@@ -126,7 +126,7 @@ class UnitBatches:
             waiting.append(len(starts))
             yield from (chosen[start : start + self._part_size] for start in starts)
 
-    def first(self) -> Part:
+    def first(self) -> UnitGroup:
         """Returns the first unit, for a trial whose result is not used."""
         return self._parts()[[0]]
 
@@ -142,23 +142,25 @@ class _Parts:
     units: Sequence[Sequence[Any]]
     collate: Callable[[list[Any]], Any]
 
-    def __getitem__(self, chosen: list[int]) -> Part:
+    def __getitem__(self, chosen: list[int]) -> UnitGroup:
         rows = [self.units[unit] for unit in chosen]
         items = [self.dataset[index] for indices in rows for index in indices]
-        return Part([len(indices) for indices in rows], _stacks(items, self.collate))
+        return UnitGroup([len(indices) for indices in rows], _stacks(items, self.collate))
 
 
-def _unchanged(part: Part) -> Part:
+def _unchanged(part: UnitGroup) -> UnitGroup:
     return part
 
 
-def _stacks(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[Stack]:
+def _stacks(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[ExampleStack]:
     """A script's `collate_fn` gets one example at a time, so that not even its padding depends on the others."""
     if items and collate is data.default_collate:  # which only stacks, and is much faster for all at once
         with contextlib.suppress(RuntimeError):  # the examples differ in shape
             leaves, structure = tree_flatten(collate(items))
             if all(isinstance(leaf, Tensor) for leaf in leaves):
-                return [Stack(list(range(len(items))), tree_unflatten([it[:, None] for it in leaves], structure))]
+                return [
+                    ExampleStack(list(range(len(items))), tree_unflatten([it[:, None] for it in leaves], structure))
+                ]
     found, by_form = [], dict[Any, list[tuple[int, Any]]]()
     for place, batch in enumerate(collate([item]) for item in items):
         leaves, structure = tree_flatten(batch)
@@ -166,8 +168,8 @@ def _stacks(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[Stack
             form = (str(structure), *((leaf.shape, leaf.dtype, leaf.device) for leaf in leaves))
             by_form.setdefault(form, []).append((place, batch))
         else:
-            found.append(Stack([place], batch, stacked=False))
+            found.append(ExampleStack([place], batch, stacked=False))
     for same in by_form.values():
         places, batches = zip(*same, strict=True)
-        found.append(Stack(list(places), tree_map(lambda *tensors: torch.stack(tensors), *batches)))
+        found.append(ExampleStack(list(places), tree_map(lambda *tensors: torch.stack(tensors), *batches)))
     return found
