@@ -23,16 +23,16 @@ from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
 from umbel.runner.local import run_job, write_results
 from umbel.runner.planning import preflight
-from umbel.runner.progress import Plain, Quiet, Steps
-from umbel.runner.simulated.compare_jobs import Prepared, Source, read_baselines, read_jobs, read_target
-from umbel.runner.simulated.comparing import PAGE, Comparing
+from umbel.runner.progress import PlainPresenter, ProgramPresenter, QuietPresenter
+from umbel.runner.simulated.compare_jobs import JobSource, PreparedJob, read_baselines, read_jobs, read_target
+from umbel.runner.simulated.comparing import PAGE, ComparisonRunner
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
-from umbel.runner.simulated.simulation import Ended
+from umbel.runner.simulated.simulation import SimulationResult
 from umbel.runner.simulated.simulation import simulate as run_simulation
 from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.runner.simulated.sweep import points
 from umbel.simulation.executors.machines import Machines, chosen
-from umbel.simulation.settings import Plan, plain, prepare, read
+from umbel.simulation.settings import SimulationPlan, plain, prepare, read
 from umbel.tensors.layout import Array
 
 
@@ -118,7 +118,7 @@ def run(
     settings = tables.for_all(loaded, table)
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     directory = RunDirectory.create(_path(out, loaded), manifest, paths, text=text, tables=settings)
-    presenter = Quiet() if quiet else Steps() if loaded.spec.app.program else Plain()
+    presenter = QuietPresenter() if quiet else ProgramPresenter() if loaded.spec.app.program else PlainPresenter()
     with directory.held():
         ended = run_job(directory, loaded, presenter, supervise=in_background)
         write_results(directory, ended)
@@ -160,7 +160,7 @@ def simulate(
     check_plan(plan, local=not machines.dask)
     directory = RunDirectory.create(_path(out, loaded), manifest, {}, text=text)
     with directory.held():
-        ended = run_simulation(directory, plan, Quiet() if quiet else Plain(), machines)
+        ended = run_simulation(directory, plan, QuietPresenter() if quiet else PlainPresenter(), machines)
     return Run(ended.outcome, ended.reason, directory.path)
 
 
@@ -189,24 +189,24 @@ def compare(
     prepared = read_jobs(_sources(jobs), settings, _seeds(seeds, settings), others, points(sweep or {}), option="")
     goal = None if target is None else read_target(str(target), [it.job for it in prepared.values()])
 
-    def simulate_one(directory: RunDirectory, plan: Plan, title: str) -> Ended:
+    def simulate_one(directory: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:
         if not quiet:
             print(title, flush=True)
         with directory.held():
-            return run_simulation(directory, plan, Quiet() if quiet else Plain(), machines, told)
+            return run_simulation(directory, plan, QuietPresenter() if quiet else PlainPresenter(), machines, told)
 
-    comparing = Comparing(prepared, goal, Path(out) if out else None, local=not machines.dask)
+    comparing = ComparisonRunner(prepared, goal, Path(out) if out else None, local=not machines.dask)
     complete = comparing.run(simulate_one)
     for caveat in comparison.caveats(comparing.variants):
         warnings.warn(caveat, stacklevel=2)
     return _compared(comparing, prepared, complete)
 
 
-def _sources(jobs: str | Path | Job | Sequence[str | Path | Job]) -> list[Source]:
+def _sources(jobs: str | Path | Job | Sequence[str | Path | Job]) -> list[JobSource]:
     listed = [jobs] if isinstance(jobs, str | Path | Job) else list(jobs)
     if not listed:
         raise CliError("jobs: is empty; give at least one manifest's path or umbel.Job")
-    return [Source(*_opened(job)[1:]) if isinstance(job, Job) else Source(Path(job)) for job in listed]
+    return [JobSource(*_opened(job)[1:]) if isinstance(job, Job) else JobSource(Path(job)) for job in listed]
 
 
 def _seeds(seeds: int | Iterable[int], settings: Mapping[str, Any]) -> Sequence[int]:
@@ -222,7 +222,7 @@ def _seeds(seeds: int | Iterable[int], settings: Mapping[str, Any]) -> Sequence[
     return listed
 
 
-def _compared(comparing: Comparing, jobs: Mapping[str, Prepared], complete: bool) -> Comparison:
+def _compared(comparing: ComparisonRunner, jobs: Mapping[str, PreparedJob], complete: bool) -> Comparison:
     rows, runs = [], []
     for variant in comparing.variants:
         for one in variant.runs:

@@ -19,12 +19,12 @@ from umbel.report.comparison import caveats, failures, table
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
-from umbel.runner.simulated.compare_jobs import Source, read_baselines, read_jobs, read_target
-from umbel.runner.simulated.comparing import PAGE, Comparing
-from umbel.runner.simulated.simulation import STOPPED, Ended
+from umbel.runner.simulated.compare_jobs import JobSource, read_baselines, read_jobs, read_target
+from umbel.runner.simulated.comparing import PAGE, ComparisonRunner
+from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.sweep import points, read_sweep
 from umbel.simulation.executors.machines import ALONE, Machines
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 WIDE = 1000  # columns of a file or pipe, in which no line of the table is broken
 
@@ -42,24 +42,24 @@ def run_comparison(
 ) -> int:
     """Returns the exit code. Raises JobError or CliError."""
     others, each = read_baselines(baselines or ""), range(1, seeds + 1) if seeds > 1 else ()
-    jobs = read_jobs([Source(path) for path in paths], given, each, others, points(read_sweep(sweep)))
+    jobs = read_jobs([JobSource(path) for path in paths], given, each, others, points(read_sweep(sweep)))
     for path in paths:
         warn_of_changes(path)
     goal = None if target is None else read_target(target, [it.job for it in jobs.values()])
     told: set[str] = set()  # faults in the clients' code that were reported already
 
-    def simulate(run: RunDirectory, plan: Plan, title: str) -> Ended:
+    def simulate(run: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:
         ended = simulate_visibly(run, plan, title, quiet, machines, told)
         if not quiet and ended.outcome != STOPPED:
             click.echo(f"{title}: {ended.outcome}: {measured(ended.rounds, ended.recent)}")
         return ended
 
     stop_as_at_ctrl_c()
-    comparing = Comparing(jobs, goal, out, local=not machines.dask)
+    comparing = ComparisonRunner(jobs, goal, out, local=not machines.dask)
     return _finish(comparing, comparing.run(simulate))
 
 
-def _finish(comparing: Comparing, complete: bool) -> int:
+def _finish(comparing: ComparisonRunner, complete: bool) -> int:
     """Print the result. Returns the exit code."""
     variants = comparing.variants
     ended, failed = sum(len(variant.runs) for variant in variants), failures(variants)

@@ -22,7 +22,14 @@ from umbel.runner.forking import servers
 from umbel.runner.local import last_round, run_job, write_results
 from umbel.runner.planning import preflight
 from umbel.runner.planning.transfer_time import link_speed
-from umbel.runner.progress import Plain, Presenter, Quiet, Steps, Terminal, measured
+from umbel.runner.progress import (
+    PlainPresenter,
+    Presenter,
+    ProgramPresenter,
+    QuietPresenter,
+    TerminalPresenter,
+    measured,
+)
 from umbel.runner.supervisor import RunResult
 
 
@@ -154,7 +161,9 @@ def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, q
     """``debugged``: the silo that runs in the terminal; empty if there is none."""
     program = job.spec.app.program
     presenter = (
-        Steps() if program and not quiet else _presenter(job.metadata.name, quiet, last_round(run), not debugged)
+        ProgramPresenter()
+        if program and not quiet
+        else _presenter(job.metadata.name, quiet, last_round(run), not debugged)
     )
     if not quiet:
         extent = f"{len(job.spec.silos)} silos" + ("" if program else f", {in_rounds(job.spec.rounds.total)}")
@@ -165,10 +174,10 @@ def _supervise(run: RunDirectory, job: FederatedJob, debugged: str, port: int, q
 def _presenter(job: str, quiet: bool, told: tuple[int, int], live: bool) -> Presenter:
     """``live``: no other process writes to the terminal."""
     if quiet:
-        return Quiet()
+        return QuietPresenter()
     if live and sys.stdout.isatty():
-        return Terminal(job, Console())
-    return Plain(told)
+        return TerminalPresenter(job, Console())
+    return PlainPresenter(told)
 
 
 def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:

@@ -19,13 +19,13 @@ from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import in_rounds, in_seconds, short
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
-from umbel.runner.progress import Plain, Presenter, Quiet, Terminal, measured
+from umbel.runner.progress import PlainPresenter, Presenter, QuietPresenter, TerminalPresenter, measured
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
-from umbel.runner.simulated.simulation import Ended, simulate
+from umbel.runner.simulated.simulation import SimulationResult, simulate
 from umbel.runner.simulated.simulation_checkpoints import plan_to_resume
 from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.simulation.executors.machines import ALONE, Machines
-from umbel.simulation.settings import Plan, prepare, read
+from umbel.simulation.settings import SimulationPlan, prepare, read
 
 EXIT_CODES = {"Complete": exit_codes.DONE, "Failed": exit_codes.FAILED, "Stopped": exit_codes.INTERRUPTED}
 
@@ -73,12 +73,12 @@ def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
 
 def simulate_visibly(
     run: RunDirectory,
-    plan: Plan,
+    plan: SimulationPlan,
     title: str,
     quiet: bool,
     machines: Machines = ALONE,
     told: set[str] | None = None,
-) -> Ended:
+) -> SimulationResult:
     """Run a simulation, and show its progress under this title unless ``quiet``. ``told``: see `simulate`."""
     with run.held():
         if not quiet:
@@ -97,7 +97,7 @@ def stop_as_at_ctrl_c() -> None:
             signal.signal(number, signal.default_int_handler)
 
 
-def _extent(plan: Plan) -> str:
+def _extent(plan: SimulationPlan) -> str:
     rounds = plan.job.spec.rounds
     if plan.baseline:
         how = "all data in one place" if plan.baseline == "central" else f"{plan.evaluators:,} clients, each alone"
@@ -107,11 +107,11 @@ def _extent(plan: Plan) -> str:
 
 def _presenter(job: str, quiet: bool) -> Presenter:
     if quiet:
-        return Quiet()
-    return Terminal(job, Console()) if sys.stdout.isatty() else Plain()
+        return QuietPresenter()
+    return TerminalPresenter(job, Console()) if sys.stdout.isatty() else PlainPresenter()
 
 
-def _print_result(run: RunDirectory, ended: Ended) -> None:
+def _print_result(run: RunDirectory, ended: SimulationResult) -> None:
     if ended.outcome == "Failed":
         click.echo(f"Failed: {ended.reason}", err=True)
     else:

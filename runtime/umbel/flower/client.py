@@ -12,9 +12,9 @@ from typing import Any
 
 from umbel.flower import node, project, support
 from umbel.flower.library import FlowerError, flwr
-from umbel.flower.messages import EVALUATE, GET_PARAMETERS, TRAIN, Arrays, Reply, Style, numbered
-from umbel.flower.own_aggregation import Doubt, not_averaged
-from umbel.flower.plan import Plan, Schedule, plan_of
+from umbel.flower.messages import EVALUATE, GET_PARAMETERS, TRAIN, Arrays, FlowerReply, MessageStyle, numbered
+from umbel.flower.own_aggregation import MetricCaveat, not_averaged
+from umbel.flower.plan import RoundConfigs, ServerAppPlan, plan_of
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update, buffer
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context
@@ -79,11 +79,13 @@ class _Shared:
     initial: Initial | None
     examples: Examples | None
     means: Collection[str] | None
-    plans: dict[str, tuple[Plan, Schedule]] = field(default_factory=dict)
+    plans: dict[str, tuple[ServerAppPlan, RoundConfigs]] = field(default_factory=dict)
     weights: dict[str, int] = field(default_factory=dict)
     order: list[str] = field(default_factory=list)
     dropped_state: bool = False
-    doubts: dict[tuple[str, ...], dict[str, Doubt]] = field(default_factory=dict)  # by phase and the metrics' names
+    doubts: dict[tuple[str, ...], dict[str, MetricCaveat]] = field(
+        default_factory=dict
+    )  # by phase and the metrics' names
 
     def __deepcopy__(self, memo: object) -> _Shared:
         return self
@@ -128,7 +130,7 @@ class FlowerClient(Client):
         self._shared.dropped_state |= node.serialized(context) != before
         return Evaluation(reply.weight, self._averaged(EVALUATE, reply, ctx))
 
-    def _averaged(self, kind: str, reply: Reply, ctx: Context) -> dict[str, float]:
+    def _averaged(self, kind: str, reply: FlowerReply, ctx: Context) -> dict[str, float]:
         """Returns the reply's metrics without those of which the app takes something else than a mean."""
         if (means := self._shared.means) is not None:
             return {name: value for name, value in reply.metrics.items() if name == "loss" or name in means}
@@ -138,7 +140,7 @@ class FlowerClient(Client):
         left_out = {name for name, doubt in known[key].items() if doubt.left_out}
         return {name: value for name, value in reply.metrics.items() if name not in left_out}
 
-    def trial(self, ctx: Context) -> Iterator[Reply]:
+    def trial(self, ctx: Context) -> Iterator[FlowerReply]:
         """Yields the reply to a training of the initial model, then to an evaluation. Nothing of them is kept."""
         try:
             app = copy.deepcopy(self._app) if hasattr(self._app, "to_client") else self._app
@@ -149,7 +151,7 @@ class FlowerClient(Client):
         for kind in (TRAIN, EVALUATE):
             yield self._send(app, kind, arrays, ctx, context)
 
-    def _planned(self, ctx: Context) -> tuple[Plan, Schedule] | tuple[None, None]:
+    def _planned(self, ctx: Context) -> tuple[ServerAppPlan, RoundConfigs] | tuple[None, None]:
         shared = self._shared
         if shared.server is None:
             return None, None
@@ -158,7 +160,7 @@ class FlowerClient(Client):
         if key not in shared.plans:
             seed_globals(ctx.seed, 0, "")
             plan = plan_of(shared.server, run)
-            shared.plans[key] = plan, Schedule(plan, nodes, ctx.seed)
+            shared.plans[key] = plan, RoundConfigs(plan, nodes, ctx.seed)
         return shared.plans[key]
 
     def _initial(self, ctx: Context) -> Arrays:
@@ -188,11 +190,11 @@ class FlowerClient(Client):
     def _context(self, ctx: Context) -> Any:
         return node.context_of(ctx, node.run_config(self._shared.defaults, ctx))
 
-    def _send(self, app: Any, kind: str, arrays: Arrays, ctx: Context, context: Any) -> Reply:
+    def _send(self, app: Any, kind: str, arrays: Arrays, ctx: Context, context: Any) -> FlowerReply:
         client_app, (plan, schedule), round_ = _client_app(app), self._planned(ctx), max(ctx.round, 1)
         if not client_app._call and f"{kind}.default" not in client_app._registered_funcs:
             raise FlowerError(f"the Flower app cannot {kind}: it has no function with @app.{kind}()")
-        style = plan.style if plan else Style(legacy=bool(client_app._call))
+        style = plan.style if plan else MessageStyle(legacy=bool(client_app._call))
         config: dict[str, Any] = {}
         if kind != GET_PARAMETERS:
             config = (

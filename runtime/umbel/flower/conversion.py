@@ -12,9 +12,9 @@ from umbel.errors import described
 from umbel.flower import project, support
 from umbel.flower.client import federate, is_buffer
 from umbel.flower.library import FlowerError
-from umbel.flower.messages import EVALUATE, TRAIN, Reply
+from umbel.flower.messages import EVALUATE, TRAIN, FlowerReply
 from umbel.flower.own_aggregation import FUNCTIONS, not_averaged
-from umbel.flower.plan import Plan, plan_of
+from umbel.flower.plan import ServerAppPlan, plan_of
 from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
 from umbel.manifest.fields.scalars import METRIC
 from umbel.sdk.context import Context, Dataset
@@ -48,7 +48,7 @@ def convert(folder: Path) -> Conversion:
     return made
 
 
-def _add_silos(made: Conversion, plan: Plan, nodes: int | None) -> None:
+def _add_silos(made: Conversion, plan: ServerAppPlan, nodes: int | None) -> None:
     phase, unit = ("fit", "clients") if plan.style.legacy else ("train", "nodes")
     settings = vars(plan.strategy)
     fraction, fewest = settings[f"fraction_{phase}"], settings[f"min_{phase}_{unit}"]
@@ -64,7 +64,7 @@ def _add_silos(made: Conversion, plan: Plan, nodes: int | None) -> None:
     made.spec["silos"] = [{"name": f"silo-{k}", "dataset": f"partition-{k}-of-{nodes}"} for k in range(1, nodes + 1)]
 
 
-def _add_privacy(made: Conversion, plan: Plan) -> None:
+def _add_privacy(made: Conversion, plan: ServerAppPlan) -> None:
     privacy = made.spec["privacy"] = {"minExamples": 1}
     made.differences.append(
         "privacy.minExamples is 1, since an app's weight may count batches. Raise it if it does not."
@@ -78,10 +78,10 @@ def _add_privacy(made: Conversion, plan: Plan) -> None:
         made.differences.append("privacy.allowIndividualRelease is set, since the strategy looks at single updates.")
 
 
-def _add_metrics(made: Conversion, folder: Path, plan: Plan) -> None:
+def _add_metrics(made: Conversion, folder: Path, plan: ServerAppPlan) -> None:
     silo, evaluates = made.spec["silos"][0], plan.strategy.fraction_evaluate > 0
     trial = federate(folder).trial(Context(silo["name"], Dataset(silo["dataset"])))
-    replies: list[Reply] = []
+    replies: list[FlowerReply] = []
     try:
         for _ in range(1 + evaluates):
             replies.append(next(trial))
@@ -112,14 +112,14 @@ def _add_metrics(made: Conversion, folder: Path, plan: Plan) -> None:
         made.spec["evaluation"] = {"everyRounds": 0}
 
 
-def _aggregating(plan: Plan) -> list[str]:
+def _aggregating(plan: ServerAppPlan) -> list[str]:
     """Returns the names of the app's own functions that get the clients' metrics."""
     given = {name: function for name in AGGREGATING_METRICS if (function := getattr(plan.strategy, name, None))}
     own = [name for name, function in given.items() if not getattr(function, "__module__", "").startswith("flwr.")]
     return [*own, *sorted(support.overridden(plan.strategy) & support.OBSERVING)]
 
 
-def _differences(plan: Plan) -> Iterator[str]:
+def _differences(plan: ServerAppPlan) -> Iterator[str]:
     strategy = plan.strategy
     yield "spec.rounds decides how many rounds there are and who trains, whatever the app's configuration says."
     yield "A round needs rounds.quorum updates. The app is not told of the deadline, so late work is lost."

@@ -24,14 +24,14 @@ LOSS = {TRAIN: "train_loss", EVALUATE: "eval_loss"}  # as Flower's templates cal
 Arrays = dict[str, Array]
 
 
-class Reply(NamedTuple):
+class FlowerReply(NamedTuple):
     arrays: Arrays
     weight: int
     metrics: dict[str, float]
 
 
 @dataclass(frozen=True)
-class Style:
+class MessageStyle:
     """How an app names the parts of a message. The keys are those of the message API."""
 
     legacy: bool
@@ -44,7 +44,7 @@ class Style:
         keys = (f"{ins}.parameters", f"{ins}.config") if self.legacy else (self.arrays_key, self.config_key)
         return flwr().app.RecordDict({keys[0]: to_record(arrays), keys[1]: flwr().app.ConfigRecord(dict(config))})
 
-    def read(self, kind: str, message: Any) -> Reply:
+    def read(self, kind: str, message: Any) -> FlowerReply:
         """Raises ReturnError, or FlowerError if the app does not handle this kind of message."""
         if not isinstance(message, flwr().app.Message):
             raise ReturnError(f"the Flower app's {kind} returned {type(message).__name__}; return a Message")
@@ -56,13 +56,15 @@ class Style:
             values = {**_legacy_metrics(kind, content), **values}
         arrays = {} if kind == EVALUATE else _arrays(kind, content)
         if kind == GET_PARAMETERS:
-            return Reply(arrays, 0, {})
+            return FlowerReply(arrays, 0, {})
         key = "num_examples" if self.legacy else self.weight_key
         if (weight := as_count(given := values.pop(key, None)) or 0) < 1:
             raise ReturnError(f"the Flower app's {kind} replied with {key} = {given!r}; give an integer, 1 or more")
         if "loss" not in values and LOSS[kind] in values:
             values["loss"] = values.pop(LOSS[kind])
-        return Reply(arrays, weight, {name: value for name, value in values.items() if isinstance(value, int | float)})
+        return FlowerReply(
+            arrays, weight, {name: value for name, value in values.items() if isinstance(value, int | float)}
+        )
 
 
 def _legacy_metrics(kind: str, content: Any) -> dict[str, Any]:

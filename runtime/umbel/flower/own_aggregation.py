@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from umbel.flower.library import flwr
 from umbel.flower.messages import EVALUATE, LOSS, TRAIN
-from umbel.flower.plan import Plan
+from umbel.flower.plan import ServerAppPlan
 
 FUNCTIONS = {  # the strategy's attribute in the message API, and in the legacy one
     TRAIN: ("train_metrics_aggr_fn", "fit_metrics_aggregation_fn"),
@@ -24,14 +24,14 @@ RESULTS = {"maximum": max(VALUES), "minimum": min(VALUES), "sum": sum(VALUES)}
 MEAN = sum(weight * value for weight, value in zip(WEIGHTS, VALUES, strict=True)) / sum(WEIGHTS)
 
 
-class Doubt(NamedTuple):
+class MetricCaveat(NamedTuple):
     """A ``sentence`` on a metric of which the app does not take the weighted mean. ``left_out``: it is not sent."""
 
     sentence: str
     left_out: bool
 
 
-def not_averaged(plan: Plan, kind: str, metrics: Mapping[str, float]) -> dict[str, Doubt]:
+def not_averaged(plan: ServerAppPlan, kind: str, metrics: Mapping[str, float]) -> dict[str, MetricCaveat]:
     """Returns the metrics of a reply for which the app's function gives another number than the weighted mean."""
     attribute = FUNCTIONS[kind][plan.style.legacy]
     function = getattr(plan.strategy, attribute, None)
@@ -44,15 +44,15 @@ def not_averaged(plan: Plan, kind: str, metrics: Mapping[str, float]) -> dict[st
         word = next((word for word, value in RESULTS.items() if math.isclose(result, value, rel_tol=1e-6)), None)
         if word is not None:
             reason = f"the app's {attribute} takes its {word}, and Umbel releases only means"
-            found[name] = Doubt(f"{name} is left out: {reason}", left_out=True)
+            found[name] = MetricCaveat(f"{name} is left out: {reason}", left_out=True)
         elif not (math.isnan(result) or math.isclose(result, MEAN, rel_tol=1e-6)):
             remedy = "list the metrics for which that is right in umbel.flower.federate(…, means=[…])"
             sentence = f"{name} is shown as a weighted mean, but the app's {attribute} computes it in another way"
-            found[name] = Doubt(f"{sentence}; {remedy}", left_out=False)
+            found[name] = MetricCaveat(f"{sentence}; {remedy}", left_out=False)
     return found
 
 
-def _aggregated(plan: Plan, function: Any, metrics: Mapping[str, float], name: str) -> float:
+def _aggregated(plan: ServerAppPlan, function: Any, metrics: Mapping[str, float], name: str) -> float:
     """Returns what the function makes of one metric, in two replies that differ only in it. NaN if it has no result."""
     replies = [(weight, {**metrics, name: value}) for weight, value in zip(WEIGHTS, VALUES, strict=True)]
     try:

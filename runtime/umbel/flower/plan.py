@@ -15,18 +15,18 @@ from unittest.mock import patch
 
 from umbel.flower import support
 from umbel.flower.library import RUN_ID, FlowerError, flwr
-from umbel.flower.messages import EVALUATE, TRAIN, Arrays, Style, from_record, numbered, to_record
+from umbel.flower.messages import EVALUATE, TRAIN, Arrays, MessageStyle, from_record, numbered, to_record
 from umbel.sdk.seeding import seed_globals
 
 OWN_LOOP = "own loops, queries and workflows such as SecAgg+ cannot be carried over; call `start` of a strategy"
 
 
 @dataclass
-class Plan:
+class ServerAppPlan:
     """``initial``: empty if Flower would ask a client. ``records``: the ConfigRecords that were given to ``start``."""
 
     strategy: Any
-    style: Style
+    style: MessageStyle
     initial: Arrays
     rounds: int
     timeout: float | None
@@ -37,7 +37,7 @@ class Plan:
         self.equivalent = support.equivalent(self.strategy)
 
 
-def plan_of(server_app: Any, run_config: dict[str, Any]) -> Plan:
+def plan_of(server_app: Any, run_config: dict[str, Any]) -> ServerAppPlan:
     """Raises FlowerError, and whatever the app raises."""
     context = flwr().app.Context(RUN_ID, 0, {}, flwr().app.RecordDict(), dict(run_config))
     return _of_main(server_app, context) if server_app._main else _of_components(server_app, context)
@@ -48,7 +48,7 @@ class _NoGrid:
         raise FlowerError(f"the ServerApp uses grid.{name} itself: {OWN_LOOP}")
 
 
-def _of_main(server_app: Any, context: Any) -> Plan:
+def _of_main(server_app: Any, context: Any) -> ServerAppPlan:
     base = flwr().serverapp.strategy.Strategy
     signature = inspect.signature(base.start)
     calls: list[Mapping[str, Any]] = []
@@ -70,16 +70,18 @@ def _of_main(server_app: Any, context: Any) -> Plan:
     return _of_start(calls[0])
 
 
-def _of_start(given: Mapping[str, Any]) -> Plan:
+def _of_start(given: Mapping[str, Any]) -> ServerAppPlan:
     strategy = given["self"]
     support.equivalent(strategy)  # other strategies lack the keys
-    style = Style(False, strategy.arrayrecord_key, strategy.configrecord_key, strategy.weighted_by_key)
+    style = MessageStyle(False, strategy.arrayrecord_key, strategy.configrecord_key, strategy.weighted_by_key)
     records = {kind: given[f"{kind}_config"] or flwr().app.ConfigRecord() for kind in (TRAIN, EVALUATE)}
     initial = from_record(given["initial_arrays"])
-    return Plan(strategy, style, initial, given["num_rounds"], given["timeout"], bool(given["evaluate_fn"]), records)
+    return ServerAppPlan(
+        strategy, style, initial, given["num_rounds"], given["timeout"], bool(given["evaluate_fn"]), records
+    )
 
 
-def _of_components(server_app: Any, context: Any) -> Plan:
+def _of_components(server_app: Any, context: Any) -> ServerAppPlan:
     names = ("server", "client_manager", "strategy", "config")
     source, prefix = (server_app._server_fn(context), "") if server_app._server_fn else (server_app, "_")
     server, manager, strategy, config = (getattr(source, prefix + name) for name in names)
@@ -90,7 +92,9 @@ def _of_components(server_app: Any, context: Any) -> Plan:
     support.equivalent(strategy)
     parameters = strategy.initialize_parameters(_Nodes(0))
     initial = numbered(flwr().common.parameters_to_ndarrays(parameters)) if parameters else {}
-    return Plan(strategy, Style(True), initial, config.num_rounds, config.round_timeout, bool(strategy.evaluate_fn))
+    return ServerAppPlan(
+        strategy, MessageStyle(True), initial, config.num_rounds, config.round_timeout, bool(strategy.evaluate_fn)
+    )
 
 
 class _Nodes:
@@ -111,14 +115,14 @@ class _Nodes:
         return self._ids[:num_clients]
 
 
-class Schedule:
+class RoundConfigs:
     """The configuration of each round, from the strategy's own methods.
 
     Strategies change the record that they are given, say to lower the learning rate. So rounds are asked once and in
     order, also those that this silo has missed.
     """
 
-    def __init__(self, plan: Plan, nodes: int, seed: int) -> None:
+    def __init__(self, plan: ServerAppPlan, nodes: int, seed: int) -> None:
         self._plan = plan
         self._seed = seed
         self._own = bool(support.overridden(plan.strategy) & support.CONFIGURING)

@@ -30,7 +30,7 @@ HARMLESS = {"summary", "initialize_parameters", "start"}
 PRIVACY_MODS = ("localdp", "centraldp", "secagg")  # parts of their modules' names
 
 
-class Equivalent(NamedTuple):
+class EquivalentStrategy(NamedTuple):
     """``spec.strategy`` for a strategy of Flower."""
 
     name: str
@@ -41,7 +41,7 @@ class Equivalent(NamedTuple):
         return f"{{name: '{self.name}', parameters: {{{parameters}}}}}"
 
 
-def equivalent(strategy: object) -> Equivalent:
+def equivalent(strategy: object) -> EquivalentStrategy:
     """Raises FlowerError if Umbel would compute another model than ``strategy`` does."""
     own, base = type(strategy).__name__, _base(strategy).__name__
     if base not in STRATEGIES:
@@ -55,7 +55,7 @@ def equivalent(strategy: object) -> Equivalent:
             "remove that if it only logs or saves, or else write an Umbel strategy (docs/model.md)"
         )
     name, attributes = STRATEGIES[base]
-    return Equivalent(name, {key: float(getattr(strategy, attribute)) for key, attribute in attributes.items()})
+    return EquivalentStrategy(name, {key: float(getattr(strategy, attribute)) for key, attribute in attributes.items()})
 
 
 def overridden(strategy: object) -> set[str]:

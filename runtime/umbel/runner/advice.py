@@ -49,7 +49,7 @@ class SiloNotices:
 
 
 class AdvisingPresenter:
-    """Adds advice to what another `Presenter` shows. ``told``: as in `progress.Plain`."""
+    """Adds advice to what another `Presenter` shows. ``told``: as in `progress.PlainPresenter`."""
 
     def __init__(
         self,

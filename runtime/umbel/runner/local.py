@@ -30,7 +30,7 @@ from umbel.runner.supervisor import TERMINAL, RunResult, Supervisor
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class RunOutputs:
     """What a run has left. ``model``: whether there is one. ``best``: round and metric of the best model; empty if none
     was kept."""
 
@@ -119,7 +119,7 @@ def last_round(run: RunDirectory) -> tuple[int, int]:
     return max(((r.round, r.attempt) for r in records.read(run.history)), default=NOTHING)
 
 
-def write_results(run: RunDirectory, result: RunResult) -> Written:
+def write_results(run: RunDirectory, result: RunResult) -> RunOutputs:
     """Copy the models into the run's directory, and write the report. A run that was stopped can still be resumed."""
     stopped = result.outcome == "Stopped"
     if result.outcome == "Misconfigured":
@@ -130,7 +130,7 @@ def write_results(run: RunDirectory, result: RunResult) -> Written:
     final = result.status if result.status and result.status.phase in TERMINAL else None
     if result.outcome == "Complete":
         program_results.copy_from_server(run)
-    written = Written(not run.result.exists() and _copy_model(run, final), _copy_best(run, result.status))
+    written = RunOutputs(not run.result.exists() and _copy_model(run, final), _copy_best(run, result.status))
     run.save()  # after the copies, so that a run that is killed before them can be resumed and makes them
     write_report(run)
     return written

@@ -35,7 +35,7 @@ class Presenter(Protocol):
     def close(self) -> None: ...
 
 
-class Quiet:
+class QuietPresenter:
     """Shows only messages."""
 
     def note(self, text: str) -> None:
@@ -48,7 +48,7 @@ class Quiet:
         return
 
 
-class Plain(Quiet):
+class PlainPresenter(QuietPresenter):
     """Shows a line for each round that has ended.
 
     ``told``: round and attempt of the last one that was shown before the run was resumed.
@@ -62,7 +62,7 @@ class Plain(Quiet):
             click.echo(line(record, status))
 
 
-class Steps(Quiet):
+class ProgramPresenter(QuietPresenter):
     """Shows what a program says of its progress, at most once in `STEP_SECONDS`."""
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class Steps(Quiet):
 
 
 class NewRounds:
-    """Finds the rounds in a status that were not there before. ``told``: as in `Plain`."""
+    """Finds the rounds in a status that were not there before. ``told``: as in `PlainPresenter`."""
 
     def __init__(self, told: tuple[int, int] = NOTHING) -> None:
         self._last = told
@@ -123,7 +123,7 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
     return ", ".join([in_rounds(rounds), *(shown or ["final model not evaluated"])])
 
 
-class Terminal:
+class TerminalPresenter:
     """Shows a table that is updated in place."""
 
     def __init__(self, job: str, console: Console) -> None:

@@ -15,7 +15,7 @@ from umbel.report.units import in_seconds
 from umbel.runner import program_results
 from umbel.runner.directory import RunDirectory
 from umbel.runner.restarts import without_silos
-from umbel.simulation.settings import Plan, prepare
+from umbel.simulation.settings import SimulationPlan, prepare
 from umbel.simulation.settings import read as read_settings
 
 DIGITS = 16  # how many digits of a digest are shown
@@ -92,7 +92,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
         yield "differential privacy", f"for each {noise.unit.lower()}: at most {budget}"
 
 
-def simulated(plan: Plan) -> Iterator[tuple[str, str]]:
+def simulated(plan: SimulationPlan) -> Iterator[tuple[str, str]]:
     """Yields the settings of a simulation. They replace those of the same name."""
     device = plan.device
     yield "silos", f"{plan.population:,} virtual clients, of which {plan.evaluators:,} evaluate"

@@ -13,7 +13,7 @@ STEADY_SECONDS = 60.0  # after this time alive, the number of starts begins agai
 
 
 @dataclass(frozen=True, slots=True)
-class Again:
+class RestartLater:
     """The process is started again at ``at``. ``why``: how it ended."""
 
     at: float
@@ -21,7 +21,7 @@ class Again:
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class WorkDone:
     """The process has done its work."""
 
 
@@ -33,7 +33,7 @@ class GaveUp:
     misconfigured: bool = False
 
 
-Decision = Again | Done | GaveUp
+Decision = RestartLater | WorkDone | GaveUp
 
 
 class Restarts:
@@ -49,7 +49,7 @@ class Restarts:
 
     def ended(self, code: int, now: float) -> Decision:
         if code in self._done:
-            return Done()
+            return WorkDone()
         if code == exit_codes.MISCONFIGURED:
             return GaveUp(describe(code), misconfigured=True)
         if now - self._started >= STEADY_SECONDS:
@@ -58,7 +58,7 @@ class Restarts:
             return GaveUp(f"{describe(code)}, after {len(PAUSES)} restarts")
         pause = PAUSES[self._used]
         self._used += 1
-        return Again(now + pause, describe(code))
+        return RestartLater(now + pause, describe(code))
 
 
 def describe(code: int) -> str:

@@ -27,7 +27,7 @@ from umbel.runner.forking.servers import ForkServers
 from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
 from umbel.runner.progress import Presenter
-from umbel.runner.restarts import Again, Done, GaveUp, Restarts, shortfall
+from umbel.runner.restarts import GaveUp, RestartLater, Restarts, WorkDone, shortfall
 from umbel.runner.status import Status, StatusReader, read_endpoints
 from umbel.wire.spawn import Spawned
 
@@ -150,14 +150,14 @@ class Supervisor:
         code, ended = await self._keep(
             "server", restarts, lambda: self._commands.server(self._port), self._run.server_log
         )
-        self._server_finished = isinstance(ended, Done)
+        self._server_finished = isinstance(ended, WorkDone)
         status = self._status
         last = processes.last_line(self._run.server_log).removeprefix("umbel: ")
         told = f"{status.reason}: {status.message}".strip(": ") if status else ""
-        if isinstance(ended, Done) and code == 0:
+        if isinstance(ended, WorkDone) and code == 0:
             warned = status is not None and status.reason == PROGRAM_COMPLETE
             self._settle("Complete", told if warned else status.reason if status else "")
-        elif isinstance(ended, Done):
+        elif isinstance(ended, WorkDone):
             self._settle("Failed", told or last)
         elif isinstance(ended, GaveUp) and ended.misconfigured:
             self._settle("Misconfigured", last or ended.reason)
@@ -183,7 +183,7 @@ class Supervisor:
 
     async def _keep(
         self, name: str, restarts: Restarts, command: Callable[[], list[str]], log: Path | None
-    ) -> tuple[int, Done | GaveUp | None]:
+    ) -> tuple[int, WorkDone | GaveUp | None]:
         """Run a process, and start it again if `Restarts` says so. Returns its last exit code, and None if it was
         stopped."""
         loop = asyncio.get_running_loop()
@@ -204,7 +204,7 @@ class Supervisor:
             if self._stopping.is_set():
                 return code, None
             decision = restarts.ended(code, loop.time())
-            if not isinstance(decision, Again):
+            if not isinstance(decision, RestartLater):
                 return code, decision
             pause = decision.at - loop.time()
             self._presenter.note(f"{name} {decision.why}; it is started again in {pause:.0f} s{processes.see(log)}")

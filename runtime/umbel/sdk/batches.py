@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Generic
 
-from umbel.sdk.loaders import Window, is_whole, length_of
+from umbel.sdk.loaders import BatchWindow, is_whole, length_of
 from umbel.sdk.loops import Site, current_site
 from umbel.sdk.steps import Batch, Progress
 
@@ -49,7 +49,7 @@ class Batches(Generic[Batch]):
 
     def __init__(self, source: Iterable[Batch], progress: Progress) -> None:
         self._source = source
-        self._loader = source.loader if isinstance(source, Window) else source
+        self._loader = source.loader if isinstance(source, BatchWindow) else source
         self._whole = is_whole(source)
         self._progress = progress
         self._reads: list[Site] = []  # where each loop over the batches began

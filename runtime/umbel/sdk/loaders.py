@@ -11,14 +11,14 @@ from typing import Any
 IN_ORDER = ("NoneType", "SequentialSampler", "_InfiniteConstantSampler")  # the last is torch's sampler of a stream
 
 
-class Whole(tuple[Any, ...]):
+class WholeDataset(tuple[Any, ...]):
     """All examples at once, as (inputs, targets)."""
 
 
 def is_whole(loader: Any) -> bool:
-    """Whether this is no loader but all examples at once, which are read in one step: `Whole`, arrays by name, or a
-    DataFrame."""
-    return isinstance(loader, Whole | Mapping) or hasattr(loader, "columns")
+    """Whether this is no loader but all examples at once, which are read in one step: `WholeDataset`, arrays by name,
+    or a DataFrame."""
+    return isinstance(loader, WholeDataset | Mapping) or hasattr(loader, "columns")
 
 
 def length_of(loader: Iterable[Any]) -> int | None:
@@ -32,7 +32,7 @@ def length_of(loader: Iterable[Any]) -> int | None:
         return None
 
 
-class Window:
+class BatchWindow:
     """``steps`` batches of a loader, from batch ``start`` on. At its end the loader begins again.
     ``repeats``: an earlier round may have had the same batches."""
 
@@ -70,15 +70,15 @@ def passes_of(loader: Iterable[Any], epochs: float, steps: int | None, round_: i
     return passes
 
 
-def _window(loader: Iterable[Any], steps: int, round_: int) -> Window:
+def _window(loader: Iterable[Any], steps: int, round_: int) -> BatchWindow:
     """A loader in a fixed order goes on where the last round ended, or its later batches would never be trained on."""
     if is_whole(loader):
         raise ValueError("`steps` and a fraction of an epoch need batches, not all examples at once; use a loader")
     if round_ <= 1 or not may_be_ordered(loader):
-        return Window(loader, steps)
+        return BatchWindow(loader, steps)
     if length := length_of(loader):
-        return Window(loader, steps, (round_ - 1) * steps % length)
-    return Window(loader, steps, repeats=not isinstance(loader, Iterator))
+        return BatchWindow(loader, steps, (round_ - 1) * steps % length)
+    return BatchWindow(loader, steps, repeats=not isinstance(loader, Iterator))
 
 
 def may_be_ordered(loader: Iterable[Any]) -> bool:

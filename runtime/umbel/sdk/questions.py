@@ -131,7 +131,7 @@ class Silos(Protocol):
         """
 
 
-class Keeper(Protocol):
+class ProgramStorage(Protocol):
     """What keeps a program's work."""
 
     journaling: bool
@@ -152,7 +152,7 @@ class ProgramContext:
     empty if it never did. Sums that it got since then come from a journal, without asking the silos again.
     """
 
-    _keeper: Keeper = field(repr=False)
+    _keeper: ProgramStorage = field(repr=False)
     config: Mapping[str, Any] = field(default_factory=dict)
     seed: int = 0
     analysis: Mapping[str, Any] | None = None

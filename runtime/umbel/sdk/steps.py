@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from umbel.sdk.errors import ReturnError
-from umbel.sdk.loaders import Window, length_of
+from umbel.sdk.loaders import BatchWindow, length_of
 from umbel.sdk.loops import Loop, Site, current_site, loop_at
 from umbel.sdk.reported_metrics import Remark
 
@@ -107,7 +107,7 @@ class Progress:
     def plan_passes(self, passes: Sequence[Iterable[Any]]) -> None:
         for loader in passes:
             self.plan(length_of(loader))
-            if isinstance(loader, Window) and loader.repeats:
+            if isinstance(loader, BatchWindow) and loader.repeats:
                 self.remarks += (SAME_ROWS,)
 
     def note_workers(self, loader: Any) -> None:

@@ -25,7 +25,7 @@ from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import ClientError, Clients
 from umbel.simulation.population.census import Census
 from umbel.simulation.population.devices import Devices
-from umbel.simulation.settings import CENTRAL, TEST, Plan
+from umbel.simulation.settings import CENTRAL, TEST, SimulationPlan
 from umbel.tensors.layout import FLOATS
 
 MODEL = "model"  # its name in the state of a client that trains alone
@@ -36,7 +36,7 @@ class Baseline(ABC):
 
     trained_by = 1  # how many clients train in a round
 
-    def __init__(self, plan: Plan, clients: Clients, model: Bytes, complain: Callable[[str], None]) -> None:
+    def __init__(self, plan: SimulationPlan, clients: Clients, model: Bytes, complain: Callable[[str], None]) -> None:
         self.now = 0.0
         self.version = 0
         self.end: do.Finish | None = None
@@ -159,7 +159,7 @@ class Baseline(ABC):
         """Returns the virtual time of a round for each who trains, on the typical device."""
 
 
-class Central(Baseline):
+class CentralBaseline(Baseline):
     """Trains on the data set that has all clients' data. One machine does everybody's work."""
 
     _state: State | None = None
@@ -185,11 +185,11 @@ class Central(Baseline):
         return [self.plan.typical_seconds * work]
 
 
-class Local(Baseline):
+class LocalBaseline(Baseline):
     """Each client that evaluates also trains, a model of its own and alone. ``models``: keeps them."""
 
     def __init__(
-        self, plan: Plan, clients: Clients, model: Bytes, complain: Callable[[str], None], models: ClientStore
+        self, plan: SimulationPlan, clients: Clients, model: Bytes, complain: Callable[[str], None], models: ClientStore
     ) -> None:
         super().__init__(plan, clients, model, complain)
         self._models = models

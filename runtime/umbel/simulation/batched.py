@@ -18,16 +18,16 @@ from umbel.sdk.many import Cohort, Evaluations, ManyClients, Updates
 from umbel.sdk.seeding import seed_globals
 from umbel.simulation.clients import ClientError, fault_of
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 from umbel.tensors.layout import Layout
 
 MOST = 256
 
 
-class Batched(OneByOne):
+class BatchedClients(OneByOne):
     batched = True
 
-    def __init__(self, app: ManyClients, plan: Plan, job: JoinedJob) -> None:
+    def __init__(self, app: ManyClients, plan: SimulationPlan, job: JoinedJob) -> None:
         super().__init__(cast(Client, app), plan, job)
         self.batch = self._batch_size(MOST)
         self._many = app

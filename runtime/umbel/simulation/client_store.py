@@ -9,7 +9,7 @@ from pathlib import Path
 
 from umbel.core.silo_state import State, from_bytes, to_bytes
 from umbel.simulation.clients import ClientError
-from umbel.simulation.settings import FILE, Plan
+from umbel.simulation.settings import FILE, SimulationPlan
 
 GB = 1e9
 
@@ -20,7 +20,7 @@ class ClientStore:
     Raises ClientError as soon as the size of one state shows that all may need more than the settings allow.
     """
 
-    def __init__(self, plan: Plan, first: State, folder: Path) -> None:
+    def __init__(self, plan: SimulationPlan, first: State, folder: Path) -> None:
         self._file = ScratchFile.create(folder) if plan.settings.client_state.storage == "Disk" else None
         self._plan = plan
         self._first = first

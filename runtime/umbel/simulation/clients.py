@@ -13,7 +13,7 @@ from collections.abc import Generator, Iterable, Sequence
 
 from umbel.core.work import JoinedJob, Measurement, Trained, Work
 from umbel.errors import UmbelError, described, place_of
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 log = logging.getLogger("umbel.client")
 
@@ -32,7 +32,7 @@ class Clients(ABC):
     batch = 1
     partitions: Sequence[str] = ()
 
-    def __init__(self, plan: Plan, job: JoinedJob) -> None:
+    def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan
         self.job: JoinedJob = job
 

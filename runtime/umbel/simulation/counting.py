@@ -14,7 +14,7 @@ from umbel.sdk.seeding import FEW, generator_states, seed_each, seeds_of
 WATCHED = 200  # clients
 
 
-class Counting:
+class ExampleCounter:
     """``count``: asks one client. ``repeatable``: every call gets a new client object."""
 
     def __init__(self, count: Callable[[str], int], seed: int, *, repeatable: bool) -> None:

@@ -16,14 +16,14 @@ from umbel.core.silo_state import State
 from umbel.core.work import Bytes, JoinedJob, Work
 from umbel.sdk.api import Client, Unsupported
 from umbel.server import initial_model
-from umbel.simulation.baselines import MODEL, Baseline, Central, Local
+from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import ClientError, Clients, fault_of
 from umbel.simulation.dry_run import dry_run
 from umbel.simulation.executors.machines import ALONE, Machines
 from umbel.simulation.executors.remote_clients import RemoteClients
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 from umbel.simulation.simulator import Simulator
 from umbel.tensors import allocator, codecs
 from umbel.tensors.frozen import difference
@@ -33,7 +33,7 @@ NOT_PRIVATE = "NOT PRIVATE: a simulation draws its noise from the job's seed; on
 
 
 def create_simulator(
-    app: Client, plan: Plan, folder: Path, complain: Callable[[str], None], machines: Machines = ALONE
+    app: Client, plan: SimulationPlan, folder: Path, complain: Callable[[str], None], machines: Machines = ALONE
 ) -> Simulator | Baseline:
     """``folder``: for what clients keep on disk. ``complain``: called with each fault in a client's code. ``machines``:
     where the clients train.
@@ -65,10 +65,10 @@ def create_simulator(
         return _after_dry_run(machines.clients(app, plan, job, folder), model, private)
 
     if plan.baseline == "central":
-        return Central(plan, clients(job), model, complain)
+        return CentralBaseline(plan, clients(job), model, complain)
     if plan.baseline == "local":
         models = ClientStore(plan, {MODEL: model}, folder)
-        return Local(plan, clients(job), model, complain, models)
+        return LocalBaseline(plan, clients(job), model, complain, models)
     plan = replace(plan, job=with_forces(plan.job))
     server, store = GlobalModel(plan.job, layout, model, simulated=True), ClientStore(plan, private, folder)
     job = _federated(job, plan, server)
@@ -79,7 +79,7 @@ def create_simulator(
     return Simulator(plan, clients(job), server, store, complain)
 
 
-def _check_dp_sgd(app: Client, plan: Plan, job: JoinedJob) -> None:
+def _check_dp_sgd(app: Client, plan: SimulationPlan, job: JoinedJob) -> None:
     """Raises ClientError if Umbel cannot train this client by DP-SGD. The rounds report other faults."""
     assert job.noise is not None
     one, name = OneByOne(app, plan, job), plan.name(0)
@@ -91,7 +91,7 @@ def _check_dp_sgd(app: Client, plan: Plan, job: JoinedJob) -> None:
         return
 
 
-def _federated(job: JoinedJob, plan: Plan, server: GlobalModel) -> JoinedJob:
+def _federated(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> JoinedJob:
     """Adds what a server would tell its silos about the strategy and the network."""
     spec = plan.job.spec
     return replace(
@@ -121,7 +121,7 @@ def _after_dry_run(clients: OneByOne | RemoteClients, model: Bytes, private: Sta
 
 
 def _from_checkpoint(
-    app: Client, plan: Plan, complain: Callable[[str], None]
+    app: Client, plan: SimulationPlan, complain: Callable[[str], None]
 ) -> tuple[initial_model.LoadedModel, dict[str, Array]]:
     """Returns the file's model as a server reads it, and the app's own arrays if they are needed."""
     model = plan.job.spec.model
@@ -143,7 +143,7 @@ def _from_checkpoint(
     return initial_model.fitted(found, of_app), made.arrays
 
 
-def _made(app: Client, plan: Plan) -> initial.InitialModel:
+def _made(app: Client, plan: SimulationPlan) -> initial.InitialModel:
     """Call the client's `initial`. Raises ClientError."""
     spec = plan.job.spec
     try:

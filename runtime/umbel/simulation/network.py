@@ -17,7 +17,7 @@ from umbel.tensors.difference import Difference
 
 
 @dataclass(frozen=True, slots=True)
-class Received:
+class ReceivedReplies:
     """``replies``: one row for each client. ``examined``: the outcome of the server's checks for each row.
     ``errors``: what `codecs.decode` returns for each row."""
 
@@ -28,7 +28,7 @@ class Received:
     errors: Sequence[float]
 
 
-class Network:
+class VirtualNetwork:
     """``down``, ``up``: the bytes of one broadcast and of one reply. ``sent``, ``accepted``: replies since the last
     record."""
 
@@ -69,13 +69,13 @@ class Network:
         encoded, self._encoded = self._encoded, False
         return self._model.broadcast.copy() if encoded else received
 
-    def receive(self, work: Work, trained: Trained) -> Received:
+    def receive(self, work: Work, trained: Trained) -> ReceivedReplies:
         replies, layout = trained.replies, self._query.reply
         if replies is None:
             replies = layout.rows(len(work.silos))
             self._difference.rows(trained.models, work.model, trained.gradients, replies, buffer_values=True)
         errors = [codecs.as_sent(self._codec, layout, it) for it in replies] if self._codec else [0.0] * len(replies)
-        return Received(work, trained, replies, self._model.examine(replies), errors)
+        return ReceivedReplies(work, trained, replies, self._model.examine(replies), errors)
 
     def charge(self, record: RoundRecord) -> None:
         record.bytes_down, record.bytes_up = self._fetched, self.sent * self.up

@@ -27,8 +27,8 @@ from umbel.sdk.seeding import seed_globals
 from umbel.sdk.steps import Progress
 from umbel.simulation.client_copies import copier, is_untouched
 from umbel.simulation.clients import Answers, ClientError, Clients, Results, allowed_steps, fault_of
-from umbel.simulation.counting import Counting
-from umbel.simulation.settings import Plan
+from umbel.simulation.counting import ExampleCounter
+from umbel.simulation.settings import SimulationPlan
 
 NEVER = threading.Event()  # in place of the one that stops a real client's training; making one for each takes time
 BATCH_BYTES = 4 << 20  # size of a batch's models, so that they fit into the processor's cache
@@ -41,7 +41,7 @@ class OneByOne(Clients, Caller):
 
     batched = False
 
-    def __init__(self, app: Client, plan: Plan, job: JoinedJob, *, lasting: bool = False) -> None:
+    def __init__(self, app: Client, plan: SimulationPlan, job: JoinedJob, *, lasting: bool = False) -> None:
         Clients.__init__(self, plan, job)
         Caller.__init__(self, job, job.model.empty())
         self.app = app
@@ -56,7 +56,7 @@ class OneByOne(Clients, Caller):
         self._shares: Callable[[Any], None] | None = app.share_with if isinstance(app, Adapter) else None
         self._lasting = lasting or bool(plan.silos)
         self._counts_first = True  # until it is seen that counting leaves nothing on the object
-        self._counting = Counting(self._count, self.job.seed, repeatable=not self._lasting)
+        self._counting = ExampleCounter(self._count, self.job.seed, repeatable=not self._lasting)
 
     def _batch_size(self, most: int) -> int:
         nbytes = self.job.model.nbytes * (RECORDED if self._participant.records else 1)

@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from umbel.core.work import Bytes, Work
-from umbel.simulation.network import Received
-from umbel.simulation.population.devices import Visit
+from umbel.simulation.network import ReceivedReplies
+from umbel.simulation.population.devices import Participation
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class SimulatedTask:
     """``model``: the model with which the clients begin, and its version."""
 
     round: int
@@ -30,8 +30,8 @@ class PendingTask:
     """One client's work on a task. ``number``: counts the tasks. Of two clients that answer at the same time, the
     one that was invited first comes first."""
 
-    visit: Visit
-    task: Task
+    visit: Participation
+    task: SimulatedTask
     number: int
 
 
@@ -42,8 +42,8 @@ class PendingTasks:
 
     def __init__(
         self,
-        prepare: Callable[[Task, Sequence[Visit]], Work],
-        train: Callable[[Iterable[Work]], Iterator[Received]],
+        prepare: Callable[[SimulatedTask, Sequence[Participation]], Work],
+        train: Callable[[Iterable[Work]], Iterator[ReceivedReplies]],
         batch: int,
         ahead: int,
     ) -> None:
@@ -53,12 +53,12 @@ class PendingTasks:
         self._ahead = ahead
         self._waiting: list[PendingTask] = []
         self._given = 0
-        self._trained: dict[str, tuple[Received, int]] = {}  # by silo, with its row
+        self._trained: dict[str, tuple[ReceivedReplies, int]] = {}  # by silo, with its row
 
     def __bool__(self) -> bool:
         return bool(self._waiting)
 
-    def add(self, task: Task, visits: Iterable[Visit]) -> None:
+    def add(self, task: SimulatedTask, visits: Iterable[Participation]) -> None:
         for visit in visits:
             self._given += 1
             insort(self._waiting, PendingTask(visit, task, self._given), key=lambda it: (it.visit.at, it.number))
@@ -72,7 +72,7 @@ class PendingTasks:
         """Returns the time of the next answer."""
         return self._waiting[0].visit.at
 
-    def take(self) -> tuple[PendingTask, Received | None, int]:
+    def take(self) -> tuple[PendingTask, ReceivedReplies | None, int]:
         """Returns the next answer, with its row. It is None if the client has dropped out."""
         pending = self._waiting[0]
         if pending.visit.share > 0.0 and pending.visit.silo not in self._trained:
@@ -81,7 +81,7 @@ class PendingTasks:
         return pending, *self._trained.pop(pending.visit.silo, (None, 0))
 
     def _train_ahead(self) -> None:
-        groups: dict[tuple[int, int], tuple[Task, list[Visit]]] = {}
+        groups: dict[tuple[int, int], tuple[SimulatedTask, list[Participation]]] = {}
         for pending in self._waiting[: self._ahead]:
             task, visit = pending.task, pending.visit
             if visit.share > 0.0 and visit.silo not in self._trained:

@@ -73,7 +73,7 @@ class Device(Part):
     rest_hours: Real = Field(default=0.0, ge=0, le=8760, description="Hours before a device is selected again.")
 
 
-class ClientState(Part):
+class ClientStateSettings(Part):
     """Where a simulation keeps what belongs to single clients, such as private parameters."""
 
     storage: Literal["Memory", "Disk"] = Field(default="Memory", description="Disk: a file in the run's directory.")
@@ -115,11 +115,13 @@ class SimulationSettings(Part):
     )
     seed: Integer | None = Field(default=None, ge=0, le=2**32 - 1, description="Default: spec.seed.")
     device: Device = Field(default_factory=Device, description="How devices behave.")
-    client_state: ClientState = Field(default_factory=ClientState, description="Where the clients' own state is kept.")
+    client_state: ClientStateSettings = Field(
+        default_factory=ClientStateSettings, description="Where the clients' own state is kept."
+    )
 
 
 @dataclass(frozen=True)
-class Plan:
+class SimulationPlan:
     """A job that is ready to be simulated.
 
     ``job``: resolved, with the cohort, quorum and seed of the simulation. ``silos``: the dataset of each silo in the
@@ -216,7 +218,7 @@ def read(folder: Path) -> dict[str, Any]:
     return found
 
 
-def write(plan: Plan, folder: Path) -> None:
+def write(plan: SimulationPlan, folder: Path) -> None:
     """Write the settings into a run's directory, with a copy of the trace, so that `read` finds them there."""
     settings = plan.settings.model_dump(mode="json", by_alias=True, exclude_none=True)
     if plan.trace:
@@ -225,7 +227,9 @@ def write(plan: Plan, folder: Path) -> None:
     (folder / FILE).write_text(yaml.safe_dump(settings, sort_keys=False), "utf-8")
 
 
-def prepare(job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any], option: str = "--") -> Plan:
+def prepare(
+    job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any], option: str = "--"
+) -> SimulationPlan:
     """Combine a job with the settings of its simulation. Raises JobError with every fault.
 
     ``beside``: the settings from simulation.yaml. ``given``: settings that take precedence. ``option``: the prefix for
@@ -303,7 +307,7 @@ def _for_population(job: FederatedJob, settings: SimulationSettings) -> Federate
     return resolved.model_copy(update={"spec": resolved.spec.model_copy(update={"silos": spec.silos})})
 
 
-def baseline_of(plan: Plan, baseline: str) -> Plan:
+def baseline_of(plan: SimulationPlan, baseline: str) -> SimulationPlan:
     """Returns the plan for one of `BASELINES` of the same job. Raises JobError."""
     spec = plan.job.spec
     if baseline == "central" and not plan.settings.central:
@@ -315,7 +319,7 @@ def baseline_of(plan: Plan, baseline: str) -> Plan:
     return replace(plan, baseline=baseline)
 
 
-def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -> Plan:
+def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -> SimulationPlan:
     """``quorum``: the one that the manifest gives."""
     spec, rounds = job.spec, job.spec.rounds
     silos = {} if settings.population else {silo.name: silo.dataset for silo in spec.silos}
@@ -335,10 +339,10 @@ def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -
     job = job.model_copy(update={"spec": spec.model_copy(update=changed)}).over()
     evaluators = settings.evaluators or len(silos) or min(max(cohort, privacy.min_cohort), population)
     dataset = (settings.dataset or "").replace(POPULATION, str(population))
-    return Plan(job, population, evaluators, settings.device, dataset, silos, tuple(silos), settings)
+    return SimulationPlan(job, population, evaluators, settings.device, dataset, silos, tuple(silos), settings)
 
 
-def _misfits(plan: Plan) -> Iterator[Fault]:
+def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields the faults of settings that do not fit together or do not fit the job."""
     spec, settings = plan.job.spec, plan.settings
     cohort, least = spec.rounds.updates or 0, spec.privacy.min_cohort
@@ -372,7 +376,7 @@ def _misfits(plan: Plan) -> Iterator[Fault]:
             yield Fault("clientState.write", f"{name!r} is no client", remedy)
 
 
-def _beside_trace(plan: Plan) -> Iterator[Fault]:
+def _beside_trace(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields a fault for each setting that the trace would override."""
     if plan.trace:
         for name in ("seconds", "spread", *(["mbit"] if plan.trace.mbit else [])):
@@ -380,7 +384,7 @@ def _beside_trace(plan: Plan) -> Iterator[Fault]:
                 yield Fault(f"device.{name}", "is given, but device.trace says that for each device", "leave one out")
 
 
-def _beside_pool(plan: Plan) -> Iterator[Fault]:
+def _beside_pool(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields a fault for each setting that the job's pool would override."""
     if (pool := plan.job.spec.pool) is None:
         return
@@ -392,7 +396,7 @@ def _beside_pool(plan: Plan) -> Iterator[Fault]:
         yield Fault("device.restHours", "is given, but the job has a pool", "use spec.pool.restSeconds")
 
 
-def _unsupported(plan: Plan) -> Iterator[Fault]:
+def _unsupported(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields a fault for each field of the job that a simulation does not support."""
     spec = plan.job.spec
     if spec.rounds.selection == "ByExamples" and plan.population > MOST_COUNTED:

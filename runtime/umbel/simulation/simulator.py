@@ -28,11 +28,11 @@ from umbel.rounds.members.population import SESSION
 from umbel.rounds.view import View
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import Clients
-from umbel.simulation.network import Network, Received
-from umbel.simulation.pending_tasks import PendingTasks, Task
-from umbel.simulation.population.devices import Devices, Visit
+from umbel.simulation.network import ReceivedReplies, VirtualNetwork
+from umbel.simulation.pending_tasks import PendingTasks, SimulatedTask
+from umbel.simulation.population.devices import Devices, Participation
 from umbel.simulation.population.members import members_of
-from umbel.simulation.settings import TEST, Plan
+from umbel.simulation.settings import TEST, SimulationPlan
 from umbel.wire import umbel_pb2 as pb
 
 EPOCH = 1
@@ -46,7 +46,12 @@ class Simulator:
     code."""
 
     def __init__(
-        self, plan: Plan, clients: Clients, server: GlobalModel, store: ClientStore, complain: Callable[[str], None]
+        self,
+        plan: SimulationPlan,
+        clients: Clients,
+        server: GlobalModel,
+        store: ClientStore,
+        complain: Callable[[str], None],
     ) -> None:
         job, rounds, strategy = plan.job, plan.job.spec.rounds, server.strategy
         self.now = 0.0
@@ -58,7 +63,7 @@ class Simulator:
         self._server = server
         self._store = store
         self._complain = complain
-        self._network = network = Network(job, server)
+        self._network = network = VirtualNetwork(job, server)
         self._received = network.broadcast()
         self._devices = Devices(
             plan,
@@ -100,7 +105,7 @@ class Simulator:
                 if tasks[0].evaluation:
                     self._evaluate(tasks)
                 elif self._buffered:
-                    task = Task(tasks[0].round, tasks[0].attempt, self._received, self.version)
+                    task = SimulatedTask(tasks[0].round, tasks[0].attempt, self._received, self.version)
                     self._pending.add(task, self._devices.visits(tasks, self.now))
                 else:
                     self._train(tasks)
@@ -134,7 +139,7 @@ class Simulator:
 
     def _train(self, tasks: list[do.SendTask]) -> None:
         """Train the clients in batches, in the order of their answers, until the engine closes the round."""
-        task = Task(tasks[0].round, tasks[0].attempt, self._received, self.version)
+        task = SimulatedTask(tasks[0].round, tasks[0].attempt, self._received, self.version)
         visits = self._devices.visits(tasks, self.now)
         batches = [visits[start : start + self.clients.batch] for start in range(0, len(visits), self.clients.batch)]
         staying = ([visit for visit in batch if visit.share > 0.0] for batch in batches)
@@ -145,20 +150,22 @@ class Simulator:
                     return
                 self._take_batch(task, batch, results)
 
-    def _work(self, task: Task, visits: Sequence[Visit]) -> Work:
+    def _work(self, task: SimulatedTask, visits: Sequence[Participation]) -> Work:
         silos, shares = [visit.silo for visit in visits], [visit.share for visit in visits]
         strategy, states = self._server.strategy, self._store.of(silos)
         loss = TRAINING_LOSS in strategy.scalars
         return Work(task.model, task.version, task.round, silos, shares, strategy.parameters, states, loss)
 
-    def _receive(self, works: Iterable[Work]) -> Generator[Received, None, None]:
+    def _receive(self, works: Iterable[Work]) -> Generator[ReceivedReplies, None, None]:
         with contextlib.closing(self.clients.train_each(works)) as results:
             for work, trained in results:
                 for remark in trained.remarks:
                     self._complain(remark)
                 yield self._network.receive(work, trained)
 
-    def _take_batch(self, task: Task, visits: Sequence[Visit], results: Iterator[Received]) -> None:
+    def _take_batch(
+        self, task: SimulatedTask, visits: Sequence[Participation], results: Iterator[ReceivedReplies]
+    ) -> None:
         received = next(results) if any(visit.share > 0.0 for visit in visits) else None
         place = 0
         attempt = (task.round, task.attempt)
@@ -181,7 +188,7 @@ class Simulator:
             self._answer(pending.task, pending.visit.silo, received, place)
             self._coordinator.flush()
 
-    def _answer(self, task: Task, silo: str, received: Received | None, place: int) -> None:
+    def _answer(self, task: SimulatedTask, silo: str, received: ReceivedReplies | None, place: int) -> None:
         """Tell the engine what a client has sent. ``received``: None if the client has dropped out."""
         attempt = (task.round, task.attempt)
         if received is None:

@@ -8,13 +8,13 @@ from collections.abc import Collection, Mapping, Sequence
 import numpy as np
 
 from umbel.job import Metric
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 TEN = 10
 
 
 def spreads(
-    plan: Plan, released: Collection[str], clients: Sequence[Mapping[str, float]]
+    plan: SimulationPlan, released: Collection[str], clients: Sequence[Mapping[str, float]]
 ) -> dict[str, dict[str, float]]:
     """Returns the spread of each released metric, if the plan wants it. ``clients``: the metrics of each."""
     wanted = plan.settings.metric_spread

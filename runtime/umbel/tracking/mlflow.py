@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from umbel.tracking.tracker import MODEL, Point, TrackedRun
+from umbel.tracking.tracker import MODEL, TrackedRound, TrackedRun
 
 UID, LAST_ROUND = "umbel.uid", "umbel.round"
 STATUS = {"Complete": "FINISHED", "Failed": "FAILED", "Stopped": "KILLED"}
@@ -46,7 +46,7 @@ class MlflowTracker:
         new = settings.keys() - found.data.params.keys()  # MLflow refuses to change a parameter
         client.log_batch(self._id, params=[self._entities.Param(key, settings[key]) for key in new])
 
-    def log(self, points: Sequence[Point]) -> None:
+    def log(self, points: Sequence[TrackedRound]) -> None:
         metrics = [
             self._entities.Metric(_key(name), value, int(point.time * 1000), point.round)
             for point in points

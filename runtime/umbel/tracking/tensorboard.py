@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from umbel.tracking.tracker import MODEL, Point, TrackedRun
+from umbel.tracking.tracker import MODEL, TrackedRound, TrackedRun
 
 EVENTS = "events.out.tfevents.0.umbel"
 
@@ -35,7 +35,7 @@ class TensorBoardTracker:
         self._add(summary=library().plugins.hparams.summary_v2.hparams_pb(dict(run.settings), run.name, 0))
         self._write("wb")
 
-    def log(self, points: Sequence[Point]) -> None:
+    def log(self, points: Sequence[TrackedRound]) -> None:
         for point in points:
             values = [{"tag": name, "simple_value": value} for name, value in point.values.items()]
             self._add(wall_time=point.time, step=point.round, summary={"value": values})

@@ -27,7 +27,7 @@ class TrackedRun(NamedTuple):
         return f"{self.job}-{self.uid[:8]}"
 
 
-class Point(NamedTuple):
+class TrackedRound(NamedTuple):
     """The values of one committed round. ``time``: Unix time."""
 
     round: int
@@ -38,7 +38,7 @@ class Point(NamedTuple):
 class Tracker(Protocol):
     """After an exception or a restart, a new object gets all rounds again. None of them may then appear twice."""
 
-    def log(self, points: Sequence[Point]) -> None: ...
+    def log(self, points: Sequence[TrackedRound]) -> None: ...
 
     def finish(self, outcome: str, model: Path | None) -> None:
         """``outcome``: Complete, Failed or Stopped."""
@@ -57,9 +57,9 @@ def _flat(settings: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, 
             yield f"{prefix}{key}", value if isinstance(value, str) else json.dumps(value)
 
 
-def point_of(record: Mapping[str, Any]) -> Point:
+def point_of(record: Mapping[str, Any]) -> TrackedRound:
     """``record``: a line of the history. A value that was withheld is not in it."""
     seconds = sum(record["seconds"].values())
     values = {f"{phase}/{name}": value for phase in ("train", "evaluate") for name, value in record[phase].items()}
     values |= {f"round/{name}": record[name] for name in COUNTS if record.get(name) is not None}
-    return Point(record["round"], record["started"] + seconds, {**values, "round/seconds": seconds})
+    return TrackedRound(record["round"], record["started"] + seconds, {**values, "round/seconds": seconds})

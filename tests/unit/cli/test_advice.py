@@ -12,7 +12,7 @@ from umbel.client.notices import CODE, METRIC, Notices
 from umbel.job import FederatedJob, parse, resolve
 from umbel.runner import status
 from umbel.runner.advice import MOST, AdvisingPresenter, SiloNotices
-from umbel.runner.progress import Quiet
+from umbel.runner.progress import QuietPresenter
 
 SILOS = ("a", "b", "c")
 
@@ -27,7 +27,7 @@ def advising(folder: Path, clock: Callable[[], float] = lambda: 0.0) -> Advising
     for name in SILOS:
         (folder / name).mkdir(exist_ok=True)
     silos = SiloNotices({name: (folder / name, Path(f"{name}.log")) for name in SILOS})
-    return AdvisingPresenter(Quiet(), job(), silos, clock=clock)
+    return AdvisingPresenter(QuietPresenter(), job(), silos, clock=clock)
 
 
 def said(**more: Any) -> status.Status:
@@ -68,7 +68,7 @@ def test_the_threshold_of_a_withheld_metric_allows_for_dropouts_from_a_secure_su
         privacy={"secureAggregation": masks} if masks else {},
     )
     record = {"round": 1, "invited": 4, "withheld": {"below_min_cohort": 1}}
-    AdvisingPresenter(Quiet(), four, SiloNotices({})).show(said(history=[record]))
+    AdvisingPresenter(QuietPresenter(), four, SiloNotices({})).show(said(history=[record]))
     assert f"unless at least {least} silos with 11 examples" in capsys.readouterr().err
 
 

@@ -30,7 +30,7 @@ def said(*history: dict[str, Any], **more: Any) -> status.Status:
 
 
 def test_one_line_a_round_and_only_once(capsys: pytest.CaptureFixture[str]) -> None:
-    plain = progress.Plain()
+    plain = progress.PlainPresenter()
     plain.show(said(record(1)))
     plain.show(said(record(1)))
     plain.show(said(record(1), record(2)))
@@ -41,7 +41,7 @@ def test_one_line_a_round_and_only_once(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_resumed_run_tells_only_what_is_new(capsys: pytest.CaptureFixture[str]) -> None:
-    progress.Plain(told=(1, 1)).show(said(record(1), record(2)))
+    progress.PlainPresenter(told=(1, 1)).show(said(record(1), record(2)))
     assert capsys.readouterr().out.startswith("round 2/20")
 
 
@@ -65,7 +65,7 @@ def test_the_final_model_has_no_numbers_of_an_earlier_one() -> None:
 
 
 def test_quiet_shows_no_round_but_a_dead_process(capsys: pytest.CaptureFixture[str]) -> None:
-    quiet = progress.Quiet()
+    quiet = progress.QuietPresenter()
     quiet.show(said(record(1)))
     quiet.note("a was killed by SIGKILL")
     assert capsys.readouterr() == ("", "a was killed by SIGKILL\n")

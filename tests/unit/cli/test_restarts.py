@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from umbel.runner.restarts import Again, Done, GaveUp, Restarts, describe, shortfall
+from umbel.runner.restarts import GaveUp, RestartLater, Restarts, WorkDone, describe, shortfall
 
 
 def test_five_new_starts_with_growing_pauses_then_no_more() -> None:
@@ -13,7 +13,7 @@ def test_five_new_starts_with_growing_pauses_then_no_more() -> None:
         restarts.started(now)
         now += 3.0
         decision = restarts.ended(1, now)
-        assert isinstance(decision, Again)
+        assert isinstance(decision, RestartLater)
         pauses.append(decision.at - now)
         now = decision.at
     assert pauses == [1, 2, 4, 8, 16]
@@ -26,28 +26,28 @@ def test_a_minute_of_uptime_resets_the_restart_count() -> None:
     for _ in range(20):
         restarts.started(now)
         now += 60.0
-        assert restarts.ended(-9, now) == Again(now + 1.0, "was killed by SIGKILL")
+        assert restarts.ended(-9, now) == RestartLater(now + 1.0, "was killed by SIGKILL")
 
 
 def test_less_than_a_minute_of_uptime_does_not_reset_the_restart_count() -> None:
     restarts = Restarts(frozenset({0}))
     restarts.started(0.0)
-    assert restarts.ended(1, 59.0) == Again(60.0, "ended with exit code 1")
+    assert restarts.ended(1, 59.0) == RestartLater(60.0, "ended with exit code 1")
     restarts.started(60.0)
-    assert restarts.ended(1, 119.0) == Again(121.0, "ended with exit code 1")
+    assert restarts.ended(1, 119.0) == RestartLater(121.0, "ended with exit code 1")
 
 
 @pytest.mark.parametrize("code", [0, 1])
 def test_a_server_that_ended_complete_or_failed_is_done(code: int) -> None:
     restarts = Restarts(frozenset({0, 1}))
     restarts.started(0.0)
-    assert restarts.ended(code, 1.0) == Done()
+    assert restarts.ended(code, 1.0) == WorkDone()
 
 
 def test_a_server_that_somebody_stopped_is_started_again() -> None:
     restarts = Restarts(frozenset({0, 1}))
     restarts.started(0.0)
-    assert isinstance(restarts.ended(75, 1.0), Again)
+    assert isinstance(restarts.ended(75, 1.0), RestartLater)
 
 
 def test_a_bad_configuration_is_never_tried_again() -> None:

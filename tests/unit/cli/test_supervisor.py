@@ -17,7 +17,7 @@ from umbel.runner.background import in_background
 from umbel.runner.directory import RunDirectory
 from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
-from umbel.runner.progress import Quiet
+from umbel.runner.progress import QuietPresenter
 from umbel.runner.supervisor import RunResult, Supervisor
 
 # A server that is ready at once, on a port that does not answer /status. The test's own code follows.
@@ -69,7 +69,9 @@ class Stage:
         names = {f"s{n}": "ct" for n in range(silos)}
         identities = Identities(self.run, "default", "digits", list(names))
         commands = CommandLines(self.run, identities, "client:app")
-        return Supervisor(commands, identities, names, quorum=quorum, port=0, presenter=Quiet(), deadline=deadline)
+        return Supervisor(
+            commands, identities, names, quorum=quorum, port=0, presenter=QuietPresenter(), deadline=deadline
+        )
 
     async def play(self, silos: int = 3, quorum: int = 2) -> RunResult:
         result = await self.supervisor(silos, quorum).run()
@@ -245,6 +247,6 @@ async def test_a_run_says_what_it_waits_for_if_the_server_is_slow_to_start(
     monkeypatch.setattr(supervisor, "SLOW_START_SECONDS", 0.0)
     stage, notes = Stage(run, monkeypatch, server="", client=WAIT), []
     stage.server, watching = WAIT, stage.supervisor()
-    monkeypatch.setattr(Quiet, "note", lambda _, text: (notes.append(text), watching.interrupt()))
+    monkeypatch.setattr(QuietPresenter, "note", lambda _, text: (notes.append(text), watching.interrupt()))
     assert (await watching.run()).outcome == "Stopped"
     assert "waits for the client's `initial`" in notes[0]

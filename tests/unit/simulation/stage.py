@@ -8,10 +8,10 @@ from typing import Any
 
 from umbel.job import FederatedJob, load
 from umbel.runner.directory import RunDirectory
-from umbel.runner.progress import Quiet
-from umbel.runner.simulated.simulation import Ended, simulate
+from umbel.runner.progress import QuietPresenter
+from umbel.runner.simulated.simulation import SimulationResult, simulate
 from umbel.simulation.executors.machines import ALONE, Machines
-from umbel.simulation.settings import Plan, prepare, read
+from umbel.simulation.settings import SimulationPlan, prepare, read
 
 EXAMPLE = Path(__file__).resolve().parents[3] / "examples" / "synthetic"
 
@@ -23,12 +23,12 @@ def example(**spec: Any) -> FederatedJob:
     return job.model_copy(update={"spec": job.spec.model_copy(update={"rounds": rounds, **spec})})
 
 
-def plan(job: FederatedJob | None = None, **given: Any) -> Plan:
+def plan(job: FederatedJob | None = None, **given: Any) -> SimulationPlan:
     """Returns a plan with 15 million clients, 12 of them in each round."""
     return prepare(job or example(), read(EXAMPLE), {"cohort": 12, **given})
 
 
-class Notes(Quiet):
+class Notes(QuietPresenter):
     """Collects the messages that a command would print."""
 
     def __init__(self) -> None:
@@ -39,8 +39,8 @@ class Notes(Quiet):
 
 
 def run(
-    folder: Path, of: Plan, client: str = "", notes: Notes | None = None, machines: Machines = ALONE
-) -> tuple[RunDirectory, Ended]:
+    folder: Path, of: SimulationPlan, client: str = "", notes: Notes | None = None, machines: Machines = ALONE
+) -> tuple[RunDirectory, SimulationResult]:
     """``client``: the text of a ``client.py`` to use in place of the example's."""
     source = EXAMPLE / "job.yaml"
     if client:

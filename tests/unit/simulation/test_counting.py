@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from umbel.sdk.seeding import seed_globals
-from umbel.simulation.counting import WATCHED, Counting
+from umbel.simulation.counting import WATCHED, ExampleCounter
 
 
 def by_torch() -> float:
@@ -29,7 +29,7 @@ def test_counts_are_seeded_whichever_client_draws_first(draw: Callable[[], float
         return count(silo)
 
     draw()  # imports its library
-    counting = Counting(count, 7, repeatable=True)
+    counting = ExampleCounter(count, 7, repeatable=True)
     for start in range(0, 2 * WATCHED, 50):
         cohort = [str(number) for number in range(start, start + 50)]
         assert counting.of(cohort) == [in_a_real_silo(silo) for silo in cohort]
@@ -42,7 +42,7 @@ def test_a_client_that_keeps_its_object_is_asked_once() -> None:
         asked.append(silo)
         return random.randint(1, 9) if len(asked) > WATCHED else 1
 
-    counting, silos = Counting(count, 7, repeatable=False), [str(number) for number in range(2 * WATCHED)]
+    counting, silos = ExampleCounter(count, 7, repeatable=False), [str(number) for number in range(2 * WATCHED)]
     counting.of(silos[:WATCHED])
     counting.of(silos[WATCHED:])
     assert asked == silos

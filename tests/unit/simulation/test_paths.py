@@ -12,7 +12,7 @@ from umbel.client.loader import imports_from, load
 from umbel.core.work import JoinedJob, Work
 from umbel.job import Silo, Strategy
 from umbel.sdk.api import Client
-from umbel.simulation.batched import Batched
+from umbel.simulation.batched import BatchedClients
 from umbel.simulation.executors.executor import clients_of
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import prepare
@@ -39,7 +39,7 @@ def test_both_paths_give_the_same_updates(app: Client, strategy: Strategy) -> No
     joined = JoinedJob("", 0, {}, layout)
     model = layout.empty()
     layout.regions[0].of(model)[:] = np.random.default_rng(1).normal(0, 0.1, layout.regions[0].count)
-    one, many = OneByOne(app, of, joined), Batched(app, of, joined)
+    one, many = OneByOne(app, of, joined), BatchedClients(app, of, joined)
     shares = [1.0, 0.5, 0.01, 1.0, 0.8, 1.0]
     assert one.examples(SILOS) == many.examples(SILOS)
     for round in (1, 2):
@@ -62,5 +62,5 @@ def test_clients_with_settings_of_their_own_are_not_trained_at_once(app: Client)
         prepare(job.model_copy(update={"spec": job.spec.model_copy(update={"silos": listed})}), {}, {"cohort": 3})
         for listed in (silos, [silo.model_copy(update={"config": {}}) for silo in silos])
     )
-    assert not isinstance(clients_of(app, own, joined), Batched)
-    assert isinstance(clients_of(app, common, joined), Batched)
+    assert not isinstance(clients_of(app, own, joined), BatchedClients)
+    assert isinstance(clients_of(app, common, joined), BatchedClients)

@@ -11,13 +11,13 @@ from umbel.job import JobError
 from umbel.runner.reporting import write_report
 from umbel.simulation.population.devices import Devices
 from umbel.simulation.population.trace import Trace
-from umbel.simulation.settings import Plan, prepare, read
+from umbel.simulation.settings import SimulationPlan, prepare, read
 
 from .stage import example, plan, run
 from .test_simulating import history
 
 
-def traced(folder: Path, content: bytes, population: int = 12, **device: Any) -> Plan:
+def traced(folder: Path, content: bytes, population: int = 12, **device: Any) -> SimulationPlan:
     (folder / "devices.csv").write_bytes(content)
     return plan(population=population, device={"trace": folder / "devices.csv", **device})
 

@@ -23,7 +23,7 @@ from umbel.wire import forks
 MAX_DESCRIPTORS = 32  # of one request
 
 
-def serve(requests: socket.socket, modules: Iterable[str], folder: str) -> renewal.Request:
+def serve(requests: socket.socket, modules: Iterable[str], folder: str) -> renewal.ForkRequest:
     """Returns only in a forked process, with the request for it."""
     before = dict(os.environ)
     _import(modules, folder)

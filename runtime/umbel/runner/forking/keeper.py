@@ -24,7 +24,7 @@ from umbel.runner.forking import renewal
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 
 
-def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> renewal.Request:
+def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> renewal.ForkRequest:
     """Forks the process. Returns only in that process, once it is ready to run the request's module.
 
     ``descriptors``: the connection, and then those for the process. ``set_by_imports``: the environment variables that
@@ -32,7 +32,7 @@ def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> rene
     """
     connection, passed = socket.socket(fileno=descriptors[0]), descriptors[1:]
     with connection.makefile("rb") as stream:
-        request = renewal.Request(**json.loads(stream.readline()))
+        request = renewal.ForkRequest(**json.loads(stream.readline()))
     keeper = os.getpid()
     children.inherit_orphans(True)
     if pid := os.fork():

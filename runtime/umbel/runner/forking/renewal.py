@@ -15,7 +15,7 @@ from typing import NamedTuple
 ARGUMENTS_START, ARGUMENTS_END = 45, 46  # of the fields after the name in /proc/PID/stat; see proc(5)
 
 
-class Request(NamedTuple):
+class ForkRequest(NamedTuple):
     """What a fork is to run, as ``python -m module arguments`` would in ``directory``.
 
     ``numbers``: those that the descriptors get which came with the request. ``group``: the process group to join; 0 for
@@ -30,7 +30,7 @@ class Request(NamedTuple):
     group: int
 
 
-def renew(request: Request, variables: Mapping[str, str]) -> None:
+def renew(request: ForkRequest, variables: Mapping[str, str]) -> None:
     """Gives this process all that the request asks for but the descriptors. ``variables`` are set in addition."""
     os.setpgid(0, request.group)
     os.chdir(request.directory)

@@ -20,11 +20,11 @@ from umbel.manifest.notation import Dumper, Loader
 from umbel.manifest.read import document, parse
 from umbel.report.comparison import Target
 from umbel.runner.simulated.sweep import Point, label, swept_manifest, swept_settings
-from umbel.simulation.settings import BASELINES, Plan, baseline_of, prepare, read
+from umbel.simulation.settings import BASELINES, SimulationPlan, baseline_of, prepare, read
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class JobSource:
     """A job as it was given. ``text``: its manifest, if that was built in Python and is not at ``path``."""
 
     path: Path
@@ -32,13 +32,13 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Prepared:
+class PreparedJob:
     """A job of the comparison. ``text``: its manifest. ``plans``: one for each seed. ``point``: its swept values."""
 
     path: Path
     text: bytes
     job: FederatedJob
-    plans: Sequence[Plan]
+    plans: Sequence[SimulationPlan]
     point: Point
 
 
@@ -52,13 +52,13 @@ def read_baselines(text: str) -> list[str]:
 
 
 def read_jobs(
-    sources: Sequence[Source],
+    sources: Sequence[JobSource],
     given: Mapping[str, Any],
     seeds: Sequence[int],
     baselines: Sequence[str],
     points: Sequence[Point],
     option: str = "--",
-) -> dict[str, Prepared]:
+) -> dict[str, PreparedJob]:
     """Returns the variants by the names that tell them apart, and then the baselines of the first one.
 
     ``given``: settings that override simulation.yaml. ``seeds``: empty if each job has its own. ``option``: as for
@@ -66,7 +66,7 @@ def read_jobs(
     """
     each = [{**given, "seed": seed} for seed in seeds] or [dict(given)]
     swept = [_read(source, each, points, option) for source in sources]
-    jobs: dict[str, Prepared] = {}
+    jobs: dict[str, PreparedJob] = {}
     for name, variants in zip(_names_of(sources, [it[0].job.metadata.name for it in swept]), swept, strict=True):
         for variant in variants:
             _add(jobs, f"{name} {label(variant.point)}".strip(), variant)
@@ -77,13 +77,15 @@ def read_jobs(
     return jobs
 
 
-def _add(jobs: dict[str, Prepared], name: str, variant: Prepared) -> None:
+def _add(jobs: dict[str, PreparedJob], name: str, variant: PreparedJob) -> None:
     if name in jobs:
         raise CliError(f"two rows would be called {name!r}; rename a job, or list each value once")
     jobs[name] = variant
 
 
-def _read(source: Source, each: Sequence[Mapping[str, Any]], points: Sequence[Point], option: str) -> list[Prepared]:
+def _read(
+    source: JobSource, each: Sequence[Mapping[str, Any]], points: Sequence[Point], option: str
+) -> list[PreparedJob]:
     path, folder = source.path, source.path.resolve().parent
     variants = []
     try:
@@ -95,7 +97,7 @@ def _read(source: Source, each: Sequence[Mapping[str, Any]], points: Sequence[Po
             job = parse(manifest)
             plans = [prepare(job, beside, swept_settings(beside, given, point), option) for given in each]
             text = yaml.dump(manifest, Dumper=Dumper, sort_keys=False).encode() if point else source.text
-            variants.append(Prepared(path, text or path.read_bytes(), job, plans, point))
+            variants.append(PreparedJob(path, text or path.read_bytes(), job, plans, point))
     except JobError as error:
         if source.text is not None:
             raise
@@ -117,9 +119,9 @@ def _check_loads(client: str, path: Path) -> None:
         raise CliError(f"{path}: {error}") from error
 
 
-def _check_different(variants: Sequence[Prepared]) -> None:
+def _check_different(variants: Sequence[PreparedJob]) -> None:
     """Raises CliError if a swept value has no effect, as rounds.updates has none beside a cohort."""
-    seen: dict[str, Prepared] = {}
+    seen: dict[str, PreparedJob] = {}
     for variant in variants:
         plan = variant.plans[0]
         job = plan.job.model_dump(exclude={"spec": {"app": {"config"}}})
@@ -130,7 +132,7 @@ def _check_different(variants: Sequence[Prepared]) -> None:
             raise CliError(f"sweep: {fault}; {remedy}")
 
 
-def _evaluated_alike(jobs: Mapping[str, Prepared]) -> dict[str, Prepared]:
+def _evaluated_alike(jobs: Mapping[str, PreparedJob]) -> dict[str, PreparedJob]:
     """Gives jobs with the same clients the same evaluators: as many as any of them has, by the first one's seed."""
     groups: dict[Hashable, list[str]] = defaultdict(list)
     for name, it in jobs.items():
@@ -145,18 +147,18 @@ def _evaluated_alike(jobs: Mapping[str, Prepared]) -> dict[str, Prepared]:
     return alike
 
 
-def _evaluated_by(plan: Plan, count: int, seed: int) -> Plan:
+def _evaluated_by(plan: SimulationPlan, count: int, seed: int) -> SimulationPlan:
     if (plan.evaluators, plan.evaluator_seed) == (count, seed):
         return plan
     settings = plan.settings.model_copy(update={"evaluators": count, "evaluator_seed": seed})
     return replace(plan, evaluators=count, settings=settings)
 
 
-def _clients(plan: Plan) -> Hashable:
+def _clients(plan: SimulationPlan) -> Hashable:
     return tuple(plan.silos.values()) or (plan.population, plan.dataset)
 
 
-def evaluators_of(plan: Plan) -> Hashable:
+def evaluators_of(plan: SimulationPlan) -> Hashable:
     """Returns a value that is equal for plans whose models are evaluated on the same data."""
     if plan.job.spec.pool:  # evaluated by the devices that happen to be there
         return object()
@@ -164,7 +166,7 @@ def evaluators_of(plan: Plan) -> Hashable:
     return _clients(plan), plan.evaluators, seed, plan.settings.test, frozenset((plan.settings.data or {}).items())
 
 
-def _names_of(sources: Sequence[Source], jobs: Sequence[str]) -> Sequence[str]:
+def _names_of(sources: Sequence[JobSource], jobs: Sequence[str]) -> Sequence[str]:
     files = [source.path.resolve() for source in sources]
     if any(source.text is not None for source in sources):
         return jobs if len(set(jobs)) == len(jobs) else [f"{name}-{n}" for n, name in enumerate(jobs, 1)]

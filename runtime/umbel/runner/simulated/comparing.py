@@ -13,24 +13,26 @@ from umbel.manifest.checks import released
 from umbel.report import compare_page, records
 from umbel.report.comparison import ComparedRun, Target, Variant
 from umbel.runner.directory import RunDirectory, fresh_path
-from umbel.runner.simulated.compare_jobs import Prepared, evaluators_of
-from umbel.runner.simulated.simulation import STOPPED, Ended
+from umbel.runner.simulated.compare_jobs import PreparedJob, evaluators_of
+from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.simulation_checks import check_plan
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 PAGE = "comparison.html"
 LONGEST_NAME = 100  # characters of a folder's name
 
-Simulate = Callable[[RunDirectory, Plan, str], Ended]  # the text is the simulation's title
+Simulate = Callable[[RunDirectory, SimulationPlan, str], SimulationResult]  # the text is the simulation's title
 
 
-class Comparing:
+class ComparisonRunner:
     """Simulates the jobs, and writes the page again after each simulation.
 
     ``out``: the comparison's folder. ``local``: as for `check_plan`. Raises CliError.
     """
 
-    def __init__(self, jobs: Mapping[str, Prepared], target: Target | None, out: Path | None, *, local: bool) -> None:
+    def __init__(
+        self, jobs: Mapping[str, PreparedJob], target: Target | None, out: Path | None, *, local: bool
+    ) -> None:
         for prepared in jobs.values():
             check_plan(prepared.plans[0], local=local)
         self._jobs = jobs
@@ -56,7 +58,7 @@ class Comparing:
         except KeyboardInterrupt:  # outside the rounds of a simulation
             return False
 
-    def _simulate(self, number: int, plan: Plan, simulate: Simulate) -> bool:
+    def _simulate(self, number: int, plan: SimulationPlan, simulate: Simulate) -> bool:
         variant, seed = self.variants[number], plan.job.spec.seed
         prepared, name = self._jobs[variant.name], variant.name
         if prepared.point:  # a value may have any characters

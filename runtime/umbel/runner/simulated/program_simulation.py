@@ -19,7 +19,7 @@ from umbel.rounds.reasons import PROGRAM_COMPLETE
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory
 from umbel.runner.planning import preflight
-from umbel.runner.progress import Steps
+from umbel.runner.progress import ProgramPresenter
 from umbel.runner.reporting import write_report
 from umbel.sdk.context import Dataset, copied
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal
@@ -43,7 +43,7 @@ def table_paths(
 def simulate_program(run: RunDirectory, job: FederatedJob, *, quiet: bool) -> None:
     """Writes the result and the report, and the outcome into the run's facts. Raises CliError."""
     run.simulation.write_text("{}\n")
-    facts, presenter = run.facts, Steps()
+    facts, presenter = run.facts, ProgramPresenter()
     try:
         outcome = _run(run, job, (lambda _: None) if quiet else presenter.step)
     except LoadError as error:

@@ -39,7 +39,7 @@ from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.details import details
 from umbel.simulation.executors.machines import ALONE, Machines
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 from umbel.simulation.settings import write as write_settings
 from umbel.simulation.simulator import Simulator
 from umbel.tensors.layout import LayoutError
@@ -51,7 +51,7 @@ STOPPED = "Stopped"
 
 
 @dataclass(frozen=True)
-class Ended:
+class SimulationResult:
     """How a simulation ended.
 
     ``outcome``: Complete, Failed or Stopped. ``rounds``: number of committed rounds. ``recent``: the last records.
@@ -70,8 +70,12 @@ class Ended:
 
 
 def simulate(
-    run: RunDirectory, plan: Plan, presenter: Presenter, machines: Machines = ALONE, told: set[str] | None = None
-) -> Ended:
+    run: RunDirectory,
+    plan: SimulationPlan,
+    presenter: Presenter,
+    machines: Machines = ALONE,
+    told: set[str] | None = None,
+) -> SimulationResult:
     """Run a simulation until the job has ended, or until Ctrl-C. ``machines``: where the clients train. ``told``: the
     faults that earlier simulations of the same command have shown, and now also this one's.
 
@@ -97,7 +101,9 @@ def simulate(
         raise CliError(f"{error} (see {log})") from error
 
 
-def _train(run: RunDirectory, plan: Plan, presenter: Presenter, machines: Machines, faults: _Faults) -> Ended:
+def _train(
+    run: RunDirectory, plan: SimulationPlan, presenter: Presenter, machines: Machines, faults: _Faults
+) -> SimulationResult:
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
     app = load(plan.job.spec.app.client, [machines.source])
@@ -171,7 +177,7 @@ class _Progress:
             self._simulator, self._best, self._last = restored
             self._recent.extend(records.read(run.history)[-1:])
 
-    def run(self, history: Any) -> Ended:
+    def run(self, history: Any) -> SimulationResult:
         began, simulator = time.monotonic(), self._simulator
         stopped, first = False, simulator.version
         try:
@@ -192,7 +198,7 @@ class _Progress:
         outcome = end.outcome if end and not stopped else STOPPED
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""
         seconds = time.monotonic() - began
-        return Ended(
+        return SimulationResult(
             outcome, reason, simulator.version, tuple(self._recent), seconds, simulator.now, as_best(self._best), first
         )
 

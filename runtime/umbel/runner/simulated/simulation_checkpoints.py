@@ -25,7 +25,7 @@ from umbel.job import load
 from umbel.runner.directory import RunDirectory
 from umbel.simulation import snapshot
 from umbel.simulation.clients import Clients
-from umbel.simulation.settings import Plan, baseline_of, prepare, read
+from umbel.simulation.settings import SimulationPlan, baseline_of, prepare, read
 
 EVERY_SECONDS = 30.0
 PAUSE_FACTOR = 50  # times the duration of a checkpoint until the next one, so that large ones cost 2 % at most
@@ -33,7 +33,7 @@ ABOUT = "about.json"
 COPIED = ("best.safetensors", "silos")  # what later rounds overwrite in the run's directory
 
 
-def plan_to_resume(run: RunDirectory) -> Plan:
+def plan_to_resume(run: RunDirectory) -> SimulationPlan:
     """Returns the plan of a simulation that has not ended. Raises CliError or JobError."""
     if not run.simulation.exists():
         raise CliError(f"{run.path} is not a simulation; continue it with `umbel run --resume`")

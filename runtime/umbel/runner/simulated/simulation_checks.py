@@ -17,13 +17,13 @@ from umbel.manifest.errors import nearest
 from umbel.manifest.rules import SINGLE_UPDATES
 from umbel.report.units import in_bytes
 from umbel.runner.planning.preflight import check_readable
-from umbel.simulation.settings import CENTRAL, CLIENT, Plan
+from umbel.simulation.settings import CENTRAL, CLIENT, SimulationPlan
 
 CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
 PAIR_BYTES = 16  # Krum holds the distances between all updates in float64, and a sorted copy
 
 
-def check_plan(plan: Plan, *, local: bool = True) -> None:
+def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
     """``local``: the clients train on this machine, so their data must be here. Raises CliError."""
     spec = plan.job.spec
     if spec.continue_from is not None:
@@ -39,7 +39,7 @@ def check_plan(plan: Plan, *, local: bool = True) -> None:
             check_readable({name: found}, "data")
 
 
-def _check_test_set(plan: Plan) -> None:
+def _check_test_set(plan: SimulationPlan) -> None:
     spec = plan.job.spec
     if plan.settings.test and not spec.evaluation.every_rounds:
         raise CliError("test: is given, but spec.evaluation.everyRounds is 0; raise that, or leave test out")
@@ -47,7 +47,7 @@ def _check_test_set(plan: Plan) -> None:
         raise CliError("test: needs a whole global model, but spec.model.localParameters is given; leave one out")
 
 
-def _check_work(plan: Plan) -> None:
+def _check_work(plan: SimulationPlan) -> None:
     device = plan.device
     if device.examples is None:
         if device.epochs is not None:
@@ -61,7 +61,7 @@ def _check_work(plan: Plan) -> None:
             raise CliError(f"device.epochs: {fault}; name the key that has the local epochs")
 
 
-def _paths(plan: Plan, name: str, path: str) -> list[Path]:
+def _paths(plan: SimulationPlan, name: str, path: str) -> list[Path]:
     """Returns the paths of an entry in ``data``; for a pattern, the first and the last client's. Raises CliError."""
     settings = plan.settings
     if not plan.silos and name == settings.dataset:
@@ -73,7 +73,7 @@ def _paths(plan: Plan, name: str, path: str) -> list[Path]:
     return [Path(path)]
 
 
-def check_memory(plan: Plan, update_bytes: int) -> None:
+def check_memory(plan: SimulationPlan, update_bytes: int) -> None:
     """Raises CliError if a strategy that keeps every update of a round cannot fit into memory."""
     strategy, cohort = plan.job.spec.strategy, plan.job.spec.rounds.updates or 0
     if plan.baseline or strategy.name not in SINGLE_UPDATES:

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import Presenter
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 from umbel.tracking.follower import Trackers
 
 
@@ -22,7 +22,7 @@ Result = TypeVar("Result", bound=HasOutcome)
 
 def tracked(
     run: RunDirectory,
-    plan: Plan,
+    plan: SimulationPlan,
     presenter: Presenter,
     history: TextIOWrapper,
     rounds: Callable[[TextIOWrapper], Result],

@@ -11,7 +11,7 @@ from typing import Any, Self
 
 from umbel.sdk.adapters import remedies
 from umbel.sdk.adapters.arguments import with_context
-from umbel.sdk.adapters.by_example.counting import Means, by_example
+from umbel.sdk.adapters.by_example.counting import CountedMetrics, by_example
 from umbel.sdk.adapters.examples import Count, Examples, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting.state import adapter_state
 from umbel.sdk.adapters.returned import by_name
@@ -158,7 +158,7 @@ class Adapter(Client):
             raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
         with remedies.added():
             measured = by_name(self._measure_held_out(parameters, test, ctx))
-        return Evaluation(measured.examples if isinstance(measured, Means) else count, measured)
+        return Evaluation(measured.examples if isinstance(measured, CountedMetrics) else count, measured)
 
     def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
         """Under differential privacy, one example must have a bounded effect on the metrics."""

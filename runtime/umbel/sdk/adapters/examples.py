@@ -13,7 +13,7 @@ import numpy as np
 from umbel.sdk.adapters.arguments import takes_positional
 from umbel.sdk.adapters.splits import splits_of
 from umbel.sdk.context import Context
-from umbel.sdk.loaders import Whole, is_whole, length_of
+from umbel.sdk.loaders import WholeDataset, is_whole, length_of
 
 Loader = Iterable[Any]
 ExamplesOf = Callable[..., Any]  # (ctx) or (); returns two loaders, a LightningDataModule or a DatasetDict
@@ -117,7 +117,7 @@ def _is_loader(part: Any) -> bool:
 def _as_whole(loader: Loader) -> Loader:
     """Marks what is no loader but all examples at once: (inputs, targets), or several loaders."""
     parts = loader if isinstance(loader, tuple | list) else ()
-    return Whole(parts) if parts and (all(map(_is_loader, parts)) or _are_columns(parts)) else loader
+    return WholeDataset(parts) if parts and (all(map(_is_loader, parts)) or _are_columns(parts)) else loader
 
 
 def _are_columns(parts: Sequence[Any]) -> bool:

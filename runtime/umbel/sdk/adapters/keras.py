@@ -73,7 +73,7 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
     return model
 
 
-class Made:
+class ProcessModel:
     """The only model of this process, once a client has needed it, and the initial state of its optimiser.
 
     Clients that are copied for several silos share it. To make another takes long, and Keras would number its layers
@@ -86,10 +86,10 @@ class Made:
         self.first: list[Any] = []
         self._shared = shared
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> Made:
+    def __deepcopy__(self, memo: dict[int, Any]) -> ProcessModel:
         if self._shared:
             return self
-        made = Made(False)
+        made = ProcessModel(False)
         if self.model is not None:
             made.hold(deepcopy(self.model, memo))
         return made
@@ -122,7 +122,7 @@ class KerasClient(Adapter):
         super().__init__(train, evaluate, examples, steps)
         self._source = model
         self._knows_round = gets_context(train)
-        self._made = Made(shared=isinstance(model, keras.Model) or not takes_context(model))
+        self._made = ProcessModel(shared=isinstance(model, keras.Model) or not takes_context(model))
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         model = self._model(self._same_context(ctx))

@@ -17,7 +17,7 @@ from umbel.sdk.adapters.splits import is_data_module
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context
-from umbel.sdk.loaders import Whole
+from umbel.sdk.loaders import WholeDataset
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.seeding import seed_globals
 
@@ -112,7 +112,9 @@ def _checked(trainer: Any, module: Any) -> Any:
 
 def _several(loaders: Loader) -> list[Loader]:
     """Returns the loaders of a list or a dict of them; none if this is a single loader."""
-    parts = list(loaders.values() if isinstance(loaders, Mapping) else loaders if isinstance(loaders, Whole) else ())
+    parts = list(
+        loaders.values() if isinstance(loaders, Mapping) else loaders if isinstance(loaders, WholeDataset) else ()
+    )
     return parts if parts and hasattr(parts[0], "dataset") else []
 
 

@@ -39,7 +39,7 @@ WITHIN_A_ROUND = ("EarlyStopping", "StochasticWeightAveraging", "WeightAveraging
 TRAINABLE = "trainable"  # in the silo's state: whether each parameter requires a gradient
 
 
-class Limits(NamedTuple):
+class TrainerLimits(NamedTuple):
     epochs: int
     steps: int
 
@@ -47,7 +47,9 @@ class Limits(NamedTuple):
         trainer.fit_loop.max_epochs, trainer.fit_loop.epoch_loop.max_steps = self
 
 
-_used: WeakKeyDictionary[Any, Limits] = WeakKeyDictionary()  # the trainers that have trained, with their limits then
+_used: WeakKeyDictionary[Any, TrainerLimits] = (
+    WeakKeyDictionary()
+)  # the trainers that have trained, with their limits then
 
 
 def package_of(module: Any) -> Any:
@@ -77,17 +79,17 @@ def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) 
 
 @cache
 def _callback_class(base: type) -> type:
-    return type("Round", (Round, base), {})
+    return type("Round", (RoundHooks, base), {})
 
 
-class Round:
+class RoundHooks:
     """The hooks of the callback. ``undo`` gives a trainer that the script keeps its settings back."""
 
     def __init__(self, ctx: Context, continued: bool, state: dict[str, Any]) -> None:
         self._state = state
         self._at_start: tuple[list[bool], int] | None = None  # what is trainable, and the optimizers' groups
         self._ctx, self._progress, self._continued = ctx, ctx._progress, continued
-        self._limits = Limits(UNLIMITED, UNLIMITED)
+        self._limits = TrainerLimits(UNLIMITED, UNLIMITED)
         self._left = math.inf  # steps
         self._global_step = 0
         self.undo = contextlib.ExitStack()
@@ -97,13 +99,15 @@ class Round:
         if stage != "fit":
             return
         trainers.begin(self._progress)
-        self._limits = limits = Limits(trainer.max_epochs, trainer.max_steps)
+        self._limits = limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
         if _used.get(trainer) == limits:
             _rewind(trainer)
         _used[trainer], trainer.should_stop = limits, False
         if self._continued:  # `configure_optimizers` is to see the length of the whole job
             self.undo.callback(limits.apply, trainer)
-            Limits(*(max(UNLIMITED, limit * trainers.total_rounds(self._ctx)) for limit in limits)).apply(trainer)
+            TrainerLimits(*(max(UNLIMITED, limit * trainers.total_rounds(self._ctx)) for limit in limits)).apply(
+                trainer
+            )
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         epochs, steps = (math.inf if limit == UNLIMITED else limit for limit in self._limits)
@@ -140,7 +144,7 @@ class Round:
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = past.steps
         loop.manual_optimization.optim_step_progress.total.completed = past.steps
         starts = zip(self._limits, (past.epochs, past.steps), strict=True)
-        Limits(*(limit if limit == UNLIMITED else limit + start for limit, start in starts)).apply(trainer)
+        TrainerLimits(*(limit if limit == UNLIMITED else limit + start for limit, start in starts)).apply(trainer)
         for owner, name, start in ((trainer.fit_loop, "min_epochs", past.epochs), (loop, "min_steps", past.steps)):
             if least := getattr(owner, name):
                 self.undo.callback(setattr, owner, name, least)
@@ -173,7 +177,7 @@ def _limits_shown(trainer: Any) -> Iterator[None]:
     """Lets the trainer go on showing its present limits, those of the whole job, while its loops get those at which the
     round ends. ``estimated_stepping_batches`` is computed from what it shows."""
     kind: type = type(trainer)
-    trainer._umbel_limits = Limits(trainer.max_epochs, trainer.max_steps)
+    trainer._umbel_limits = TrainerLimits(trainer.max_epochs, trainer.max_steps)
     trainer.__class__ = _showing_limits(kind)
     try:
         yield

@@ -24,7 +24,7 @@ from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import made_in_train, torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import refusals
-from umbel.sdk.adapters.torch_module import Module, refuse_sharded
+from umbel.sdk.adapters.torch_module import ManagedModule, refuse_sharded
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
@@ -96,7 +96,7 @@ class TorchClient(Adapter):
         self._guest: object | None = None  # identifies a virtual client that shares the module with others
         self._own_seed = (0, 0)  # the last round in which `train` has set a seed, and that seed
         self._source = module
-        self._made: list[Module] = []  # one, once it is needed
+        self._made: list[ManagedModule] = []  # one, once it is needed
         self._keeps_optimizers: set[bool] = set()  # once it is known; all copies of the client share the set
         self._measures_gradients = False  # `evaluate` computes gradients, as networks with physical laws do
         self._loss_is_mean: bool | None = None  # known only under DP-SGD
@@ -281,7 +281,7 @@ class TorchClient(Adapter):
                 stack.callback(sys.meta_path.remove, finder)
             yield
 
-    def _remarks(self, made: Module, seed: int, ctx: Context) -> Iterator[Remark]:
+    def _remarks(self, made: ManagedModule, seed: int, ctx: Context) -> Iterator[Remark]:
         """``seed``: that of torch before the training."""
         if (own := torch.initial_seed()) != seed:
             if 0 < self._own_seed[0] < ctx.round and self._own_seed[1] == own:
@@ -327,14 +327,14 @@ class TorchClient(Adapter):
         self._keeps_optimizers.add(bool(found))
         return found
 
-    def _module(self, ctx: Context) -> Module:
+    def _module(self, ctx: Context) -> ManagedModule:
         if not self._made:
             source = self._source
             seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
             made = source if isinstance(source, torch.nn.Module) else _built(source, ctx)
             if not isinstance(made, torch.nn.Module):
                 raise TypeError(f"the model's factory returned a {type(made).__name__}; return the module alone")
-            self._made.append(Module(made))
+            self._made.append(ManagedModule(made))
             seed_globals(ctx.seed, ctx.round, ctx.silo)
         return self._made[0]
 

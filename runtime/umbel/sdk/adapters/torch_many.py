@@ -46,7 +46,7 @@ def federate_many(
 
 
 @dataclass(frozen=True)
-class Stacked:
+class StackedExamples:
     """Examples of several clients, filled up to the largest number. ``counts``: how many each client has."""
 
     inputs: torch.Tensor
@@ -54,7 +54,7 @@ class Stacked:
     counts: np.ndarray[Any, np.dtype[np.int64]]
 
     @classmethod
-    def of(cls, parts: Sequence[Part]) -> Stacked:
+    def of(cls, parts: Sequence[Part]) -> StackedExamples:
         inputs, labels = (
             torch.nn.utils.rnn.pad_sequence(list(each), batch_first=True) for each in zip(*parts, strict=True)
         )
@@ -85,7 +85,7 @@ class TorchMany(Client):
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         one = {name: values[np.newaxis] for name, values in parameters.items()}
-        training = Stacked.of([self._parts(ctx.dataset.name)[0]])
+        training = StackedExamples.of([self._parts(ctx.dataset.name)[0]])
         batches = [*_batches(training, [ctx.silo], ctx)]
         proximal = Proximal(one, ctx)
         everybody = np.ones(1, np.float32)
@@ -107,7 +107,7 @@ class TorchMany(Client):
         return np.array([len(self._parts(name)[0][1]) for name in ctx.datasets])
 
     def fit_many(self, parameters: dict[str, Any], ctx: Cohort) -> Updates:
-        training = Stacked.of([self._parts(name)[0] for name in ctx.datasets])
+        training = StackedExamples.of([self._parts(name)[0] for name in ctx.datasets])
         proximal = Proximal(parameters, ctx)
         batches = [*_batches(training, ctx.silos, ctx)]
         present = [counted.numpy().any(axis=1) for _, counted in batches]
@@ -124,7 +124,12 @@ class TorchMany(Client):
         return tuple((_tensor(inputs), _tensor(labels)) for inputs, labels in self._examples(dataset))
 
     def _train(
-        self, parameters: dict[str, Any], data: Stacked, steps: Iterator[Any], terms: Proximal, ctx: Context | Cohort
+        self,
+        parameters: dict[str, Any],
+        data: StackedExamples,
+        steps: Iterator[Any],
+        terms: Proximal,
+        ctx: Context | Cohort,
     ) -> None:
         """Train all models in place. ``steps``: the rows of each batch, and which clients take part in the step."""
         gradients = vmap(grad(partial(self._mean_loss, self._made().train())), randomness="different")
@@ -154,7 +159,7 @@ class TorchMany(Client):
         return (losses * counted).sum() / counted.sum().clamp(min=1)
 
     def _measure(self, parameters: Mapping[str, Any], parts: Sequence[Part]) -> Evaluations:
-        data = Stacked.of(parts)
+        data = StackedExamples.of(parts)
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
         module = self._made().eval()
         with torch.no_grad(), ForImages():
@@ -188,7 +193,9 @@ def _means(values: torch.Tensor, there: Any) -> Any:
     return np.where(there, values.numpy(), 0).sum(axis=1) / there.sum(axis=1).clip(min=1)
 
 
-def _batches(data: Stacked, silos: Sequence[str], ctx: Context | Cohort) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
+def _batches(
+    data: StackedExamples, silos: Sequence[str], ctx: Context | Cohort
+) -> Iterator[tuple[torch.Tensor, torch.Tensor]]:
     """Yields the rows of each batch, and 1 for each row that counts, with one line for each client.
 
     The order of a client's examples depends only on the seed, the round and its name.

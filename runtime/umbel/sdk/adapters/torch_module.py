@@ -16,7 +16,7 @@ from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
 from umbel.sdk.adapters.lasting.torch_optimizers import KeptOptimizers
-from umbel.sdk.adapters.torch_snapshot import Snapshot
+from umbel.sdk.adapters.torch_snapshot import ModuleSnapshot
 from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
 
 CHANGED = {  # the key: whether the tensor is a parameter
@@ -32,7 +32,7 @@ SHARDED = (
 )
 
 
-class Module:
+class ManagedModule:
     """The silo's torch module, with what is needed to restore it for each call. ``made``: as the factory made it."""
 
     def __init__(self, made: torch.nn.Module) -> None:
@@ -43,7 +43,7 @@ class Module:
         self._names = names_by_tensor(self._tensors)
         self._keys: dict[str, str | None] = {name: name for name in self._tensors}
         self.frozen = {name: FrozenSample(t) for name, t in self._tensors.items() if _is_frozen(t)}
-        self.snapshot = Snapshot(made)
+        self.snapshot = ModuleSnapshot(made)
         self._guest: object | None = None
         self._originals = [OriginalTensor(tensor) for tensor in (*made.parameters(), *made.buffers())]
         self.buffers = frozenset(_names_of_buffers(made))

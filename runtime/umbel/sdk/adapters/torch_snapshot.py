@@ -18,11 +18,11 @@ OF_TORCH = frozenset(vars(torch.nn.Module()))  # the mode, and the tables of par
 PREPARED = "_is_accelerate_prepared"  # with this mark, the next Accelerator would not prepare the module
 
 
-class Snapshot:
+class ModuleSnapshot:
     """A module as its factory made it."""
 
     def __init__(self, module: torch.nn.Module) -> None:
-        self._parts = {path: Part(part) for path, part in module.named_modules()}
+        self._parts = {path: SubmoduleSnapshot(part) for path, part in module.named_modules()}
 
     def remove_additions(self) -> None:
         extended = any(part.is_extended() for part in self._parts.values())
@@ -49,7 +49,7 @@ class Snapshot:
         return [f"{path}.{name}".lstrip(".") for path, part in self._parts.items() for name in part.changed_numbers()]
 
 
-class Part:
+class SubmoduleSnapshot:
     """One module of the tree, without its children."""
 
     def __init__(self, module: torch.nn.Module) -> None:

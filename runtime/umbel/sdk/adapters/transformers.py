@@ -15,15 +15,17 @@ from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.lasting import trainer_counters
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.adapters.torch_dp.trainer_rows import evaluate_rows
-from umbel.sdk.adapters.torch_module import Module
-from umbel.sdk.adapters.transformers_reference import Reference
+from umbel.sdk.adapters.torch_module import ManagedModule
+from umbel.sdk.adapters.transformers_reference import ReferenceWeights
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of
 
 NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_input_tokens_seen")  # ends of names
 
-_references: WeakKeyDictionary[Module, Reference] = WeakKeyDictionary()  # virtual clients may share a module
+_references: WeakKeyDictionary[ManagedModule, ReferenceWeights] = (
+    WeakKeyDictionary()
+)  # virtual clients may share a module
 
 
 def federate(
@@ -51,7 +53,7 @@ def federate(
     return client.declare(num_examples, stops_early)
 
 
-class Rows(Examples):
+class RowExamples(Examples):
     """A `Trainer` makes the batches, so each item of a data set is one example."""
 
     def _inferred_count(self, batches: Loader) -> int:
@@ -62,7 +64,7 @@ class Rows(Examples):
 class TransformersClient(TrainerClient):
     def __init__(self, model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
         super().__init__(model, trainer, trainer, examples)
-        self._examples = Rows(examples)
+        self._examples = RowExamples(examples)
         self._knows_round = gets_context(trainer)
         self._evaluated: int | None = None  # rows of the trainer's own held-out data
 
@@ -91,10 +93,10 @@ class TransformersClient(TrainerClient):
         self._reference(ctx)
         return super()._measure(parameters, batches, ctx)
 
-    def _reference(self, ctx: Context) -> Reference:
+    def _reference(self, ctx: Context) -> ReferenceWeights:
         """The first call has to come before the module gets the weights of a round."""
         if (made := self._module(ctx)) not in _references:
-            _references[made] = Reference(made.restored(self._guest))
+            _references[made] = ReferenceWeights(made.restored(self._guest))
         return _references[made]
 
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:

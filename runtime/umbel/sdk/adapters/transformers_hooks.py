@@ -21,7 +21,7 @@ from umbel.sdk.steps import SAME_ROWS, Progress
 SEEDS_A_CALL, SEEDS_A_ROUND, SEEDS_A_JOB = 1_009, 1_000_003, 2_654_435_761
 
 
-class Deadline(TrainerCallback):  # type: ignore[misc]
+class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
     def __init__(self, progress: Progress, certain: bool) -> None:
         self._progress, self._certain = progress, certain
 
@@ -46,7 +46,7 @@ def attached(ctx: Context) -> Iterator[None]:
         if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
             ctx._progress.remarks += (SAME_ROWS,)
         stops_early = trainers.stops_early(trainer.callback_handler.callbacks, ctx._progress)
-        deadline = Deadline(ctx._progress, certain=not stops_early)
+        deadline = DeadlineCallback(ctx._progress, certain=not stops_early)
         trainer.add_callback(deadline)
         try:
             with _reseeded(trainer, ctx):

@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 
-class Reference:
+class ReferenceWeights:
     """The trainable weights of a module as its factory made it. They are kept only if the trainer has a reference."""
 
     def __init__(self, module: torch.nn.Module) -> None:

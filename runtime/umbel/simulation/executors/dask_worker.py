@@ -21,7 +21,7 @@ _starter = ThreadPoolExecutor(1)  # a process ends with the thread that started 
 
 
 @dataclass(frozen=True)
-class Common:
+class SharedSetup:
     """What all work of a simulation shares. ``files``: the modules beside the client's, by their paths."""
 
     simulation: str
@@ -29,10 +29,10 @@ class Common:
     files: Mapping[str, bytes]
 
 
-class Beside:
+class DaskChildProcess:
     """The process beside this worker. It ends with the worker, or when another simulation begins."""
 
-    def __init__(self, common: Common) -> None:
+    def __init__(self, common: SharedSetup) -> None:
         self.simulation = common.simulation
         self._folder: tempfile.TemporaryDirectory[str] | None = None
         self._version = -1  # the model version that the process has
@@ -68,18 +68,18 @@ class Beside:
             self._folder.cleanup()
 
 
-_beside: list[Beside] = []  # at most one
+_beside: list[DaskChildProcess] = []  # at most one
 _one_at_a_time = threading.Lock()
 
 
-def perform(request: bytes, model: tuple[int, bytes] | None, common: Common) -> bytes:
+def perform(request: bytes, model: tuple[int, bytes] | None, common: SharedSetup) -> bytes:
     """Returns the answer to a request for `Executor.execute`; both are pickled. ``model``: its version, and the
     request that hands it over; None if the work has all that it needs. Raises ClientError."""
     with _one_at_a_time:
         if _beside and _beside[0].simulation != common.simulation:
             _beside.pop().close()
         if not _beside:
-            _beside.append(Beside(common))
+            _beside.append(DaskChildProcess(common))
         try:
             return _beside[0].perform(request, model)
         except BaseException:

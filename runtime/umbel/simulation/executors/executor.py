@@ -12,11 +12,11 @@ from umbel.client.loader import LoadError, load
 from umbel.core.work import Bytes, JoinedJob, Work
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
-from umbel.simulation.batched import Batched
+from umbel.simulation.batched import BatchedClients
 from umbel.simulation.clients import ClientError
 from umbel.simulation.dry_run import dry_run
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 from umbel.tensors import allocator
 
 KEEP = "keep"  # a method that only hands over the model for later work
@@ -28,16 +28,16 @@ class WorkerSetup:
     """What a process has to know. ``source``: the folder with the client's module. ``log``: the file for the exceptions
     of the user's code; empty: they are not logged."""
 
-    plan: Plan
+    plan: SimulationPlan
     job: JoinedJob
     source: str
     log: str = ""
 
 
-def clients_of(app: Client, plan: Plan, job: JoinedJob) -> OneByOne:
+def clients_of(app: Client, plan: SimulationPlan, job: JoinedJob) -> OneByOne:
     """Clients trained at once share their settings: where silos have some of their own, each is trained by itself."""
     if isinstance(app, ManyClients) and not plan.config.own:
-        return Batched(app, plan, job)
+        return BatchedClients(app, plan, job)
     return OneByOne(app, plan, job)
 
 

@@ -9,9 +9,9 @@ from umbel.core.work import JoinedJob
 from umbel.sdk.api import Client
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import WorkerSetup, clients_of
-from umbel.simulation.executors.remote_clients import Division, RemoteClients
+from umbel.simulation.executors.remote_clients import DivisionRules, RemoteClients
 from umbel.simulation.one_by_one import OneByOne
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 
 @dataclass(frozen=True)
@@ -24,12 +24,12 @@ class Machines:
     source: str = ""
     log: str = ""
 
-    def clients(self, app: Client, plan: Plan, job: JoinedJob, folder: Path) -> OneByOne | RemoteClients:
+    def clients(self, app: Client, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne | RemoteClients:
         """``folder``: for the working directories of this machine's workers. Raises ClientError."""
         here = clients_of(app, plan, job)
         setup = WorkerSetup(plan, job, self.source, self.log)
         alone = not here.batched
-        division = Division(here.batch, free=alone, by_silo=alone and bool(plan.silos))
+        division = DivisionRules(here.batch, free=alone, by_silo=alone and bool(plan.silos))
         if self.dask:
             try:
                 from umbel.simulation.executors.on_dask import OnDask

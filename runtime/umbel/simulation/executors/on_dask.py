@@ -22,9 +22,9 @@ import distributed
 
 from umbel.core.work import Work
 from umbel.simulation.clients import ClientError
-from umbel.simulation.executors.dask_worker import Common, perform
+from umbel.simulation.executors.dask_worker import SharedSetup, perform
 from umbel.simulation.executors.executor import KEEP, SAME, WorkerSetup
-from umbel.simulation.executors.remote_clients import Division, RemoteClients
+from umbel.simulation.executors.remote_clients import DivisionRules, RemoteClients
 from umbel.simulation.executors.workers import checked
 from umbel.simulation.settings import CENTRAL, TEST
 
@@ -42,7 +42,7 @@ class OnDask(RemoteClients):
     Raises ClientError if there is no scheduler or it has no workers.
     """
 
-    def __init__(self, setup: WorkerSetup, address: str, division: Division) -> None:
+    def __init__(self, setup: WorkerSetup, address: str, division: DivisionRules) -> None:
         try:
             self._cluster = distributed.Client(address, timeout=CONNECT_SECONDS, set_as_default=False)
         except (OSError, ValueError) as error:
@@ -58,7 +58,7 @@ class OnDask(RemoteClients):
         workers = sorted(threads)
         names = (*setup.plan.names, CENTRAL, TEST) if division.by_silo else ()
         self._owners = {silo: workers[number % len(workers)] for number, silo in enumerate(names)}
-        self._common = self._shared(Common(uuid.uuid4().hex, setup, modules(Path(setup.source))))
+        self._common = self._shared(SharedSetup(uuid.uuid4().hex, setup, modules(Path(setup.source))))
         self._version = -1
         self._model: Any = None  # the one of this version, if it is not small
 

@@ -16,7 +16,7 @@ COUNTED = 64  # clients whose examples are counted in one call; that is fast, so
 
 
 @dataclass(frozen=True)
-class Division:
+class DivisionRules:
     """How the clients may be divided. ``most``: how many are trained in one call. ``free``: the result is the same with
     fewer. ``by_silo``: each silo belongs to one process, because the user's client may keep something from round to
     round."""
@@ -35,7 +35,7 @@ class Division:
 class RemoteClients(Clients):
     """``pieces``: into how many a round should be divided, as far as ``division`` allows it."""
 
-    def __init__(self, setup: WorkerSetup, division: Division, pieces: int) -> None:
+    def __init__(self, setup: WorkerSetup, division: DivisionRules, pieces: int) -> None:
         super().__init__(setup.plan, setup.job)
         self.batch = division.size(setup.plan.job.spec.rounds.updates or 1, pieces)
         self._counted = 1 if division.by_silo else max(self.batch, COUNTED)

@@ -22,7 +22,7 @@ from umbel.core.work import Work
 from umbel.sdk.device import WORKER
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import SAME, WorkerSetup
-from umbel.simulation.executors.remote_clients import Division, RemoteClients
+from umbel.simulation.executors.remote_clients import DivisionRules, RemoteClients
 
 PIECES = 32  # a round has at least this many pieces, so that all processes end at about the same time
 WAITING = 4  # times the number of processes: works whose results nobody has taken yet
@@ -107,7 +107,7 @@ class WorkerProcess:
 class Workers(RemoteClients):
     """``count``: how many processes. The rest is that of `RemoteClients`."""
 
-    def __init__(self, setup: WorkerSetup, count: int, division: Division, folder: Path) -> None:
+    def __init__(self, setup: WorkerSetup, count: int, division: DivisionRules, folder: Path) -> None:
         super().__init__(setup, division, max(PIECES, WAITING * count))
         names = setup.plan.names if division.by_silo else ()
         self._owners = {silo: number % count for number, silo in enumerate(names)}

@@ -8,13 +8,13 @@ from collections.abc import Callable, Sequence
 
 from umbel.common.values import value
 from umbel.rounds.actions import SendTask
-from umbel.simulation.settings import Plan
+from umbel.simulation.settings import SimulationPlan
 
 Count = Callable[[Sequence[str]], Sequence[int]]
 
 
 @value
-class Visit:
+class Participation:
     """The part of one client in a round. ``at``: the time of its answer. ``share``: the part of its training that is
     done by then; 0: the client dropped out and does not answer."""
 
@@ -30,7 +30,7 @@ class Devices:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: SimulationPlan,
         *,
         takes_partial: bool,
         down: int = 0,
@@ -48,10 +48,10 @@ class Devices:
         self._up = up
         self._trainings = trainings
 
-    def visits(self, tasks: Sequence[SendTask], now: float) -> list[Visit]:
+    def visits(self, tasks: Sequence[SendTask], now: float) -> list[Participation]:
         """Returns the visits ordered by time, then by task. Clients that would be too late have none."""
         if self._plan.typical_seconds == self._device.drop_out == self._device.mbit == 0.0:
-            return [Visit(now, task.silo, 1.0) for task in tasks]
+            return [Participation(now, task.silo, 1.0) for task in tasks]
         pairs = zip(tasks, self.work([task.silo for task in tasks]), strict=True)
         return sorted((v for task, work in pairs if (v := self._visit(task, work, now))), key=lambda it: it.at)
 
@@ -63,18 +63,20 @@ class Devices:
         counts = zip(silos, self._examples(silos), strict=True)
         return [self._plan.epochs(silo) * count / measured for silo, count in counts]
 
-    def _visit(self, task: SendTask, work: float, now: float) -> Visit | None:
+    def _visit(self, task: SendTask, work: float, now: float) -> Participation | None:
         training, (down, up) = work * self._trainings * self.seconds(task.silo), self.transfers(task.silo)
         whole = down + training + up
         if self._device.drop_out > 0.0:
             chance, moment = self._draws(f"{task.silo}/{task.round}/{task.attempt}")
             if chance < self._device.drop_out:
-                return Visit(now + moment * min(whole, task.seconds_left), task.silo, 0.0)
+                return Participation(now + moment * min(whole, task.seconds_left), task.silo, 0.0)
         until_notice = task.seconds_left - task.grace_seconds
         if down + training > until_notice and self._takes_partial:
             in_time = until_notice > down and until_notice + up <= task.seconds_left
-            return Visit(now + until_notice + up, task.silo, (until_notice - down) / training) if in_time else None
-        return Visit(now + whole, task.silo, 1.0) if whole < task.seconds_left else None
+            return (
+                Participation(now + until_notice + up, task.silo, (until_notice - down) / training) if in_time else None
+            )
+        return Participation(now + whole, task.silo, 1.0) if whole < task.seconds_left else None
 
     def seconds(self, silo: str) -> float:
         """Returns how long the measured work takes on a client's device. It is the same in every round."""

@@ -38,7 +38,7 @@ ONE_AT_A_TIME = (
 Evaluate = Callable[[Loader], Any]
 
 
-class Means(WithRemarks):
+class CountedMetrics(WithRemarks):
     """Metrics by name, with the number of ``examples`` that were evaluated. The noise is divided by this number."""
 
     def __init__(self, metrics: Mapping[str, Any], examples: int) -> None:
@@ -73,7 +73,7 @@ def by_example(
     }
     if not found:
         return returned
-    means = Means({**returned, **found}, units)
+    means = CountedMetrics({**returned, **found}, units)
     if ACCURACY in found and ACCURACY in wanted:
         means.remarks = _other_accuracy(evaluate, held_out, right / rows)
     return means
