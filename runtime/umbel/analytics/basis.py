@@ -1,4 +1,4 @@
-"""What every result says about the silos and rows behind it."""
+"""Computes what every result says about its basis: the numbers of silos and rows that are in it, and left out of it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefuse
 
 
 def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any], needed: int = 0) -> dict[str, Any]:
-    """``found``: the sums ``silos``, ``rows`` and ``dropped``. ``needed``: the rows with which a silo takes part, if
-    the step needs more than `minExamples`. Raises ProgramError if too few silos do."""
+    """Returns the numbers of silos and rows behind a result. Raises ProgramError if too few silos take part.
+
+    ``found`` has the sums ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a silo needs to
+    take part, if the step needs more than `minExamples`.
+    """
     count, needed = int(found["silos"]), max(needed, ctx.min_examples)
     if count < ctx.min_cohort:
         fault = (
@@ -32,11 +35,11 @@ def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any
 
 
 def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:
-    """Puts lower bounds in place of the ``rows``, ``dropped`` and ``leftOut`` from which a small count would follow."""
-    results = [(step["where"], it) for step in steps for it in (step, step.get("cox")) if it]
-    models = [it for _, it in results if it.get("step") not in ("describe", "survival")]
-    totals = [it["rows"] for it in steps if it["step"] in ("describe", "survival")]
-    for model in sorted(models, key=lambda it: -it["rows"]):  # a bound must come from a count that is published
+    """Replaces ``rows``, ``dropped`` and ``leftOut`` by lower bounds where a small count would follow from them."""
+    results = [(step["where"], result) for step in steps for result in (step, step.get("cox")) if result]
+    models = [result for _, result in results if result.get("step") not in ("describe", "survival")]
+    totals = [step["rows"] for step in steps if step["step"] in ("describe", "survival")]
+    for model in sorted(models, key=lambda result: -result["rows"]):  # a bound must come from a count that is published
         if near := [total for total in totals if small(abs(total - model["rows"]), least)]:
             model |= {"rows": None, "rowsAtLeast": max(near) - least + 1}
             if model.get("family") == "Gaussian":
@@ -44,12 +47,14 @@ def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:
         else:
             totals.append(model["rows"])
     # Results with one filter have the same sum of `rows` and `dropped`.
-    secret = {where for where, it in results if it["dropped"] is None and it["rows"] is not None}
-    for where, it in results:
-        if it["dropped"] and (it["rows"] is None or where in secret):
-            it |= {"dropped": None, "droppedAtLeast": least}
+    secret = {where for where, result in results if result["dropped"] is None and result["rows"] is not None}
+    for where, result in results:
+        if result["dropped"] and (result["rows"] is None or where in secret):
+            result |= {"dropped": None, "droppedAtLeast": least}
     # With `leftOut` that sum is the same even among other silos.
-    unknown = {where for where, it in results if None in (it["rows"], it["dropped"], it.get("leftOut", 0))}
-    for where, it in results:
-        if it.get("leftOut") and where in unknown:
-            it |= {"leftOut": None, "leftOutAtLeast": least}
+    unknown = {
+        where for where, result in results if None in (result["rows"], result["dropped"], result.get("leftOut", 0))
+    }
+    for where, result in results:
+        if result.get("leftOut") and where in unknown:
+            result |= {"leftOut": None, "leftOutAtLeast": least}

@@ -30,4 +30,4 @@ def spread(low: float, high: float, bins: int, digits: int) -> list[float]:
         return [snapped(low, digits)]
     step = round_step((high - low) / bins)
     multiples = range(math.ceil(low / step), math.floor(high / step) + 1)
-    return sorted({snapped(step * it, digits) for it in multiples}) or [snapped(low, digits)]
+    return sorted({snapped(step * multiple, digits) for multiple in multiples}) or [snapped(low, digits)]

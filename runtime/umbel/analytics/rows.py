@@ -60,18 +60,24 @@ def _conditions(step: Step) -> Iterable[Condition]:
 
 def filtered_by(step: Step) -> list[str]:
     """Returns the columns of the step's filter."""
-    return [it.column for it in _conditions(step)]
+    return [condition.column for condition in _conditions(step)]
 
 
 def passing(analysis: Analysis, step: Step, batch: Batch) -> NDArray[np.bool_]:
     """Returns which rows pass the step's filter; one True for all if it has none."""
-    return np.asarray(np.logical_and.reduce([_passes(analysis, it, batch[it.column]) for it in _conditions(step)]))
+    return np.asarray(
+        np.logical_and.reduce(
+            [_passes(analysis, condition, batch[condition.column]) for condition in _conditions(step)]
+        )
+    )
 
 
 def _passes(analysis: Analysis, condition: Condition, values: Floats) -> NDArray[np.bool_]:
     order, negated = ORDERS.get(condition.operator), condition.operator in ("!=", "not in")
     if levels := analysis.columns[condition.column].categories:
-        passing = [order(it, condition.values[0]) if order else (it in condition.values) != negated for it in levels]
+        passing = [
+            order(level, condition.values[0]) if order else (level in condition.values) != negated for level in levels
+        ]
         return np.isin(values, np.flatnonzero(passing))
     if order:
         return np.asarray(order(values, condition.values[0]))

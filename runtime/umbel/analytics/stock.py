@@ -1,4 +1,17 @@
-"""The app and the program of a job that has ``spec.analysis`` and no code of its own."""
+"""The driver of an analysis: the app and the program of a job that has ``spec.analysis`` and no code of its own.
+
+Many studies need only standard statistics, and a silo can review a list of steps far more easily than an image of
+unknown code. So the steps are data in the manifest, and this one program runs them. `program` runs at the server and
+asks questions; `app` runs in each silo and answers them with sums over its rows.
+
+A question names a step only by its index. The silo takes the columns, the filter and the formula from the analysis that
+it has approved, so the server cannot ask about anything else.
+
+Each step has its own outcome. It is published only after it has passed the disclosure checks, both by itself and
+together with the earlier steps (see `umbel.analytics.disclosure`). A step that fails leaves a message and no numbers,
+and the other steps go on. The results are saved after each step, so a restarted server continues with the first
+unfinished one.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +34,7 @@ from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefuse
 
 
 class Questions(DescribeQuestions, DisclosureQuestions, GlmQuestions, SurvivalQuestions, TreeQuestions):
-    """All that a silo can be asked in an analysis."""
+    """The app of an analysis: all questions that a silo can be asked."""
 
 
 app = Questions()
@@ -50,13 +63,13 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
             errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
         done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
         ctx.save({"steps": done, TABLES: tables})
-    failures = [it["failed"] for it in done if "failed" in it]
+    failures = [outcome["failed"] for outcome in done if "failed" in outcome]
     if len(failures) == len(done):
         raise errors[0] if len(errors) == len(done) else ProgramError(failures[0])
     if failures:
-        numbers = ", ".join(str(number) for number, it in enumerate(done, 1) if "failed" in it)
+        numbers = ", ".join(str(number) for number, outcome in enumerate(done, 1) if "failed" in outcome)
         ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
-    blur_rows([it for it in done if "failed" not in it], ctx.min_examples)
+    blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
     return {"silos": len(silos), "minExamples": ctx.min_examples, "labels": labels, "steps": done}
 

@@ -1,6 +1,9 @@
 """Decides which summed counts are not published: the small ones, and those from which a small one would follow.
 
-A count is small from 1 to ``least - 1``. The total of a table is taken to be known.
+A count is small if it is between 1 and ``least - 1``, where ``least`` is the job's `minExamples`. Hiding only the small
+counts would not protect them, because a reader can subtract the other cells from a total. So further cells are hidden,
+until each small count could have another value without contradicting anything that is published. The reader is assumed
+to know the total of every table.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ def small(counts: Any, least: int) -> Any:
 
 
 def published(count: Any, least: int) -> int | None:
-    """For a count that is no part of a published total."""
+    """Returns the count, or None if it is small. Use it only for a count that is not part of a published total."""
     return None if small(count, least) else int(count)
 
 
@@ -31,7 +34,10 @@ def masked(counts: Counts, hidden: Mask) -> Any:
 
 
 def hidden_in_line(counts: Counts, least: int, hidden: Mask | None = None) -> Mask:
-    """Hides the small counts, and then the next smallest until the hidden ones are two and add up to ``least``."""
+    """Returns which counts of one row or column to hide.
+
+    These are the small ones, and then the next smallest, until at least two are hidden and they add up to ``least``.
+    """
     hidden = small(counts, least) if hidden is None else hidden.copy()
     for cell in np.argsort(counts, kind="stable"):
         if not counts[hidden].any() or (np.count_nonzero(counts[hidden]) > 1 and counts[hidden].sum() >= least):
@@ -41,7 +47,7 @@ def hidden_in_line(counts: Counts, least: int, hidden: Mask | None = None) -> Ma
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class PublishedTable:
     """A cross table as it is published."""
 
     cells: list[list[int | None]]
@@ -49,8 +55,11 @@ class Table:
     column_totals: list[int | None]
 
 
-def cross_table(counts: Counts, least: int) -> Table:
-    """The totals are hidden as they would be by themselves, so that tables with a common margin agree on it."""
+def cross_table(counts: Counts, least: int) -> PublishedTable:
+    """Returns the table with its small counts, and enough further ones, suppressed.
+
+    Each margin is suppressed as it would be by itself, so that tables with a common margin agree on it.
+    """
     by_row, by_column = counts.sum(axis=1), counts.sum(axis=0)
     rows, columns = hidden_in_line(by_row, least), hidden_in_line(by_column, least)
     hidden = small(counts, least) | rows[:, None] | columns[None, :]
@@ -63,7 +72,7 @@ def cross_table(counts: Counts, least: int) -> Table:
             for line, mask in zip(lines, masks, strict=True):
                 if small(line[mask].sum(), least):
                     mask[:] = hidden_in_line(line, least, mask)
-    return Table(masked(counts, hidden), masked(by_row, rows), masked(by_column, columns))
+    return PublishedTable(masked(counts, hidden), masked(by_row, rows), masked(by_column, columns))
 
 
 def _close_cycle(counts: Counts, hidden: Mask, row: int, column: int) -> None:

@@ -16,7 +16,7 @@ from umbel.errors import CliError
 from umbel.manifest.read import load
 
 if TYPE_CHECKING:
-    from umbel.analytics.tables.survey import Survey
+    from umbel.analytics.tables.survey import TableOverview
 
 FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
@@ -38,17 +38,17 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
     holds, and the first rows. What is not set is detected. Nothing leaves this machine.
     """
     try:
-        from umbel.analytics.tables.survey import Survey
+        from umbel.analytics.tables.survey import TableOverview
         from umbel.analytics.tables.table import Table
     except ImportError as error:
         raise CliError(f"reading tables needs {error.name}; run pip install pyarrow python-calamine") from None
     chosen = _settings(settings, options)
     try:
         if job is None:
-            survey = Survey.of_file(path, chosen, rows)
+            survey = TableOverview.of_file(path, chosen, rows)
         else:
             with Table.open(path, _columns(job), chosen) as table:
-                survey = Survey.of_table(table, rows)
+                survey = TableOverview.of_table(table, rows)
     except TableError as error:
         raise CliError(error.text) from None
     _show(survey)
@@ -82,7 +82,7 @@ def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSett
         raise CliError(f"{place}: {text.removeprefix('Value error, ')}") from None
 
 
-def _show(survey: Survey) -> None:
+def _show(survey: TableOverview) -> None:
     _aligned([*survey.facts.items(), ("rows", f"{survey.rows:,}")])
     click.echo()
     _aligned([("column", "missing", "values"), *((it.name, f"{it.missing:,}", it.content) for it in survey.columns)])

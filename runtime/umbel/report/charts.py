@@ -21,8 +21,11 @@ MOST_POINTS = 600  # in one line; more would not be visible
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """``css``: the class with its colour. ``points``: (x, y), sorted by x. ``band``: (x, lowest, highest), drawn behind
-    a line."""
+    """One line, or one layer of stacked bars, in a chart.
+
+    ``css`` is the class that gives it its color. ``points`` are (x, y), sorted by x. ``band`` has (x, lowest, highest)
+    and is drawn behind a line.
+    """
 
     name: str
     css: str
@@ -32,7 +35,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """Maps data to a plot of ``width`` by HEIGHT pixels."""
+    """The mapping from data to the pixels of a plot of ``width`` by HEIGHT."""
 
     width: int
     x0: float

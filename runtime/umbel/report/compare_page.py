@@ -9,7 +9,18 @@ from urllib.parse import quote
 
 from umbel.report import charts as report_charts
 from umbel.report.charts import Series
-from umbel.report.comparison import Column, Target, Variant, caveats, costs, curve, failures, metric_names, spent, table
+from umbel.report.comparison import (
+    ComparisonColumn,
+    Target,
+    Variant,
+    caveats,
+    costs,
+    curve,
+    failures,
+    metric_names,
+    spent,
+    table,
+)
 from umbel.report.parts import figure, header, page, section
 from umbel.report.parts import table as html_table
 
@@ -18,7 +29,7 @@ TITLE = "Comparison"
 
 
 def render(variants: Sequence[Variant], target: Target | None, wanted: int) -> str:
-    """``wanted``: number of runs when the comparison is complete."""
+    """Returns the page. ``wanted`` is the number of runs that the complete comparison has."""
     ended, failed = sum(len(variant.runs) for variant in variants), failures(variants)
     state, kind = ("Complete", "good") if ended == wanted else (f"{ended} of {wanted} runs", "open")
     if failed:
@@ -49,7 +60,7 @@ def _curves(variants: Sequence[Variant]) -> Iterator[str]:
         yield section("Learning curves", note, figures)
 
 
-def _figure(variants: Sequence[Variant], metric: str, cost: Column | None) -> str:
+def _figure(variants: Sequence[Variant], metric: str, cost: ComparisonColumn | None) -> str:
     """Draws a metric against a cost, or against the rounds. Returns "" if there is nothing to show."""
     series = [_series(variant, f"c-variant-{n}", metric, cost) for n, variant in enumerate(variants, 1)]
     series = [s for s in series if s.points and (cost is None or s.points[-1][0] > 0)]
@@ -59,7 +70,7 @@ def _figure(variants: Sequence[Variant], metric: str, cost: Column | None) -> st
     return figure(f"{metric} by {cost.title if cost else 'round'}", chart, [(s.name, s.css) for s in series])
 
 
-def _series(variant: Variant, css: str, metric: str, cost: Column | None) -> Series:
+def _series(variant: Variant, css: str, metric: str, cost: ComparisonColumn | None) -> Series:
     places = spent(variant.runs, cost) if cost else {}
     values = [(places.get(round, round), of) for round, of in curve(variant.runs, metric)]
     means = [(x, statistics.fmean(of)) for x, of in values]

@@ -50,8 +50,11 @@ class ComparedRun:
 
 @dataclass(frozen=True, slots=True)
 class Variant:
-    """``metrics``: the names that the job declares. ``runs``: one for each seed that has ended. ``evaluators``: equal
-    for variants that are evaluated on the same data."""
+    """One variant of a job in a comparison, with its runs.
+
+    ``metrics`` are the names that the job declares. ``runs`` has one run for each seed that has ended. Variants that
+    are evaluated on the same data have equal ``evaluators``.
+    """
 
     name: str
     metrics: Sequence[str]
@@ -60,9 +63,12 @@ class Variant:
 
 
 @dataclass(frozen=True, slots=True)
-class Column:
-    """``measure``: returns the value of one run: None if it is missing, infinite if the target was not reached.
-    ``ratio``: another column compares the means with the first variant's."""
+class ComparisonColumn:
+    """One column in the table of a comparison.
+
+    ``measure`` returns the value of one run: None if it is missing, and infinity if the target was not reached. With
+    ``ratio``, another column compares the means with that of the first variant.
+    """
 
     title: str
     measure: Callable[[ComparedRun], float | None]
@@ -105,7 +111,7 @@ def caveats(variants: Sequence[Variant]) -> list[str]:
         "the loss of some clients is not finite and left out": [v for v in variants if any(map(_lacks_losses, v.runs))],
     }
     return [
-        f"{', '.join(it.name for it in those)}: {why}, so the metrics may not be comparable."
+        f"{', '.join(run.name for run in those)}: {why}, so the metrics may not be comparable."
         for why, those in found.items()
         if those
     ]
@@ -158,15 +164,15 @@ def curve(runs: Sequence[ComparedRun], metric: str) -> Iterator[tuple[int, list[
             yield round, [line[round] for line in going]
 
 
-def costs() -> list[Column]:
+def costs() -> list[ComparisonColumn]:
     return [
-        Column("simulated time", _seconds, in_seconds),
-        Column("bytes moved", _bytes, in_bytes),
-        Column("CO2e", _grams, in_grams),
+        ComparisonColumn("simulated time", _seconds, in_seconds),
+        ComparisonColumn("bytes moved", _bytes, in_bytes),
+        ComparisonColumn("CO2e", _grams, in_grams),
     ]
 
 
-def spent(runs: Sequence[ComparedRun], cost: Column) -> dict[int, float]:
+def spent(runs: Sequence[ComparedRun], cost: ComparisonColumn) -> dict[int, float]:
     """Returns what was spent up to each round, with abandoned attempts. A round costs its mean over the runs that got
     so far."""
     rounds: dict[int, dict[int, float]] = defaultdict(lambda: defaultdict(float))
@@ -177,15 +183,15 @@ def spent(runs: Sequence[ComparedRun], cost: Column) -> dict[int, float]:
     return dict(zip(sorted(rounds), accumulate(means), strict=True))
 
 
-def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[Column]:
+def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[ComparisonColumn]:
     for name in metric_names(variants):
-        yield Column(name, partial(_final, name), number)
-    yield Column("rounds", _rounds, _count)
+        yield ComparisonColumn(name, partial(_final, name), number)
+    yield ComparisonColumn("rounds", _rounds, _count)
     yield from costs()
     if target:
-        yield Column(f"rounds to {target}", partial(_to, target, _rounds), _count, ratio=True)
-        yield Column(f"time to {target}", partial(_to, target, _seconds), in_seconds, ratio=True)
-        yield Column(f"CO2e to {target}", partial(_to, target, _grams), in_grams, ratio=True)
+        yield ComparisonColumn(f"rounds to {target}", partial(_to, target, _rounds), _count, ratio=True)
+        yield ComparisonColumn(f"time to {target}", partial(_to, target, _seconds), in_seconds, ratio=True)
+        yield ComparisonColumn(f"CO2e to {target}", partial(_to, target, _grams), in_grams, ratio=True)
 
 
 def _final(metric: str, run: ComparedRun) -> float | None:

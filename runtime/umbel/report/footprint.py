@@ -20,8 +20,11 @@ GB = 1e9
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """Energy in kWh, by where it is used. ``central``: the same computing on one machine like a client's, with all
-    data there. The seconds are those of a client's hardware, so the watts must be too."""
+    """The estimated energy of a job in kWh, by where it is used.
+
+    ``central`` is the same computation with all data on one machine like a client's. The seconds were measured on a
+    client's hardware, so the watts must be those of that hardware too.
+    """
 
     computing: float
     waiting: float

@@ -25,8 +25,11 @@ GATHER_SHOWN = 3  # a wait for members is shown if it took at most this many tim
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """``outcome``: Complete or Failed; empty if the job has not ended. ``measured_kwh``: what the machine of the run
-    has used; 0 if it was not measured."""
+    """Everything that the report of a run shows.
+
+    ``outcome`` is Complete or Failed, and empty while the job has not ended. ``measured_kwh`` is the energy that the
+    run's machine used, or 0 if it was not measured.
+    """
 
     job: str
     outcome: str
@@ -100,20 +103,20 @@ def _curves(records: Sequence[Record]) -> Iterable[str]:
 
 
 def _spreads(records: Sequence[Record]) -> Iterable[str]:
-    """Only simulations have them."""
-    if not (spread := [r for r in records if r.spread]):
+    """Yields the section on how metrics vary between clients, which only simulations record."""
+    if not (measured := [r for r in records if r.spread]):
         return
-    last, figures = spread[-1], []
+    last, figures = measured[-1], []
     for name in last.spread:
-        rounds = [(r.round, it) for r in spread if {"median", *TENTHS} <= (it := r.spread.get(name, {})).keys()]
-        band = [(round, it[TENTHS[0]], it[TENTHS[1]]) for round, it in rounds]
-        median = Series("median", "c-evaluate", [(round, it["median"]) for round, it in rounds], band)
+        rounds = [(r.round, r.spread[name]) for r in measured if {"median", *TENTHS} <= r.spread.get(name, {}).keys()]
+        band = [(round, spread[TENTHS[0]], spread[TENTHS[1]]) for round, spread in rounds]
+        median = Series("median", "c-evaluate", [(round, spread["median"]) for round, spread in rounds], band)
         if rounds:
             figures.append(figure(name, report_charts.lines([median]), [(median.name, median.css)]))
     shown = ("mean", "std", "median", *TENTHS, "worstTenth")
     rows = [
-        [name, f"{it['clients']:,.0f}", *(f"{it[key]:.4g}" if key in it else "–" for key in shown)]
-        for name, it in last.spread.items()
+        [name, f"{spread['clients']:,.0f}", *(f"{spread[key]:.4g}" if key in spread else "–" for key in shown)]
+        for name, spread in last.spread.items()
     ]
     head = [f"round {last.round}", "clients", *(key.replace("Tenth", " tenth") for key in shown)]
     note = "All clients weigh the same. A band reaches from the mean of the lowest tenth to that of the highest."

@@ -23,13 +23,13 @@ def pooled_section(records: Sequence[Record]) -> Iterator[str]:
     """Yields the section for the last model with such metrics, if there is one."""
     for last in [record for record in records if record.pooled][-1:]:
         rows = [
-            [name, f"{last.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in it.get("interval", ()))]
-            for name, it in last.pooled.items()
+            [name, f"{last.evaluate[name]:.4g}", " to ".join(f"{end:.3f}" for end in pooled.get("interval", ()))]
+            for name, pooled in last.pooled.items()
         ]
         figures = [figure("Values", table(["metric", "value", "interval"], rows), [])]
         for part, draw in (("matrix", _confusion), ("groups", _curves)):
             names: dict[str, list[str]] = {}  # metrics of the same predictions share their figures
-            for name in (name for name, it in last.pooled.items() if part in it):
+            for name in (name for name, pooled in last.pooled.items() if part in pooled):
                 names.setdefault(repr(last.pooled[name][part]), []).append(name)
             figures += [made for same in names.values() for made in draw(", ".join(same), last.pooled[same[0]])]
         yield section(f"Pooled data, round {last.round}", NOTE, figures)
@@ -44,7 +44,7 @@ def _confusion(names: str, details: Mapping[str, Any]) -> Iterator[str]:
 
     classes = details["classes"]
     rows = [[f"class {label}", *map(cell, row)] for label, row in zip(classes, details["matrix"], strict=True)]
-    made = table(["count (share of all)", *(f"predicted {it}" for it in classes)], rows)
+    made = table(["count (share of all)", *(f"predicted {label}" for label in classes)], rows)
     yield figure(f"Confusion matrix ({names})", made, [], wide=len(classes) > 2)
 
 

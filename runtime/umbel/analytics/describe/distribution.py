@@ -16,7 +16,10 @@ REACH = 5  # standard deviations from the mean; by Cantelli's inequality they ho
 
 
 class Distribution:
-    """What is known of one column in one group. Bin i holds the values from ``edges[i]`` to below ``edges[i + 1]``."""
+    """What the server knows about the distribution of one column in one group: how many values lie below each edge.
+
+    Bin i holds the values from ``edges[i]`` up to, but not including, ``edges[i + 1]``.
+    """
 
     def __init__(self, rows: int, least: int, digits: int) -> None:
         self.rows, self._least, self._digits = rows, least, digits
@@ -32,15 +35,15 @@ class Distribution:
 
     def finer_edges(self, percents: Sequence[float]) -> Iterator[float]:
         """Splits the bins that hold a percentile, but none with fewer than ``least`` rows."""
-        for it in {it for percent in percents for it in self._bins(percent)}:
-            low, high = self._edges[it : it + 2]
-            if self._is_shared(it) and math.isfinite(high - low) and not self._is_step(it, it + 1):
+        for number in {number for percent in percents for number in self._bins(percent)}:
+            low, high = self._edges[number : number + 2]
+            if self._is_shared(number) and math.isfinite(high - low) and not self._is_step(number, number + 1):
                 edges = self._with_following(spread(low, high, PARTS, self._digits))
                 yield from (edge for edge in edges if low < edge < high)
 
     def _with_following(self, edges: Sequence[float]) -> list[float]:
-        """A bin of one step of the grid finds a value that many rows share, like an integer, at once."""
-        return [it for edge in edges for it in (edge, following(edge, self._digits))]
+        """Adds the next grid point after each edge. So narrow a bin finds a value that many rows share at once."""
+        return [point for edge in edges for point in (edge, following(edge, self._digits))]
 
     def _bins(self, percent: float) -> tuple[int, int]:
         """Returns the bins of the two values between which the percentile lies."""
@@ -78,10 +81,14 @@ class Distribution:
     def mode(self) -> tuple[float, float] | None:
         """Returns the bin of one step of the grid that has the most rows, if it has at least ``least``."""
         counts = np.diff(self._below)
-        steps = [int(it) for it in np.flatnonzero(counts >= self._least) if self._is_step(int(it), int(it) + 1)]
+        steps = [
+            int(number)
+            for number in np.flatnonzero(counts >= self._least)
+            if self._is_step(int(number), int(number) + 1)
+        ]
         if not steps:
             return None
-        fullest = max(steps, key=lambda it: counts[it])
+        fullest = max(steps, key=lambda number: counts[number])
         return float(self._edges[fullest]), float(self._edges[fullest + 1])
 
     def between(self, low: float, high: float) -> int:
@@ -95,17 +102,18 @@ class Distribution:
         return bool(self._below[number + 1] - self._below[number] >= self._least)
 
     def histogram_edges(self, bins: int) -> list[float]:
-        """Covers percentiles 5 to 95 and some more. With the two open bins at the ends there are at most ``bins``."""
+        """Returns edges that cover percentiles 5 to 95 with a margin, for at most ``bins`` bins with the open ones."""
         finite = self._edges[np.isfinite(self._edges)]
         low, high = self._edges[[self._bins(5)[0], self._bins(95)[1] + 1]].clip(finite[0], finite[-1])
         margin = (high - low) / 4
         return spread(low - margin, high + margin, max(1, bins - 2), self._digits)[: bins - 1]
 
     def histogram(self, edges: Sequence[float], percents: Sequence[float], missing: int | None) -> list[dict[str, Any]]:
-        """``edges``: those that it has learnt. The outer edge of a small bin at an end would tell of an extreme.
+        """Returns the bins between ``edges``, all of which must have been passed to `learn`.
 
-        ``missing``: the number of missing values, if it is suppressed. So is the last bin then, which gets so many
-        rows that it would still have ``least`` with any other small number of them.
+        A small bin at either end is left open, because its outer edge would bound an extreme value. ``missing`` is the
+        number of missing values, if that is suppressed. The last bin is then suppressed too, and is made large enough
+        to keep ``least`` rows with any other small number of missing values.
         """
         if missing is not None:
             edges = [edge for edge in edges if not self._meets_a_rank(edge, percents)]
@@ -116,7 +124,7 @@ class Distribution:
             while len(runs) > 1 and counts[runs[-1]].sum() + missing * small(missing, self._least) < 2 * self._least:
                 runs[-2:] = [range(runs[-2].start, runs[-1].stop)]
         bins: list[dict[str, Any]] = [
-            {"low": bounds[it.start], "high": bounds[it.stop], "count": int(counts[it].sum())} for it in runs
+            {"low": bounds[run.start], "high": bounds[run.stop], "count": int(counts[run].sum())} for run in runs
         ]
         if small(counts[runs[0].start], self._least):
             bins[0]["low"] = -math.inf

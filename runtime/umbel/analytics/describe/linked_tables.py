@@ -15,20 +15,23 @@ import numpy as np
 from scipy import sparse
 from scipy.optimize import LinearConstraint, milp
 
-from umbel.analytics.suppression import Counts, Table, cross_table, small
+from umbel.analytics.suppression import Counts, PublishedTable, cross_table, small
 
 Pair = tuple[str, str]  # the columns whose levels are a table's rows and its columns
-Tables = Mapping[Pair, tuple[Counts, Table]]
+Tables = Mapping[Pair, tuple[Counts, PublishedTable]]
 MOST_WORK = 200_000  # unknowns times small counts; a larger cycle is taken to be unsafe
 MOST_NODES = 200  # of one search by branch and bound; not a time limit, which would let results differ
 
 
 class LinkedTables:
-    """The tables of one set of rows. ``earlier``: `saved` of the steps before, if they had the same rows."""
+    """The cross tables that have been published for one set of rows.
+
+    ``earlier`` is the `saved` value of the previous steps, if they used the same rows.
+    """
 
     def __init__(self, least: int, earlier: Sequence[Any] = ()) -> None:
         self._least = least
-        self._tables: dict[Pair, tuple[Counts, Table]] = {
+        self._tables: dict[Pair, tuple[Counts, PublishedTable]] = {
             (rows, columns): (counts, cross_table(counts, least)) for rows, columns, counts in earlier
         }
 
@@ -36,39 +39,41 @@ class LinkedTables:
     def saved(self) -> list[Any]:
         return [[*pair, counts] for pair, (counts, _) in self._tables.items()]
 
-    def publish(self, pair: Pair, counts: Counts) -> Table:
-        """A table that would give a small count away, together with the earlier ones, keeps only its totals."""
+    def publish(self, pair: Pair, counts: Counts) -> PublishedTable:
+        """Returns the table as published: only its totals, if it reveals a small count together with earlier ones."""
         if pair in self._tables:
             return self._tables[pair][1]
         if known := self._tables.get((pair[1], pair[0])):
             cells = [list(column) for column in zip(*known[1].cells, strict=True)]
-            return Table(cells, known[1].column_totals, known[1].row_totals)
+            return PublishedTable(cells, known[1].column_totals, known[1].row_totals)
         table = cross_table(counts, self._least)
         if pair[0] == pair[1]:  # it has nothing but one column's totals
             return table
         cycles = _cycles(self._tables | {pair: (counts, table)})
         if pair in cycles and not _is_safe(cycles, self._least):
-            return Table([[None] * len(row) for row in table.cells], table.row_totals, table.column_totals)
+            return PublishedTable([[None] * len(row) for row in table.cells], table.row_totals, table.column_totals)
         self._tables[pair] = counts, table
         return table
 
 
 def _cycles(tables: Tables) -> Tables:
-    """Leaves out, again and again, the tables with a column that no other has."""
+    """Returns the tables that lie on cycles, by repeatedly removing those with a column that no other table has."""
     uses = Counter(name for pair in tables for name in pair)
-    kept = {pair: it for pair, it in tables.items() if min(uses[name] for name in pair) > 1}
+    kept = {pair: table for pair, table in tables.items() if min(uses[name] for name in pair) > 1}
     return tables if len(kept) == len(tables) else _cycles(kept)
 
 
 def _is_safe(tables: Tables, least: int) -> bool:
     joint = _Joint(tables)
-    true = np.concatenate([it for own, _ in tables.values() for it in (own.ravel(), own.sum(axis=1), own.sum(axis=0))])
+    true = np.concatenate(
+        [counts for own, _ in tables.values() for counts in (own.ravel(), own.sum(axis=1), own.sum(axis=0))]
+    )
     secrets = set(np.flatnonzero(small(true, least)).tolist())
     if not secrets:
         return True
     if joint.unknowns * len(secrets) > MOST_WORK:
         return False
-    forms = sparse.vstack([joint.sums(it) for pair in tables for it in (pair, pair[:1], pair[1:])], "csr")
+    forms = sparse.vstack([joint.sums(names) for pair in tables for names in (pair, pair[:1], pair[1:])], "csr")
     lower, upper = (np.concatenate([_bounds(table, end) for _, table in tables.values()]) for end in (0, 1))
     total = next(iter(tables.values()))[0].sum()
     fixed = [LinearConstraint(joint.sums(()), total, total), LinearConstraint(joint.agreement(), 0, 0)]
@@ -88,24 +93,26 @@ def _is_safe(tables: Tables, least: int) -> bool:
     return True
 
 
-def _bounds(table: Table, end: int) -> list[float]:
+def _bounds(table: PublishedTable, end: int) -> list[float]:
     """What a reader knows of the cells and the totals: the lower or the upper ends. A hidden total is not 0."""
-    cells = [(0, math.inf)[end] if it is None else it for row in table.cells for it in row]
-    return cells + [(1, math.inf)[end] if it is None else it for it in table.row_totals + table.column_totals]
+    cells = [(0, math.inf)[end] if cell is None else cell for row in table.cells for cell in row]
+    return cells + [(1, math.inf)[end] if total is None else total for total in table.row_totals + table.column_totals]
 
 
 class _Joint:
     """The unknown table of all columns, as a junction tree: smaller tables that agree on their common columns."""
 
     def __init__(self, tables: Tables) -> None:
-        self._sizes = {name: size for pair, it in tables.items() for name, size in zip(pair, it[0].shape, strict=True)}
+        self._sizes = {
+            name: size for pair, table in tables.items() for name, size in zip(pair, table[0].shape, strict=True)
+        }
         self._cliques: list[list[str]] = []
         linked = [set(pair) for pair in tables]
         while names := sorted(set().union(*linked)):
-            around = {name: set().union(*(it for it in linked if name in it)) - {name} for name in names}
-            name = min(names, key=lambda it: len(around[it]))
+            around = {name: set().union(*(link for link in linked if name in link)) - {name} for name in names}
+            name = min(names, key=lambda candidate: len(around[candidate]))
             self._cliques.append([name, *sorted(around[name])])
-            linked = [*(it for it in linked if name not in it), around[name]]
+            linked = [*(link for link in linked if name not in link), around[name]]
         self.unknowns = sum(map(self._cells, self._cliques))
 
     def _cells(self, names: Sequence[str]) -> int:
@@ -124,4 +131,6 @@ class _Joint:
     def agreement(self) -> sparse.csr_array:
         """Returns the differences that must be 0."""
         shared = [clique[1:] for clique in self._cliques[:-1]]
-        return sparse.vstack([self.sums(it, at) - self.sums(it, at + 1) for at, it in enumerate(shared)], "csr")
+        return sparse.vstack(
+            [self.sums(common, at) - self.sums(common, at + 1) for at, common in enumerate(shared)], "csr"
+        )

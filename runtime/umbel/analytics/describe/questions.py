@@ -1,4 +1,4 @@
-"""The silo's half of `describe`."""
+"""The silo's side of `describe`: the questions that it answers."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ MAX_EDGES = 4096  # of one column in one question
 
 
 @dataclass(frozen=True)
-class Layout:
-    """The order of columns and groups in the answers."""
+class AnswerLayout:
+    """The order of columns and groups in the answers to `describe`, which the server and the silos share."""
 
     analysis: Analysis
     step: Describe
@@ -39,7 +39,7 @@ class Layout:
     @cached_property
     def columns(self) -> list[str]:
         """The described columns, and then the others of the cross tables."""
-        crossed = [name for it in self.step.crosstabs for name in (it.rows, it.columns)]
+        crossed = [name for crosstab in self.step.crosstabs for name in (crosstab.rows, crosstab.columns)]
         return list(dict.fromkeys([*self.analysis.described(self.step), *crossed]))
 
     def cells(self, name: str) -> int:
@@ -50,12 +50,12 @@ class Layout:
         return np.where(np.isnan(values), self.cells(name) - 1, values if self.levels(name) else 0).astype(np.int64)
 
 
-class _Rows:
+class _DescribedRows:
     """The rows that a silo contributes. A column of which it has too few values counts as missing."""
 
     def __init__(self, ctx: QuestionContext, index: int) -> None:
         self._ctx = ctx
-        self.layout = Layout(*step_of(ctx, index, Describe))
+        self.layout = AnswerLayout(*step_of(ctx, index, Describe))
         if ("describe", index) not in ctx.cache:
             ctx.cache["describe", index] = self._counted()
         self.rows, self.dropped, self.present = ctx.cache["describe", index]
@@ -71,7 +71,7 @@ class _Rows:
         for batch, group in self._read():
             known = ~np.isnan(group)
             rows, dropped = rows + int(known.sum()), dropped + int((~known).sum())
-            present += np.array([(known & ~np.isnan(batch[it])).sum() for it in self.layout.columns], np.int64)
+            present += np.array([(known & ~np.isnan(batch[name])).sum() for name in self.layout.columns], np.int64)
         return (rows, dropped, present) if rows >= self._ctx.min_examples else (0, 0, present * 0)
 
     def __iter__(self) -> Iterator[tuple[int, Batch]]:
@@ -80,19 +80,22 @@ class _Rows:
             for group in range(self.layout.groups):
                 chosen = np.flatnonzero(groups == group)
                 columns = zip(self.layout.columns, self.enough, strict=True)
-                yield group, {it: batch[it][chosen] if ok else np.full(len(chosen), np.nan) for it, ok in columns}
+                yield group, {name: batch[name][chosen] if ok else np.full(len(chosen), np.nan) for name, ok in columns}
 
 
 class DescribeQuestions:
+    """The questions that a silo answers for the step `describe`."""
+
     @question
     def describe_counts(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         """Counts by cell and group, and the sums of the numbers."""
-        rows = _Rows(ctx, step)
+        rows = _DescribedRows(ctx, step)
         layout = rows.layout
         sizes, sums = np.zeros(layout.groups, np.int64), np.zeros((len(layout.numbers), layout.groups))
-        counts = [np.zeros((layout.cells(it), layout.groups), np.int64) for it in layout.columns]
+        counts = [np.zeros((layout.cells(name), layout.groups), np.int64) for name in layout.columns]
         crossed = [
-            np.zeros((layout.cells(it.rows), layout.cells(it.columns)), np.int64) for it in layout.step.crosstabs
+            np.zeros((layout.cells(crosstab.rows), layout.cells(crosstab.columns)), np.int64)
+            for crosstab in layout.step.crosstabs
         ]
         for group, batch in rows:
             cells = {name: layout.cell_of(name, values) for name, values in batch.items()}
@@ -117,7 +120,7 @@ class DescribeQuestions:
     @question
     def describe_deviations(self, ctx: QuestionContext, *, step: int, centres: Floats) -> dict[str, Any]:
         """Sums of d and d², where d is a value less the centre of its column and group."""
-        rows = _Rows(ctx, step)
+        rows = _DescribedRows(ctx, step)
         centres = checked(centres, (len(rows.layout.numbers), rows.layout.groups))
         first, second = np.zeros_like(centres), np.zeros_like(centres)
         for group, batch in rows:
@@ -130,14 +133,14 @@ class DescribeQuestions:
     @question
     def describe_bins(self, ctx: QuestionContext, *, step: int, edges: list[list[float]]) -> dict[str, Any]:
         """For each column and group, how many values lie below each of the column's edges."""
-        rows = _Rows(ctx, step)
+        rows = _DescribedRows(ctx, step)
         layout = rows.layout
-        if len(edges) != len(layout.numbers) or any(len(it) > MAX_EDGES for it in edges):
+        if len(edges) != len(layout.numbers) or any(len(own) > MAX_EDGES for own in edges):
             raise Refusal("InvalidPayload", f"give each column of numbers at most {MAX_EDGES} edges")
-        if any(snapped(edge, layout.analysis.digits) != edge for it in edges for edge in it):
+        if any(snapped(edge, layout.analysis.digits) != edge for own in edges for edge in own):
             raise Refusal("OffGrid", f"an edge has more than {layout.analysis.digits} significant digits")
-        arrays = [np.array(it, np.float64) for it in edges]
-        below = [np.zeros((layout.groups, len(it)), np.int64) for it in edges]
+        arrays = [np.array(own, np.float64) for own in edges]
+        below = [np.zeros((layout.groups, len(own)), np.int64) for own in edges]
         for group, batch in rows:
             for name, own, count in zip(layout.numbers, arrays, below, strict=True):
                 if len(own):
@@ -147,7 +150,7 @@ class DescribeQuestions:
     @question
     def describe_products(self, ctx: QuestionContext, *, step: int, centres: Floats) -> dict[str, Any]:
         """For each pair of columns, sums over the rows that have both."""
-        rows = _Rows(ctx, step)
+        rows = _DescribedRows(ctx, step)
         if not rows.layout.step.correlations:
             raise Refusal("NotApproved", "the step has no correlations")
         names = rows.layout.numbers

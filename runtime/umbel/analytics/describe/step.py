@@ -1,4 +1,4 @@
-"""The server's half of `describe`."""
+"""The server's side of `describe`: it asks the questions, and suppresses what may not be published."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from umbel.analytics.basis import basis
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.few_values import telling_means
 from umbel.analytics.describe.linked_tables import LinkedTables
-from umbel.analytics.describe.questions import MAX_EDGES, Layout
+from umbel.analytics.describe.questions import MAX_EDGES, AnswerLayout
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, hidden_in_line, masked, small
 from umbel.manifest.fields.analysis import Analysis, Describe
@@ -28,7 +28,11 @@ ROUNDING = 4 * float(np.finfo(np.float64).eps)  # a deviation below this share o
 
 @dataclass
 class _Numbers:
-    """A column of numbers. Its lists have all rows first, and then each group. ``shown``: those that are published."""
+    """The statistics of one numeric column.
+
+    Each list has the entry for all rows first, and then one for each group. ``shown`` has the positions of the entries
+    that are published.
+    """
 
     means: Floats
     deviations: Floats
@@ -38,7 +42,7 @@ class _Numbers:
 
 
 def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Describe) -> dict[str, Any]:
-    layout, least = Layout(analysis, step), ctx.min_examples
+    layout, least = AnswerLayout(analysis, step), ctx.min_examples
     found = silos.sum("describe_counts", step=index)
     result = basis(silos, ctx, index, found)
     if step.by:
@@ -48,7 +52,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     percents = sorted({*PERCENTS, *step.percentiles})
     numbers = _moments(silos, ctx, layout, index, found) if layout.numbers else {}
     _distributions(silos, layout, index, list(numbers.values()), percents)
-    telling = [_hide_telling_means(it, least) for it in numbers.values()]
+    telling = [_hide_telling_means(column, least) for column in numbers.values()]
     is_whole = not found["dropped"] and found["silos"] == len(silos)  # `by` has cost no row
     population = json.dumps([step.where, None if is_whole else step.by])
     earlier = ctx.state.get(TABLES, {})
@@ -59,7 +63,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result["crosstabs"] = [_crosstab(ctx, layout, tables, number, found) for number in range(len(step.crosstabs))]
     ctx.state[TABLES] = earlier | {population: tables.saved}
     if step.correlations:
-        centres = np.array([it.means[0] for it in numbers.values()])
+        centres = np.array([column.means[0] for column in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centres)
         values = _correlations(products, ctx.min_cohort)
         values[telling] = values[:, telling] = np.nan  # they would give the other columns of the few rows
@@ -68,10 +72,10 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
 
 
 def _hide_telling_means(numbers: _Numbers, least: int) -> bool:
-    """Returns whether the mean of all rows is one of them."""
+    """Hides the means that reveal a few rows, and returns whether the mean of all rows is among them."""
     hidden = telling_means(numbers.distributions, numbers.means[0], numbers.deviations[0], least)
     if hidden[numbers.shown].any():  # the other groups and all rows must not add up to the hidden ones
-        rows = np.array([it.rows for it in numbers.distributions[1:]])
+        rows = np.array([group.rows for group in numbers.distributions[1:]])
         unpublished = ~np.isin(np.arange(1, len(hidden)), numbers.shown)
         hidden[1:] = hidden_in_line(rows, least, hidden[1:] | unpublished)
         numbers.shown = [at for at in numbers.shown if not hidden[at]]
@@ -79,9 +83,13 @@ def _hide_telling_means(numbers: _Numbers, least: int) -> bool:
 
 
 def _moments(
-    silos: Silos, ctx: ProgramContext, layout: Layout, index: int, found: Mapping[str, Any]
+    silos: Silos, ctx: ProgramContext, layout: AnswerLayout, index: int, found: Mapping[str, Any]
 ) -> dict[str, _Numbers]:
-    """Takes two questions, since a sum of squares less the squared mean loses the digits of a small deviation."""
+    """Returns the means and standard deviations of the numeric columns.
+
+    The squared deviations are asked for in a second question, because subtracting the squared mean from a sum of
+    squares would lose the digits of a small variance.
+    """
     places = [layout.columns.index(name) for name in layout.numbers]
     present = np.stack([found[f"counts{place}"][0] for place in places])
     centres = found["sums"] / np.maximum(present, 1)
@@ -108,11 +116,13 @@ def _moments(
     return numbers
 
 
-def _distributions(silos: Silos, layout: Layout, index: int, numbers: list[_Numbers], percents: list[float]) -> None:
+def _distributions(
+    silos: Silos, layout: AnswerLayout, index: int, numbers: list[_Numbers], percents: list[float]
+) -> None:
     def ask(wanted: Sequence[Sequence[float]]) -> bool:
-        edges = [sorted({float(edge) for edge in it}) for it in wanted]
+        edges = [sorted({float(edge) for edge in own}) for own in wanted]
         for start in range(0, max(map(len, edges), default=0), MAX_EDGES):
-            part = [it[start : start + MAX_EDGES] for it in edges]
+            part = [own[start : start + MAX_EDGES] for own in edges]
             found = silos.sum("describe_bins", step=index, edges=part)
             for number, column in enumerate(numbers):
                 below = found[f"below{number}"]
@@ -122,23 +132,30 @@ def _distributions(silos: Silos, layout: Layout, index: int, numbers: list[_Numb
 
     ask(
         [
-            [e for at in it.shown for e in it.distributions[at].first_edges(it.means[at], it.deviations[at])]
-            for it in numbers
+            [
+                e
+                for at in column.shown
+                for e in column.distributions[at].first_edges(column.means[at], column.deviations[at])
+            ]
+            for column in numbers
         ]
     )
     for _ in range(REFINEMENTS):
         if not ask(
-            [[edge for at in it.shown for edge in it.distributions[at].finer_edges(percents)] for it in numbers]
+            [
+                [edge for at in column.shown for edge in column.distributions[at].finer_edges(percents)]
+                for column in numbers
+            ]
         ):
             break
-    for it in numbers:
-        it.edges = it.distributions[0].histogram_edges(layout.step.bins) if it.shown else ()
-    ask([it.edges for it in numbers])
+    for column in numbers:
+        column.edges = column.distributions[0].histogram_edges(layout.step.bins) if column.shown else ()
+    ask([column.edges for column in numbers])
 
 
 def _column(
     ctx: ProgramContext,
-    layout: Layout,
+    layout: AnswerLayout,
     tables: LinkedTables,
     name: str,
     found: Mapping[str, Any],
@@ -182,11 +199,11 @@ def _statistics(numbers: _Numbers, at: int, percents: list[float]) -> dict[str, 
 
 
 def _crosstab(
-    ctx: ProgramContext, layout: Layout, tables: LinkedTables, number: int, found: Mapping[str, Any]
+    ctx: ProgramContext, layout: AnswerLayout, tables: LinkedTables, number: int, found: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """The last row and the last column count missing values."""
+    """Returns one cross table. Its last row and its last column count missing values."""
     crosstab = layout.step.crosstabs[number]
-    silos = min(int(found["contributing"][layout.columns.index(it)]) for it in (crosstab.rows, crosstab.columns))
+    silos = min(int(found["contributing"][layout.columns.index(name)]) for name in (crosstab.rows, crosstab.columns))
     result = {
         "rows": crosstab.rows,
         "columns": crosstab.columns,

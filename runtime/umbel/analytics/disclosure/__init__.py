@@ -1,1 +1,14 @@
-"""Finds out whether results would reveal a few rows, however their columns are coded."""
+"""The disclosure rules: they refuse a step whose results would reveal fewer than `minExamples` rows.
+
+Suppressing small counts (`umbel.analytics.suppression`) is not enough. A regression can fit one patient exactly, and
+two means over almost the same rows give away the rows in which they differ. Neither shows in a count, and rules about
+how columns are coded can always be avoided by coding them differently.
+
+So these checks look at what a reader could compute. A mean or a regression publishes weighted sums of an outcome, and a
+reader can combine these sums freely. `span` finds out whether some combination covers only a few rows, from the rows'
+leverages. `models` applies that to one fitted model, and `steps` to the steps of a job together. `questions` is what
+the silos compute for both.
+
+The promise is to the readers of a result, and holds within one job. The server sees every sum before these checks, and
+different jobs are not compared. docs/analytics.md lists what remains possible.
+"""

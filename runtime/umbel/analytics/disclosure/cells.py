@@ -1,4 +1,7 @@
-"""The sets of rows for which a step publishes a column's mean or counts. Both halves of the check of a job use this."""
+"""The sets of rows for which a step publishes a column's mean or counts.
+
+The server and the silos both use them when the steps of a job are checked together.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +10,19 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, Step
 from umbel.analytics.suppression import Mask
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival, Trees
 
 
 @dataclass(frozen=True, slots=True)
-class Cells:
-    """How a step divides its rows: by the levels of the columns ``by``, of which there are ``shape``. A row is in no
-    cell if it lacks one of the columns ``needed``, or has 0 as its ``weight``."""
+class StepCells:
+    """The cells into which a step divides its rows.
+
+    There is one cell for each combination of levels of the columns ``by``; ``shape`` has their numbers of levels. A row
+    is in no cell if one of the columns ``needed`` is missing, or if its ``weight`` is 0.
+    """
 
     by: tuple[str, ...]
     shape: tuple[int, ...]
@@ -24,15 +30,15 @@ class Cells:
     weight: str | None = None
 
     @classmethod
-    def of(cls, analysis: Analysis, step: Step, column: str) -> Cells:
+    def of(cls, analysis: Analysis, step: Step, column: str) -> StepCells:
         assert not isinstance(step, Trees), "trees publish no means"
         if isinstance(step, Glm):
-            model = Model(analysis, step)
+            model = GlmSpec(analysis, step)
             by = tuple(dict.fromkeys(model.design.columns)) if fits_cell_means(model) else ()
             return cls(by, model.design.shape(by), tuple(model.columns), step.weights)
         by = (step.by,) if step.by else ()
         needed = (step.time, step.event) if isinstance(step, Survival) else (column,)
-        return cls(by, tuple(len(analysis.columns[it].categories) for it in by), (*needed, *by))
+        return cls(by, tuple(len(analysis.columns[name].categories) for name in by), (*needed, *by))
 
     @property
     def count(self) -> int:
@@ -49,7 +55,7 @@ class Cells:
         return np.asarray((cell == np.arange(self.count)[:, None]) & present & selected, np.float64)
 
 
-def fits_cell_means(model: Model) -> bool:
+def fits_cell_means(model: GlmSpec) -> bool:
     """Whether the model has a parameter for each combination of levels, so that it gives each one's mean."""
     design, step = model.design, model.step
     cells = math.prod(design.shape(list(dict.fromkeys(design.columns))))

@@ -11,11 +11,13 @@ from umbel.sdk.questions import SilosRefused
 
 @contextmanager
 def checking(result: dict[str, Any]) -> Iterator[None]:
-    """If a silo does not know a question of the block, the result is marked as ``unchecked``, which its report says. It
-    then has the protection that it had in that silo's release."""
+    """Marks the result as ``unchecked`` if a silo does not know a question that is asked within the block.
+
+    The report says so. The result then has only the protection that the silo's release of Umbel gave it.
+    """
     try:
         yield
     except SilosRefused as error:
-        if any(it.reason != "UnknownQuestion" for it in error.refusals.values()):
+        if any(refusal.reason != "UnknownQuestion" for refusal in error.refusals.values()):
             raise
         result["unchecked"] = True

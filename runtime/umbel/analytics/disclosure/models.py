@@ -22,9 +22,10 @@ TWO_VALUES = 1e-9  # the kurtosis exceeds the squared skewness plus 1 by no more
 
 
 class ModelCheck:
-    """The checks of one model. Each raises ProgramError, unless ``least`` is 1 and a single row may show.
+    """The disclosure checks of one fitted model.
 
-    ``response``: its mean, and any measure of its magnitude.
+    A check that fails raises ProgramError. If ``least`` is 1, the job allows single rows to show, and nothing is
+    checked. ``response`` is the mean of the response and any measure of its magnitude.
     """
 
     def __init__(
@@ -82,7 +83,7 @@ class ModelCheck:
         def ask(basis: Floats, measures: Sequence[Floats]) -> Mapping[str, Any]:
             place = {"step": self._index, "view": view, "centres": self._centres}
             return self._silos.sum(
-                "model_leverages", **place, basis=basis @ chosen, measures=[it @ chosen for it in measures]
+                "model_leverages", **place, basis=basis @ chosen, measures=[measure @ chosen for measure in measures]
             )
 
         chosen = self._columns[list(columns)]
@@ -99,7 +100,7 @@ def _shape(sums: Mapping[str, Any]) -> tuple[Floats, Floats]:
     """Returns each column's squared skewness and its kurtosis; NaN if it is constant."""
     rows = sums["products"][0, 0]
     mean, second, third, fourth = (
-        it / rows for it in (sums["products"][0], np.diag(sums["products"]), *sums["powers"])
+        power / rows for power in (sums["products"][0], np.diag(sums["products"]), *sums["powers"])
     )
     variance = np.where(second > mean**2, second - mean**2, np.nan)
     skewed = third - 3 * mean * second + 2 * mean**3
@@ -110,7 +111,7 @@ def _shape(sums: Mapping[str, Any]) -> tuple[Floats, Floats]:
 def _with_two_values(sums: Mapping[str, Any]) -> list[int]:
     """The kurtosis is at least the squared skewness plus 1, and equal to that only for two values (Pearson)."""
     skewness, kurtosis = _shape(sums)
-    return [int(it) for it in np.flatnonzero(kurtosis - skewness - 1 <= TWO_VALUES * kurtosis)]
+    return [int(column) for column in np.flatnonzero(kurtosis - skewness - 1 <= TWO_VALUES * kurtosis)]
 
 
 def _rarer_count(sums: Mapping[str, Any], column: int) -> float:

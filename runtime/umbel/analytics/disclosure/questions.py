@@ -1,4 +1,4 @@
-"""The silo's half of the checks for disclosure."""
+"""The silo's side of the disclosure checks."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.disclosure import span
-from umbel.analytics.disclosure.cells import Cells
+from umbel.analytics.disclosure.cells import StepCells
 from umbel.analytics.disclosure.models import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
 from umbel.analytics.models import glm_questions, survival_questions
-from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.tables.table import table_of
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
@@ -33,7 +33,7 @@ class _ModelMatrix:
         assert isinstance(step, Glm | Survival)
         self._step = step
         if isinstance(self._step, Glm):
-            model = Model(self._analysis, self._step)
+            model = GlmSpec(self._analysis, self._step)
             self._design, self._survey = model.design, glm_questions.surveyed(ctx, index, model)
             within = self._step.adjust_for_silo
         else:
@@ -55,7 +55,7 @@ class _ModelMatrix:
     def _batches(self) -> Iterator[tuple[Floats, Floats, Floats]]:
         ctx, analysis, step, design = self._ctx, self._analysis, self._step, self._design
         if isinstance(step, Glm):
-            model = Model(analysis, step)
+            model = GlmSpec(analysis, step)
             for batch, rows, _ in model.batches(ctx):
                 yield design.matrix(batch, rows), *model.outcomes(batch)[:2]
         else:
@@ -69,17 +69,17 @@ class _CellMatrix:
     stratum = 0
 
     def __init__(self, ctx: QuestionContext, indices: Sequence[int], column: str) -> None:
-        steps = [step_of(ctx, it, Describe, Glm, Survival) for it in indices]
+        steps = [step_of(ctx, index, Describe, Glm, Survival) for index in indices]
         if not steps or column not in steps[0][0].columns:
             raise Refusal("InvalidPayload", "expected steps and a column of the analysis")
         self._ctx, self._analysis = ctx, steps[0][0]
-        self._steps = [(step, Cells.of(analysis, step, column)) for analysis, step in steps]
+        self._steps = [(step, StepCells.of(analysis, step, column)) for analysis, step in steps]
         self.width = sum(cells.count for _, cells in self._steps)
         rows = np.zeros(len(steps))
         for parts in self._indicators():
-            rows += [it.sum() for it in parts]
+            rows += [part.sum() for part in parts]
         self._takes_part = [
-            glm_questions.surveyed(ctx, index, Model(analysis, step))["silos"]
+            glm_questions.surveyed(ctx, index, GlmSpec(analysis, step))["silos"]
             if isinstance(step, Glm)
             else own >= ctx.min_examples
             for index, (analysis, step), own in zip(indices, steps, rows, strict=True)
@@ -92,7 +92,7 @@ class _CellMatrix:
 
     def __iter__(self) -> Iterator[Floats]:
         for parts in self._indicators():
-            yield np.vstack([it * takes_part for it, takes_part in zip(parts, self._takes_part, strict=True)])
+            yield np.vstack([part * takes_part for part, takes_part in zip(parts, self._takes_part, strict=True)])
 
 
 def _basis(values: object, width: int) -> Floats:
@@ -104,9 +104,11 @@ def _basis(values: object, width: int) -> Floats:
 def _leverages(
     ctx: QuestionContext, matrix: _ModelMatrix | _CellMatrix, basis: Floats, measures: Sequence[Floats]
 ) -> dict[str, Any]:
-    bases = [_basis(it, matrix.width) for it in (basis, *measures)]
+    bases = [_basis(given, matrix.width) for given in (basis, *measures)]
     # The hub lacks the file, so it cannot know the weights. They differ for each question, and not between runs.
-    seed = hashlib.sha256(b"".join([str(table_of(ctx).digest).encode(), *(it.tobytes() for it in bases)])).digest()
+    seed = hashlib.sha256(
+        b"".join([str(table_of(ctx).digest).encode(), *(lines.tobytes() for lines in bases)])
+    ).digest()
     secret = np.random.default_rng(int.from_bytes(seed, "big"))
     return span.leverages(matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum)
 

@@ -58,7 +58,9 @@ def leverages(
     """
     kept, sums, total, aside, lone = np.zeros((len(basis), len(basis))), np.zeros(len(basis)), 0.0, 0, 0
     for block in blocks:
-        leverage = np.max([np.square(it @ block).sum(axis=0) for it in measures], axis=0) + (stratum and 1 / stratum)
+        leverage = np.max([np.square(measure @ block).sum(axis=0) for measure in measures], axis=0) + (
+            stratum and 1 / stratum
+        )
         high = leverage >= 1 / (least - 0.5)
         aside, lone = aside + int(high.sum()), lone + int((leverage >= NEAR_ONE).sum())
         values, weights = basis @ block, secret.uniform(1, HEAVIEST, len(high)) * ~high
@@ -74,8 +76,11 @@ def leverages(
 
 @dataclass(frozen=True, slots=True)
 class Exposure:
-    """What a span sets apart. ``few``: a basis of directions that describe too few rows, or None. ``lone``: whether a
-    row has a leverage near 1."""
+    """The result of the search for small sets of rows in a span.
+
+    ``few`` is a basis of the directions that describe too few rows, or None if there are none. ``lone`` says whether a
+    row has a leverage near 1.
+    """
 
     few: Floats | None
     lone: bool
@@ -91,7 +96,7 @@ def orthonormal(pairs: Floats) -> Floats:
 
 
 def exposure(ask: Ask, basis: Floats, least: int) -> Exposure:
-    """``basis``: orthonormal. Takes one question, unless some rows have a high leverage."""
+    """Searches the span of the orthonormal ``basis``. This takes one question, unless some rows have high leverage."""
     if not len(basis):
         return Exposure(None, False)
     first = ask(basis, [basis])

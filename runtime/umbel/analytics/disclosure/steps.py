@@ -13,8 +13,8 @@ import numpy as np
 from scipy.linalg import block_diag
 
 from umbel.analytics.disclosure import span
-from umbel.analytics.disclosure.cells import Cells, fits_cell_means
-from umbel.analytics.models.glm_questions import Model
+from umbel.analytics.disclosure.cells import StepCells, fits_cell_means
+from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.manifest.formula import parse_formula
@@ -27,10 +27,10 @@ Subject = tuple[str, frozenset[Any] | None]
 
 
 def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], least: int) -> None:
-    """``results``: those of the steps so far, of which the last is checked. Raises ProgramError."""
+    """Checks the last of ``results`` against the earlier ones. Raises ProgramError if they reveal a few rows."""
     published = [dict(_published(analysis, index, result)) for index, result in enumerate(results)]
     for subject in published[-1] if least > 1 else ():
-        sets = {index: it[subject] for index, it in enumerate(published) if subject in it}
+        sets = {index: subjects[subject] for index, subjects in enumerate(published) if subject in subjects}
         if len(sets) > 1 and _set_few_apart(silos, subject[0], sets, least):
             named = " and ".join(f"steps[{index}]" for index in list(sets)[:-1])
             fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
@@ -39,11 +39,13 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
 
 
 def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least: int) -> bool:
-    """``sets``: by the index of a step, what `_published` yields."""
+    """Returns whether the sets differ by a few rows. ``sets`` has the matrices of `_published`, by step index."""
     place: dict[str, Any] = {"steps": list(sets), "column": column}
 
     def ask(basis: Floats, measures: Sequence[Floats]) -> Mapping[str, Any]:
-        return silos.sum("cell_leverages", **place, basis=basis @ shown, measures=[it @ shown for it in measures])
+        return silos.sum(
+            "cell_leverages", **place, basis=basis @ shown, measures=[measure @ shown for measure in measures]
+        )
 
     shown = block_diag(*sets.values())
     few = span.exposure(ask, span.orthonormal(silos.sum("cell_products", **place, basis=shown)["products"]), least).few
@@ -51,23 +53,23 @@ def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least:
 
 
 def _published(analysis: Analysis, index: int, result: Result) -> Iterator[tuple[Subject, Floats]]:
-    """Yields what a result is about, with a line for each published set of rows that says which cells it has."""
+    """Yields each subject of a result with a matrix, whose lines mark the cells of each published set of rows."""
     step = analysis.steps[index].settings
     if "failed" in result:
         return
     if isinstance(step, Glm):
-        model = Model(analysis, step)
+        model = GlmSpec(analysis, step)
         terms = None if fits_cell_means(model) else frozenset(map(frozenset, parse_formula(step.formula).terms))
-        yield (model.response.column, terms), np.eye(Cells.of(analysis, step, "").count)
+        yield (model.response.column, terms), np.eye(StepCells.of(analysis, step, "").count)
     elif isinstance(step, Survival):
-        shown = [bool(it["points"] or it["events"]) for it in result["curves"]]
+        shown = [bool(curve["points"] or curve["events"]) for curve in result["curves"]]
         if any(shown):
             yield (step.event, None), np.eye(len(shown))[shown]
     elif isinstance(step, Describe):
         for column in result["columns"]:
-            cells = Cells.of(analysis, step, column["name"]).count
+            cells = StepCells.of(analysis, step, column["name"]).count
             summaries = [column["all"], *column.get("groups", ())]
-            if chosen := [at for at, it in enumerate(summaries) if it and _is_shown(it)]:
+            if chosen := [at for at, summary in enumerate(summaries) if summary and _is_shown(summary)]:
                 yield (column["name"], None), np.vstack([np.ones(cells), np.eye(cells)])[chosen]
 
 

@@ -15,10 +15,11 @@ from umbel.sdk.questions import Refusal
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
-    """One number that a factor gives: the indicator of level ``index``, or the ``index``-th function of a spline.
+class FactorPart:
+    """One numeric column that a factor of a formula expands to.
 
-    ``contrast``: the factor's reference level has no indicator.
+    It is the indicator of level ``index``, or the ``index``-th basis function of a spline. With ``contrast``, the
+    factor's reference level has no indicator.
     """
 
     factor: Factor
@@ -27,20 +28,21 @@ class Part:
 
 
 class Design:
-    """``parameters``: for each column of the matrix but the intercept, the parts whose product it is.
+    """The design matrix of a formula, as a recipe that any batch of rows can be put through.
 
-    ``crossings``: the sets of columns with levels whose cells the model tells apart.
+    ``parameters`` has an entry for each column of the matrix except the intercept: the parts whose product the column
+    is. ``crossings`` has the sets of categorical columns whose cells the model distinguishes.
     """
 
     def __init__(self, analysis: Analysis, formula: Formula, *, intercept: bool) -> None:
         self.columns = [factor.column for factor in formula.factors]
         self.levels = {name: analysis.columns[name].categories for name in self.columns}
-        self.parameters: list[tuple[Part, ...]] = []
+        self.parameters: list[tuple[FactorPart, ...]] = []
         spanned = {frozenset[Factor]()} if intercept else set()
         for term in formula.terms:
             for coding in self._codings(term, spanned):
                 parts = [self._parts(factor, coding[factor]) for factor in term if factor in coding]
-                self.parameters += [it[::-1] for it in itertools.product(*parts[::-1])]
+                self.parameters += [product[::-1] for product in itertools.product(*parts[::-1])]
         singles = [(name,) for name in self.columns if self.levels[name]]
         self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self._categorical, formula.terms))]))
         self.names = [":".join(map(self._name, parts)) for parts in self.parameters]
@@ -53,8 +55,10 @@ class Design:
         """
         numbers = {factor: False for factor in term if not self.levels[factor.column]}
         others = [factor for factor in term if factor not in numbers]
-        subsets = (it for size in range(len(others) + 1) for it in itertools.combinations(others, size))
-        codings = [it for subset in subsets if frozenset(it := numbers | dict.fromkeys(subset, True)) not in spanned]
+        subsets = (chosen for size in range(len(others) + 1) for chosen in itertools.combinations(others, size))
+        codings = [
+            coding for subset in subsets if frozenset(coding := numbers | dict.fromkeys(subset, True)) not in spanned
+        ]
         spanned.update(map(frozenset, codings))
         while pair := next(filter(_joinable, itertools.combinations(codings, 2)), None):
             codings.remove(pair[0])
@@ -64,12 +68,12 @@ class Design:
     def _categorical(self, term: Term) -> tuple[str, ...]:
         return tuple(factor.column for factor in term if self.levels[factor.column])
 
-    def _parts(self, factor: Factor, contrast: bool) -> list[Part]:
+    def _parts(self, factor: Factor, contrast: bool) -> list[FactorPart]:
         if levels := self.levels[factor.column]:
-            return [Part(factor, index, contrast) for index in range(contrast, len(levels))]
-        return [Part(factor, index) for index in range(max(1, len(factor.arguments) - 1))]
+            return [FactorPart(factor, index, contrast) for index in range(contrast, len(levels))]
+        return [FactorPart(factor, index) for index in range(max(1, len(factor.arguments) - 1))]
 
-    def _name(self, part: Part) -> str:
+    def _name(self, part: FactorPart) -> str:
         if levels := self.levels[part.factor.column]:
             return f"{part.factor}[{'T.' * part.contrast}{levels[part.index]}]"
         return f"{part.factor}[{part.index}]" if part.factor.function == "spline" else str(part.factor)

@@ -17,6 +17,8 @@ MAX_EXPONENT = 50  # keeps the sums of a step that overshoots finite, so that th
 
 
 class Family(Protocol):
+    """A distribution of the response, with its canonical link."""
+
     def terms(self, predictor: Floats, response: Floats) -> tuple[Floats, Floats, Floats]:
         """Returns each row's residual, variance and deviance."""
 
@@ -27,6 +29,8 @@ class Family(Protocol):
 
 
 class Gaussian:
+    """The family of linear regression, with the identity link."""
+
     def terms(self, predictor: Floats, response: Floats) -> tuple[Floats, Floats, Floats]:
         residual = response - predictor
         return residual, np.ones_like(residual), residual**2
@@ -39,6 +43,8 @@ class Gaussian:
 
 
 class Binomial:
+    """The family of logistic regression, with the logit link."""
+
     def terms(self, predictor: Floats, response: Floats) -> tuple[Floats, Floats, Floats]:
         yes, no, rest = expit(predictor), expit(-predictor), 1 - response
         loss = np.logaddexp(0, predictor) - response * predictor + xlogy(response, response) + xlogy(rest, rest)
@@ -56,6 +62,8 @@ class Binomial:
 
 
 class Poisson:
+    """The family for counts, with the log link."""
+
     def terms(self, predictor: Floats, response: Floats) -> tuple[Floats, Floats, Floats]:
         predictor = np.minimum(predictor, MAX_EXPONENT)
         expected = np.exp(predictor)

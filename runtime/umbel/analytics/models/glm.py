@@ -1,4 +1,4 @@
-"""The server's half of `glm`."""
+"""The server's side of `glm`: it fits the model from summed derivatives, and checks what the fit reveals."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from umbel.analytics.basis import basis
 from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.models.families import FAMILIES
-from umbel.analytics.models.glm_questions import Model
-from umbel.analytics.models.newton import INTERCEPT, Point, check_rank, coefficient_table, inverse, maximum
+from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.models.newton import INTERCEPT, Iterate, check_rank, coefficient_table, inverse, maximum
 from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
@@ -21,7 +21,7 @@ from umbel.sdk.questions import ProgramContext, ProgramError, Silos
 
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
-    model = Model(analysis, step)
+    model = GlmSpec(analysis, step)
     found = silos.sum("glm_survey", step=index)
     result = basis(silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept))
     _check_response(model, found, ctx.min_examples)
@@ -31,10 +31,10 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     # Centred columns keep their digits in the information matrix even if they are years or timestamps.
     centres = found["total"] / result["rows"] * shared
 
-    def ask(coefficients: Floats) -> Point:
+    def ask(coefficients: Floats) -> Iterate:
         full = np.zeros(len(active))
         full[active] = coefficients
-        return Point.of(
+        return Iterate.of(
             coefficients, silos.sum("glm_derivatives", step=index, coefficients=full, centres=centres), active
         )
 
@@ -70,7 +70,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     }
 
 
-def _check_response(model: Model, found: Mapping[str, Any], least: int) -> None:
+def _check_response(model: GlmSpec, found: Mapping[str, Any], least: int) -> None:
     nonzero, not_one = int(found["nonzero"]), int(found["notOne"])
     if not nonzero or not not_one:
         raise ProgramError(f"{model.response} is the same in all rows; check its column and `where`")

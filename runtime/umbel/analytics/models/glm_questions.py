@@ -1,4 +1,4 @@
-"""The silo's half of `glm`."""
+"""The silo's side of `glm`: the questions that it answers."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ import numpy as np
 
 from umbel.analytics.models.design import Design, evaluated
 from umbel.analytics.models.families import FAMILIES
-from umbel.analytics.models.survey import Survey, complete
+from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
 from umbel.manifest.fields.analysis import Analysis, Glm
 from umbel.manifest.formula import parse_factor, parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
 
-class Model:
-    """What both halves read from the step."""
+class GlmSpec:
+    """A `glm` step with its formula parsed. The server and the silos build it from the same approved step."""
 
     def __init__(self, analysis: Analysis, step: Glm) -> None:
         formula = parse_formula(step.formula)
@@ -51,9 +51,9 @@ class Model:
                 raise Refusal("InvalidResponse", f"{self.response} must be 0 or 1 for the family Binomial; {remedy}")
 
 
-def surveyed(ctx: QuestionContext, index: int, model: Model) -> dict[str, Any]:
+def surveyed(ctx: QuestionContext, index: int, model: GlmSpec) -> dict[str, Any]:
     if ("glm", index) not in ctx.cache:
-        survey = Survey(model.design, ("weight", "response", "offset", "nonzero", "notOne"))
+        survey = ModelSums(model.design, ("weight", "response", "offset", "nonzero", "notOne"))
         for batch, rows, dropped in model.batches(ctx):
             response, weights, offset = model.outcomes(batch)
             model.check(response, weights)
@@ -67,16 +67,18 @@ def surveyed(ctx: QuestionContext, index: int, model: Model) -> dict[str, Any]:
 
 
 class GlmQuestions:
+    """The questions that a silo answers for the step `glm`."""
+
     @question
     def glm_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        return surveyed(ctx, step, Model(*step_of(ctx, step, Glm)))
+        return surveyed(ctx, step, GlmSpec(*step_of(ctx, step, Glm)))
 
     @question
     def glm_derivatives(
         self, ctx: QuestionContext, *, step: int, coefficients: Floats, centres: Floats
     ) -> dict[str, Any]:
         """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others."""
-        model = Model(*step_of(ctx, step, Glm))
+        model = GlmSpec(*step_of(ctx, step, Glm))
         own, width = surveyed(ctx, step, model), len(model.design.parameters) + 1
         coefficients, centres = checked(coefficients, (width,)), checked(centres, (width - 1,))
         adjusted = model.step.adjust_for_silo and own["silos"]
@@ -108,7 +110,7 @@ def _gram(matrix: Floats) -> Floats:
     return matrix @ matrix.T
 
 
-def _own_intercept(ctx: QuestionContext, model: Model, own: dict[str, Any], slopes: Floats, centres: Floats) -> float:
+def _own_intercept(ctx: QuestionContext, model: GlmSpec, own: dict[str, Any], slopes: Floats, centres: Floats) -> float:
     pieces = []
     for batch, rows, _dropped in model.batches(ctx):
         if rows:

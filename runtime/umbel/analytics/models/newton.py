@@ -1,4 +1,4 @@
-"""Fits a model by Newton's method on summed derivatives, and names what keeps it from having one solution."""
+"""Fits a model by Newton's method on summed derivatives, and explains why a model has no unique solution."""
 
 from __future__ import annotations
 
@@ -21,8 +21,12 @@ NORMAL_95 = float(ndtri(0.975))
 
 
 @dataclass(frozen=True, slots=True)
-class Point:
-    """``gradient`` and ``information``: of the log-likelihood. ``weight``: the sum of the rows' weights in it."""
+class Iterate:
+    """One point in Newton's method: coefficients, with the deviance and the derivatives there.
+
+    ``gradient`` and ``information`` are those of the log-likelihood. ``weight`` is the sum of the rows' weights in the
+    information matrix. ``scores`` is the middle of the sandwich estimator, if the step asks for robust errors.
+    """
 
     coefficients: Floats
     deviance: float
@@ -32,7 +36,7 @@ class Point:
     scores: Floats | None = None
 
     @classmethod
-    def of(cls, coefficients: Floats, found: Mapping[str, Any], active: Any) -> Point:
+    def of(cls, coefficients: Floats, found: Mapping[str, Any], active: Any) -> Iterate:
         square = np.ix_(active, active)
         scores = found["scores"][square] if "scores" in found else None
         gradient, information = found["gradient"][active], found["information"][square]
@@ -40,12 +44,12 @@ class Point:
 
 
 def inverse(matrix: Floats) -> Floats:
-    """Scales to a diagonal of ones first, so that the columns' units do not matter."""
+    """Returns the inverse. The matrix is scaled to a unit diagonal first, so that the columns' units do not matter."""
     scale = np.outer(*[np.sqrt(np.diag(matrix))] * 2)
     return np.asarray(np.linalg.inv(matrix / scale) / scale, np.float64)
 
 
-def check_rank(first: Point, names: Sequence[str], magnitudes: Floats, *, within_silos: bool) -> None:
+def check_rank(first: Iterate, names: Sequence[str], magnitudes: Floats, *, within_silos: bool) -> None:
     """Raises ProgramError for the first column that is constant, or a combination of earlier ones."""
     diagonal = np.diag(first.information)
     for at in np.flatnonzero(diagonal <= first.weight * (1e-13 * magnitudes) ** 2).tolist():
@@ -55,12 +59,19 @@ def check_rank(first: Point, names: Sequence[str], magnitudes: Floats, *, within
     for at in range(1, len(names)):
         shares = np.linalg.solve(correlations[:at, :at], correlations[:at, at])
         if 1 - shares @ correlations[:at, at] < COLLINEAR:
-            others = ", ".join(names[it] for it in np.flatnonzero(abs(shares) > 1e-4 * abs(shares).max()).tolist())
+            others = ", ".join(
+                names[column] for column in np.flatnonzero(abs(shares) > 1e-4 * abs(shares).max()).tolist()
+            )
             raise ProgramError(f"collinearity: {names[at]} follows from {others}; remove one of them from the formula")
 
 
-def maximum(ask: Callable[[Floats], Point], first: Point, names: Sequence[str], *, quadratic: bool = False) -> Point:
-    """``quadratic``: one step reaches the maximum, and a second one removes its rounding. Raises ProgramError."""
+def maximum(
+    ask: Callable[[Floats], Iterate], first: Iterate, names: Sequence[str], *, quadratic: bool = False
+) -> Iterate:
+    """Returns the maximum of the likelihood, by Newton's method with step halving. Raises ProgramError.
+
+    If the log-likelihood is ``quadratic``, one step reaches the maximum, and a second one removes the rounding error.
+    """
     point, before, asked = first, np.inf, 0
     while asked < MAX_QUESTIONS:
         step = inverse(point.information) @ point.gradient
@@ -89,9 +100,9 @@ def _definite(matrix: Floats) -> bool:
     return bool((diagonal > 0).all() and np.linalg.eigvalsh(matrix / np.sqrt(np.outer(diagonal, diagonal)))[0] > 1e-14)
 
 
-def _separation(step: Floats, first: Point, names: Sequence[str]) -> ProgramError:
+def _separation(step: Floats, first: Iterate, names: Sequence[str]) -> ProgramError:
     moves = abs(step) * np.sqrt(np.diag(first.information)) * [name != INTERCEPT for name in names]
-    terms = ", ".join(names[it] for it in np.flatnonzero(moves >= 0.1 * moves.max()).tolist())
+    terms = ", ".join(names[column] for column in np.flatnonzero(moves >= 0.1 * moves.max()).tolist())
     fault = f"separation: the outcome of some rows follows from {terms}, so no finite coefficient fits best"
     return ProgramError(f"{fault}; remove the term, or join levels")
 

@@ -36,8 +36,11 @@ def complete(batches: Iterator[Batch], positive: str | None = None) -> Iterator[
         yield batch if kept.all() else {name: values[kept] for name, values in batch.items()}, rows, len(kept) - rows
 
 
-class Survey:
-    """Adds up a silo's rows. ``further``: the names of the model's own sums."""
+class ModelSums:
+    """The counts and sums of a silo's rows that the server needs before it fits a model.
+
+    ``further`` names additional sums that one kind of model needs.
+    """
 
     def __init__(self, design: Design, further: Sequence[str]) -> None:
         self._design = design
@@ -47,7 +50,9 @@ class Survey:
             "dropped": 0,
             **{name: np.zeros(width) for name in ("total", "magnitude")},
             **{name: np.zeros(width, np.int64) for name in ("zeros", "ones")},
-            **{f"cells{at}": np.zeros(design.shape(it), np.int64) for at, it in enumerate(design.crossings)},
+            **{
+                f"cells{at}": np.zeros(design.shape(crossing), np.int64) for at, crossing in enumerate(design.crossings)
+            },
             **dict.fromkeys(further, 0.0),
         }
 
@@ -71,9 +76,10 @@ class Survey:
 
 @dataclass(frozen=True, slots=True)
 class Parameters:
-    """``active``: which columns of the design are estimated. The other fields are about these only.
+    """The parameters of a model that are estimated.
 
-    ``references``: by column, the level with which the others are compared.
+    ``active`` marks them among the columns of the design; the other fields cover only these. ``references`` gives, for
+    each categorical column, the level with which the others are compared.
     """
 
     active: NDArray[np.bool_]
@@ -100,9 +106,11 @@ def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Param
     for at in np.flatnonzero(small(rows - zeros, least) | (small(zeros, least) & (zeros + found["ones"] == rows))):
         fault = f"{design.names[at]} sets fewer than {least} rows apart, and its coefficient would reveal them"
         raise ProgramError(f"{fault}; remove it from the formula")
-    parts = [[part for part in it if part.factor.column in present] for it in design.parameters]
-    active = np.array([all(it.index in present[it.factor.column][it.contrast :] for it in own) for own in parts], bool)
-    compared = [it.factor.column for own in parts for it in own if it.contrast]
+    parts = [[part for part in parameter if part.factor.column in present] for parameter in design.parameters]
+    active = np.array(
+        [all(part.index in present[part.factor.column][part.contrast :] for part in own) for own in parts], bool
+    )
+    compared = [part.factor.column for own in parts for part in own if part.contrast]
     return Parameters(
         active,
         [name for name, kept in zip(design.names, active, strict=True) if kept],

@@ -1,4 +1,4 @@
-"""The server's half of `survival`."""
+"""The server's side of `survival`: Kaplan-Meier curves, the log-rank test and the Cox model."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from umbel.analytics.basis import basis
 from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
-from umbel.analytics.models.newton import NORMAL_95, Point, check_rank, coefficient_table, inverse, maximum
+from umbel.analytics.models.newton import NORMAL_95, Iterate, check_rank, coefficient_table, inverse, maximum
 from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, design_of
 from umbel.analytics.rows import Floats
@@ -30,13 +30,15 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result = basis(silos, ctx, index, found)
     interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
     levels = analysis.columns[step.by].categories if step.by else (None,)
-    curves = [{"level": at} | it for at, it in zip(levels, _curves(counts, interval, ctx.min_examples), strict=True)]
+    curves = [
+        {"level": at} | curve for at, curve in zip(levels, _curves(counts, interval, ctx.min_examples), strict=True)
+    ]
     result |= {"time": step.time, "event": step.event, "by": step.by, "interval": interval, "curves": curves}
     result["eventLevel"] = (analysis.columns[step.event].categories or (0, 1))[1]
     result["crowded"] = _crowded(counts, 2 * CROWDED, ctx.min_examples)
     result["logRank"] = _log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
     result["cox"] = _cox(silos, ctx, analysis, index, step, counts.sum(axis=(0, 2))) if step.formula else None
-    if result["cox"] and any(it["events"] is None for it in curves):
+    if result["cox"] and any(curve["events"] is None for curve in curves):
         result["cox"]["events"] = None
     return result
 
@@ -74,7 +76,7 @@ def _at_risk(counts: Counts) -> Counts:
 
 
 def _curves(counts: Counts, interval: float, least: int) -> Iterator[dict[str, Any]]:
-    """A group whose size is suppressed has no curve, since the first point would tell it."""
+    """Yields each group's curve. A group whose size is suppressed has none, because its first point would show it."""
     totals = counts.sum(axis=2)
     for own, (censored, events), hidden in zip(counts, totals, hidden_in_line(totals.sum(axis=1), least), strict=True):
         if hidden:
@@ -133,7 +135,11 @@ def _log_rank(counts: Counts) -> dict[str, Any] | None:
 def _cox(
     silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival, totals: Counts
 ) -> dict[str, Any]:
-    """``totals``: the censored rows and the events of the curves, from which those of the model may differ by a few."""
+    """Fits the Cox model.
+
+    ``totals`` has the numbers of censored rows and of events in the curves. The model's own number of events is
+    suppressed if it differs from them by only a few.
+    """
     found = silos.sum("cox_survey", step=index)
     design, events = design_of(analysis, step), int(found["events"])
     result = basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
@@ -142,10 +148,10 @@ def _cox(
         raise ProgramError(f"{fault}; use more rows, or leave out `formula`")
     parameters = parameters_of(design, found, ctx.min_examples)
 
-    def ask(coefficients: Floats) -> Point:
+    def ask(coefficients: Floats) -> Iterate:
         full = np.zeros(len(parameters.active))
         full[parameters.active] = coefficients
-        return Point.of(coefficients, silos.sum("cox_derivatives", step=index, coefficients=full), parameters.active)
+        return Iterate.of(coefficients, silos.sum("cox_derivatives", step=index, coefficients=full), parameters.active)
 
     first = ask(np.zeros(len(parameters.names)))
     check_rank(first, parameters.names, parameters.magnitudes, within_silos=True)

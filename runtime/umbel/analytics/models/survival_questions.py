@@ -1,4 +1,4 @@
-"""The silo's half of `survival`."""
+"""The silo's side of `survival`: the questions that it answers."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import numpy as np
 
 from umbel.analytics.grid import snapped
 from umbel.analytics.models.design import Design
-from umbel.analytics.models.survey import Survey, complete
+from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
@@ -20,7 +20,7 @@ LEAST_RISK, OVERSHOT = 1e-280, 1e30  # where risks underflow, this deviance make
 
 
 def design_of(analysis: Analysis, step: Survival) -> Design:
-    """The baseline hazard takes the place of an intercept."""
+    """Returns the design of the step's Cox model, in which the baseline hazard takes the place of an intercept."""
     if step.formula is None:
         raise Refusal("NotApproved", "the step has no Cox model")
     return Design(analysis, parse_formula(step.formula), intercept=True)
@@ -42,7 +42,7 @@ def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
     analysis, step = step_of(ctx, index, Survival)
     if ("cox", index) not in ctx.cache:
         design = design_of(analysis, step)
-        survey = Survey(design, ("events",))
+        survey = ModelSums(design, ("events",))
         for batch, rows, dropped in batches_of(ctx, analysis, step, design.columns):
             survey.add(batch, rows, dropped, events=batch[step.event].sum())
         ctx.cache["cox", index] = survey.answer(ctx.min_examples, intercept=False)
@@ -50,6 +50,8 @@ def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
 
 
 class SurvivalQuestions:
+    """The questions that a silo answers for the step `survival`."""
+
     @question
     def survival_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         analysis, own = step_of(ctx, step, Survival)
@@ -70,7 +72,7 @@ class SurvivalQuestions:
         for batch, rows, _ in batches_of(ctx, analysis, own, [own.by] if own.by else []):
             times = np.ceil(batch[own.time] / interval * (1 - 1e-12)).clip(0, MAX_INTERVALS + 1)  # 0.3 / 0.1 is 3
             cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times
-            np.add.at(counts, tuple(it.astype(np.int64) for it in cells), 1)
+            np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), 1)
         return {"counts": counts * (counts.sum() >= ctx.min_examples)}
 
     @question
@@ -79,7 +81,7 @@ class SurvivalQuestions:
 
     @question
     def cox_derivatives(self, ctx: QuestionContext, *, step: int, coefficients: Floats) -> dict[str, Any]:
-        """The silo is one stratum, so its risk sets stay in it."""
+        """The partial likelihood and its derivatives. Each silo is one stratum, so no risk set leaves it."""
         analysis, own = step_of(ctx, step, Survival)
         design, survey = design_of(analysis, own), cox_surveyed(ctx, step)
         width = len(design.parameters)
@@ -88,7 +90,7 @@ class SurvivalQuestions:
             return _constant(width, 0.0)
         batches = batches_of(ctx, analysis, own, design.columns)
         table = np.hstack(
-            [np.vstack([it[own.time], it[own.event], design.matrix(it, rows)]) for it, rows, _ in batches]
+            [np.vstack([batch[own.time], batch[own.event], design.matrix(batch, rows)]) for batch, rows, _ in batches]
         )
         table = table[:, np.argsort(table[0], kind="stable")]
         table[2:] -= (survey["total"] / survey["rows"])[:, None]
@@ -114,7 +116,7 @@ def _efron(times: Floats, events: Floats, matrix: Floats, coefficients: Floats) 
     if sets[0].min() < LEAST_RISK:
         return _constant(len(matrix), OVERSHOT)
     means = sets[1:] / sets[0]
-    hazard, spared = (np.bincount(when, it / sets[0], len(starts)) for it in (1, gone))
+    hazard, spared = (np.bincount(when, share / sets[0], len(starts)) for share in (1, gone))
     expected = risk * (np.cumsum(hazard)[moment] - events * spared[moment])
     return {
         "deviance": 2 * (np.log(sets[0]).sum() - events @ predictor),

@@ -1,4 +1,4 @@
-"""Tells the rows of data below a header from the rest: empty rows, repeated headers, footnotes and totals."""
+"""Separates the records below a header from empty rows, repeated headers, footnotes and totals."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ Numbered = tuple[int, Sequence[Any]]  # a row with its number
 
 
 class Body:
-    """Takes the rows of one pass in order. ``width``: the cells of a row. ``named``: those that the header covers."""
+    """The filter that separates a table's records from the other rows below its header.
+
+    It takes the rows of one pass in order. ``width`` is the number of cells in a row, and ``named`` is how many of them
+    the header covers.
+    """
 
     def __init__(self, header: Sequence[str], places: Mapping[str, int], width: int) -> None:
         self._places, self._width, self._named = places, width, len(header)
@@ -38,7 +42,7 @@ class Body:
     def see_first_rows(self, rows: Iterable[Numbered]) -> None:
         """Takes the first rows of data. A reader that gives `block` only the last ones has to call this before."""
         seen = self._first[-1][0] if self._first else 0
-        self._first = [*self._first, *(it for it in rows if it[0] > seen)][:LAST_ROWS]
+        self._first = [*self._first, *(row for row in rows if row[0] > seen)][:LAST_ROWS]
 
     def block(self, first: int, rows: Sequence[Sequence[Any]]) -> Block:
         """Returns the data among ``rows``, the first of which has the number ``first``."""
@@ -67,7 +71,11 @@ class Body:
         return is_total and not _is_surname(row, [other for _, other in self._first[1:]])
 
     def _sums_up(self, at: int, place: int) -> bool:
-        """A subtotal repeats the label above it, as in `North Total`. A word like `total` that recurs is a category."""
+        """Returns whether a row is a total or a subtotal.
+
+        A subtotal repeats the label above it, as in `North Total`. A word like `total` that occurs repeatedly is a
+        category.
+        """
         labels = _labels([row for _, row in self._last], place)
         label, above = labels[at], labels[at - 1]
         for rest in {label.removeprefix(f"{above} "), label.removesuffix(f" {above}")} - {label}:
@@ -97,7 +105,11 @@ class Body:
         return key(str(row[0])) != self._header[0] or [*map(key, names_in(row[: self._named]))] != self._header
 
     def _is_note(self, row: Sequence[Any], filled: Sequence[int]) -> bool:
-        """A footnote is words in the first cell alone: a sentence, or apart from the rows, or without delimiters."""
+        """Returns whether a row is a footnote.
+
+        A footnote has words in its first cell only, and is a sentence, stands apart from the records, or has no
+        delimiters.
+        """
         if self._named == 1 or filled != [0] or not isinstance(row[0], str):
             return False
         is_prose = " " in row[0].strip() and any(letter.isalpha() for letter in row[0])
@@ -121,11 +133,11 @@ def _is_surname(row: Sequence[Any], others: Sequence[Sequence[Any]]) -> bool:
     """Whether a row that starts with `Sum` is a record: it is as complete as the others, and each of its numbers is
     less than the sum of theirs. Columns with negative numbers show nothing."""
     (label,) = _labels([row], _start_of(row))
-    if label not in SURNAMES or sum(map(_filled, row)) < min(sum(map(_filled, it)) for it in others):
+    if label not in SURNAMES or sum(map(_filled, row)) < min(sum(map(_filled, other)) for other in others):
         return False
     smaller = []
     for place, cell in enumerate(row):
-        terms = [min(found) for it in others if place < len(it) and (found := _numbers_in(it[place]))]
+        terms = [min(found) for other in others if place < len(other) and (found := _numbers_in(other[place]))]
         if (own := _numbers_in(cell)) and terms and min(terms) >= 0 < max(terms):
             smaller.append(max(own) < 0.9 * sum(terms))  # a spreadsheet exports rounded numbers
     return bool(smaller) and all(smaller)

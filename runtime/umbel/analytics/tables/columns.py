@@ -14,9 +14,12 @@ LOOKS = {**FULL_WIDTH, 0: None, 0x200B: None, 0xFEFF: None}
 
 
 @dataclass(frozen=True)
-class Column:
-    """One entry of spec.analysis.columns. ``source``: the name under which the silos offer it. ``declared``: its
-    `levels`. ``other``: whether any other value is one more level, and not an error."""
+class DeclaredColumn:
+    """One entry of spec.analysis.columns, as the reader of a table needs it.
+
+    ``source`` is the name under which the silos offer the column, and ``declared`` is its `levels`. With ``other``, any
+    other value counts as one more level instead of being an error.
+    """
 
     name: str
     source: str
@@ -33,13 +36,13 @@ class Column:
         return (*self.declared, *[OTHER] * self.other) if self.declared else None
 
 
-def columns_of(declared: Mapping[str, Mapping[str, Any] | None]) -> dict[str, Column]:
+def columns_of(declared: Mapping[str, Mapping[str, Any] | None]) -> dict[str, DeclaredColumn]:
     """``declared``: spec.analysis.columns as plain JSON."""
     return {name: _column(name, fields or {}) for name, fields in declared.items()}
 
 
-def _column(name: str, fields: Mapping[str, Any]) -> Column:
-    return Column(
+def _column(name: str, fields: Mapping[str, Any]) -> DeclaredColumn:
+    return DeclaredColumn(
         name=name,
         source=fields.get("from") or name,
         missing=tuple(fields.get("missing") or ()),

@@ -32,10 +32,10 @@ def part_of(archive: zipfile.ZipFile, sheet: str) -> str | None:
     parts = {name.lower(): name for name in archive.namelist()}
     if BOOK not in parts or LINKS not in parts:
         return None
-    book, links = (ElementTree.fromstring(archive.read(parts[it])) for it in (BOOK, LINKS))
-    entries = (it for it in book.iterfind(".//{*}sheet") if it.get("name") == sheet)
-    ids = [value for it in entries for key, value in it.items() if key.endswith("}id")]
-    target = next((it.get("Target", "") for it in links if it.get("Id") in ids), "")
+    book, links = (ElementTree.fromstring(archive.read(parts[member])) for member in (BOOK, LINKS))
+    entries = (node for node in book.iterfind(".//{*}sheet") if node.get("name") == sheet)
+    ids = [value for entry in entries for key, value in entry.items() if key.endswith("}id")]
+    target = next((link.get("Target", "") for link in links if link.get("Id") in ids), "")
     return parts.get("xl/" + target.lower().removeprefix("/").removeprefix("xl/"))
 
 

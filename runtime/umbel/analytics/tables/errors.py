@@ -22,14 +22,18 @@ NO_RESULT = "=…"  # stands for a workbook's formula that was never calculated
 
 
 class TableError(Refusal):
-    """``detail`` goes to the hub too: at most the names that the job gives to the columns."""
+    """A fault in a silo's table.
+
+    ``text`` stays in the silo. ``detail`` goes to the hub with the reason, so it may hold only what the job itself
+    says, such as its names for the columns.
+    """
 
     def __init__(self, reason: Reason, text: str, detail: str = "") -> None:
         super().__init__(reason, detail, text)
 
 
 class AbsentColumns(TableError):
-    """``names``: as they were looked for in the file."""
+    """The error for columns that the file lacks. ``names`` are the names that were looked for in the file."""
 
     def __init__(self, names: Sequence[str], text: str) -> None:
         super().__init__("ColumnMissing", text)

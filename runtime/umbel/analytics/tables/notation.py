@@ -38,8 +38,12 @@ def readings(text: str) -> dict[str, float]:
 
 @dataclass(frozen=True)
 class Notation:
-    """``mark``: None if nothing proves one. ``proof``: how it is known. ``points``: whether a point is a decimal mark
-    even without proof, as it is between commas. ``doubtful``: without proof, whether a number like `1.500` was seen."""
+    """The way in which a table writes its numbers.
+
+    ``mark`` is the decimal mark, or None if nothing proves one, and ``proof`` says how it is known. With ``points``, a
+    point is the decimal mark even without proof, as in a comma-separated file. ``doubtful`` says that there is no proof
+    and that a number like `1.500` was seen.
+    """
 
     mark: str | None
     proof: str = ""
@@ -51,7 +55,7 @@ class Notation:
         """Reads up to the first number that only one mark explains."""
         doubtful = False
         for block in blocks:
-            if not any(isinstance(it, list) or is_text(plain(it)) for it in map(block.cells.get, names)):
+            if not any(isinstance(cells, list) or is_text(plain(cells)) for cells in map(block.cells.get, names)):
                 break
             for name in names:
                 for text in _with_marks(block.cells[name]):

@@ -9,7 +9,7 @@ from typing import Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, field_validator
 from pydantic.alias_generators import to_camel
 
-from umbel.analytics.tables.columns import Column, columns_of, key
+from umbel.analytics.tables.columns import DeclaredColumn, columns_of, key
 from umbel.analytics.tables.errors import TableError
 
 
@@ -57,15 +57,17 @@ class TableSettings(BaseModel):
             raise ValueError("must be an encoding such as utf-8, cp1250 or shift_jis") from None
         return given
 
-    def local_name(self, column: Column) -> str:
+    def local_name(self, column: DeclaredColumn) -> str:
         renamed = {key(offered): local for offered, local in self.local_names.items()}
         return renamed.get(key(column.source), column.source)
 
-    def check_offered(self, columns: Iterable[Column]) -> None:
+    def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
         if self.columns is None:
             return
         offered = {key(name) for name in self.columns}
-        if refused := ", ".join(dict.fromkeys(it.source for it in columns if key(it.source) not in offered)):
+        if refused := ", ".join(
+            dict.fromkeys(column.source for column in columns if key(column.source) not in offered)
+        ):
             text = f"this silo does not offer {refused}; it offers {', '.join(self.columns) or 'no column'}"
             raise TableError("ColumnNotOffered", text, refused)
 

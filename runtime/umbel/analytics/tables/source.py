@@ -19,15 +19,22 @@ Cells: TypeAlias = pa.Array | list[Any]  # a list holds a workbook's cells, whos
 
 @dataclass(frozen=True)
 class Block:
-    """``rows``: the number of each row, as a spreadsheet shows it. ``cells``: by the name that was asked for."""
+    """Consecutive rows of a table.
+
+    ``rows`` has the number of each row, as a spreadsheet shows it. ``cells`` has the cells of each column, under the
+    name that was asked for.
+    """
 
     rows: Sequence[int]
     cells: Mapping[str, Cells]
 
 
-class Source(Protocol):
-    """``header``: the names of all columns. ``facts``: how the file is read, for its administrator. ``delimiter``: of a
-    text file."""
+class TableFile(Protocol):
+    """The reader of one file format.
+
+    ``header`` has the names of all columns. ``facts`` tells the silo's administrator how the file is read.
+    ``delimiter`` is None unless it is a text file.
+    """
 
     header: list[str]
     facts: dict[str, str]
@@ -69,8 +76,8 @@ def positions(header: Sequence[str], wanted: Sequence[str]) -> dict[str, int]:
         raise AbsentColumns(absent, _absent(absent, header, none=len(absent) == len(wanted)))
     found = {}
     for name in wanted:
-        exact = [index for index, it in enumerate(header) if it == name]
-        places = exact or [index for index, it in enumerate(keys) if it == key(name)]
+        exact = [index for index, title in enumerate(header) if title == name]
+        places = exact or [index for index, title in enumerate(keys) if title == key(name)]
         if len(places) > 1:
             both = f"columns {places[0] + 1} and {places[1] + 1}"
             raise TableError("TableAmbiguous", f"{both} are both named {quoted(name)}; rename one of them")

@@ -20,6 +20,8 @@ IN_MEMORY = 1 << 25
 
 
 class Store:
+    """The converted columns of a table, in memory or in a temporary file."""
+
     def __init__(self, names: Sequence[str]) -> None:
         self._file = tempfile.SpooledTemporaryFile(IN_MEMORY)  # noqa: SIM115
         self._open = {name: np.empty(BATCH_ROWS) for name in names}

@@ -9,21 +9,25 @@ from pathlib import Path
 
 import numpy as np
 
-from umbel.analytics.tables.columns import Column, Label, tidy
+from umbel.analytics.tables.columns import DeclaredColumn, Label, tidy
 from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.notation import Notation, plain
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import Block, is_numeral
 from umbel.analytics.tables.table import Table, file_at, notation_of, reading, source_of
-from umbel.analytics.tables.totals import Totals
+from umbel.analytics.tables.totals import TotalsRowCheck
 from umbel.analytics.tables.values import MISSING_KEYS, Converter, Values
 
 MOST_TEXTS = 8  # distinct ones that are shown of a column
 
 
 @dataclass
-class Summary:
-    """``first``: the first cells as they are read. ``fault``: why a column that starts with numbers is text."""
+class ColumnOverview:
+    """What `umbel table` shows of one column.
+
+    ``first`` has the first cells as they are read. ``fault`` says why a column that starts with numbers cannot be read
+    as numbers.
+    """
 
     name: str
     levels: Sequence[Label] | None = None
@@ -53,7 +57,9 @@ class Summary:
         present = [text for text in stripped if text.casefold() not in MISSING_KEYS]
         self.missing += len(stripped) - len(present)
         self.texts = dict.fromkeys([*{**(self.texts or {}), **dict.fromkeys(present)}][: MOST_TEXTS + 1])
-        self.first += ["" if it.casefold() in MISSING_KEYS else tidy(it) for it in stripped[: shown - len(self.first)]]
+        self.first += [
+            "" if text.casefold() in MISSING_KEYS else tidy(text) for text in stripped[: shown - len(self.first)]
+        ]
 
     @property
     def content(self) -> str:
@@ -66,47 +72,53 @@ class Summary:
 
 
 @dataclass(frozen=True)
-class Survey:
+class TableOverview:
+    """What `umbel table` shows of a table: how it is read, its number of rows, and its columns."""
+
     facts: dict[str, str]
     rows: int
-    columns: Sequence[Summary]
+    columns: Sequence[ColumnOverview]
 
     @classmethod
-    def of_table(cls, table: Table, shown: int) -> Survey:
+    def of_table(cls, table: Table, shown: int) -> TableOverview:
         """The columns as a job declares them."""
-        summaries = [Summary(name, column.levels) for name, column in table.columns.items()]
+        summaries = [ColumnOverview(name, column.levels) for name, column in table.columns.items()]
         for batch in table.batches():
             for summary in summaries:
                 summary.add_values(batch[summary.name], shown)
         return cls(table.facts, table.rows, summaries)
 
     @classmethod
-    def of_file(cls, path: Path, settings: TableSettings, shown: int) -> Survey:
+    def of_file(cls, path: Path, settings: TableSettings, shown: int) -> TableOverview:
         """The columns on offer, each as numbers if it can be read so. Raises TableError."""
         with reading(path):
             path = file_at(path)
         with reading(path):
-            local = {name: settings.local_name(Column(name, name)) for name in settings.columns or ()}
+            local = {name: settings.local_name(DeclaredColumn(name, name)) for name in settings.columns or ()}
             source = source_of(path, list(dict.fromkeys(local.values())), settings)
             local = local or {name: name for name in source.header if name}
             if 2 * sum(map(is_numeral, local)) > len(local):
                 raise TableError("ColumnMissing", "the first row holds numbers, and seems to be no header; set `names`")
             notation = notation_of(source, list(local.values()), settings)
             texts = _texts(source.blocks(), local, notation)
-            summaries, rows, totals = [Summary(name, fault=texts.get(name, "")) for name in local], 0, Totals()
+            summaries, rows, totals = (
+                [ColumnOverview(name, fault=texts.get(name, "")) for name in local],
+                0,
+                TotalsRowCheck(),
+            )
             for block in source.blocks():
                 rows += len(block.rows)
-                for it in summaries:
-                    if it.name in texts:
-                        it.add_texts(block, local[it.name], shown)
+                for summary in summaries:
+                    if summary.name in texts:
+                        summary.add_texts(block, local[summary.name], shown)
                     else:
-                        it.add_values(_numbers(block, local[it.name], notation, totals), shown)
+                        summary.add_values(_numbers(block, local[summary.name], notation, totals), shown)
             totals.check()
         return cls(source.facts | notation.facts, rows, summaries)
 
 
-def _numbers(block: Block, name: str, notation: Notation, totals: Totals | None = None) -> Values:
-    return Converter(Column(name, name), notation, totals)(block.cells[name], block.rows)
+def _numbers(block: Block, name: str, notation: Notation, totals: TotalsRowCheck | None = None) -> Values:
+    return Converter(DeclaredColumn(name, name), notation, totals)(block.cells[name], block.rows)
 
 
 def _texts(blocks: Iterable[Block], local: dict[str, str], notation: Notation) -> dict[str, str]:

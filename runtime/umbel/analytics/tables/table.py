@@ -18,14 +18,14 @@ import xxhash
 from python_calamine import CalamineError
 
 from umbel.analytics.tables.archives import is_archive
-from umbel.analytics.tables.columns import Column, columns_of
+from umbel.analytics.tables.columns import DeclaredColumn, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
 from umbel.analytics.tables.notation import Notation, has_decimal_comma
 from umbel.analytics.tables.settings import TableSettings
-from umbel.analytics.tables.source import Source
+from umbel.analytics.tables.source import TableFile
 from umbel.analytics.tables.store import Batch, Store
 from umbel.analytics.tables.text_file import TextFile
-from umbel.analytics.tables.totals import Totals
+from umbel.analytics.tables.totals import TotalsRowCheck
 from umbel.analytics.tables.typed_files import ParquetFile, Workbook
 from umbel.analytics.tables.values import Converter
 from umbel.common.files import stamp, write_private
@@ -39,9 +39,15 @@ CHANGED = "the table has changed since the job began; put the earlier file back,
 
 
 class Table:
-    """``digest``: of the file's bytes. ``facts``: how it was read. Every method raises `TableError`."""
+    """A silo's table, checked and converted to the declared columns.
 
-    def __init__(self, path: Path, columns: Mapping[str, Column], settings: TableSettings, digest: str | None) -> None:
+    ``digest`` is a hash of the file's bytes, and ``facts`` says how the file was read. Every method can raise
+    `TableError`.
+    """
+
+    def __init__(
+        self, path: Path, columns: Mapping[str, DeclaredColumn], settings: TableSettings, digest: str | None
+    ) -> None:
         settings.check_offered(columns.values())
         self.columns, self.settings = columns, settings
         with reading(path):
@@ -80,7 +86,7 @@ class Table:
         return self._store.batches(list(self.columns if names is None else names))
 
     def check_unchanged(self) -> None:
-        """A file that was only touched, or replaced by a copy, is unchanged."""
+        """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
         if (now := stamp(self.path)) == self._stamp:
             return
         with reading(self.path):
@@ -99,11 +105,11 @@ class Table:
         try:
             source = source_of(self.path, list(dict.fromkeys(local.values())), self.settings)
         except AbsentColumns as error:
-            absent = dict.fromkeys(it.source for name, it in self.columns.items() if local[name] in error.names)
+            absent = dict.fromkeys(column.source for name, column in self.columns.items() if local[name] in error.names)
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
         numeric = [local[name] for name, column in self.columns.items() if not column.declared]
         notation = notation_of(source, numeric, self.settings)
-        totals = Totals()
+        totals = TotalsRowCheck()
         converters = {name: Converter(column, notation, totals) for name, column in self.columns.items()}
         for block in source.blocks():
             values = {name: convert(block.cells[local[name]], block.rows) for name, convert in converters.items()}
@@ -120,7 +126,7 @@ def table_of(ctx: QuestionContext) -> Table:
     be the same file."""
     if Table not in ctx.cache:
         if ctx.dataset.path is None:
-            raise TableError("TableUnreadable", f"the data set {ctx.dataset.name} has no path", "no table is given")
+            raise TableError("TableUnreadable", f"the dataset {ctx.dataset.name} has no path", "no table is given")
         kept = ctx.state_dir and ctx.state_dir / DIGEST_FILE
         digest = kept.read_text() if kept and kept.exists() else None
         table = Table.open(ctx.dataset.path, (ctx.analysis or {}).get("columns", {}), ctx.table, digest=digest)
@@ -134,10 +140,10 @@ def table_of(ctx: QuestionContext) -> Table:
 
 
 def file_at(path: Path) -> Path:
-    """A data set is often mounted as a folder."""
+    """Returns ``path``, or the only table in it if it is a folder, as a mounted dataset often is."""
     if not path.is_dir():
         return path
-    names = sorted(it.name for it in path.iterdir() if it.name[0] not in ".~")
+    names = sorted(entry.name for entry in path.iterdir() if entry.name[0] not in ".~")
     # A .txt beside a table is a description, and a .zip beside it is what it was unpacked from.
     groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in (SUFFIXES, ".txt", ".zip"))
     found = next(filter(None, groups), [])
@@ -148,7 +154,7 @@ def file_at(path: Path) -> Path:
     raise TableError("TableUnreadable", "the folder has no CSV, TSV, Parquet or xlsx file")
 
 
-def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> Source:
+def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> TableFile:
     with path.open("rb") as file:
         kind = settings.format or STARTS.get(file.read(4))
     if kind == "parquet":
@@ -157,7 +163,7 @@ def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> Sou
     return Workbook(path, wanted, settings) if is_workbook else TextFile(path, wanted, settings)
 
 
-def notation_of(source: Source, numeric: Sequence[str], settings: TableSettings) -> Notation:
+def notation_of(source: TableFile, numeric: Sequence[str], settings: TableSettings) -> Notation:
     if settings.decimal:
         return Notation(settings.decimal, "as `decimal` says")
     found = Notation.found_in(source.blocks() if numeric else (), numeric, points=source.delimiter == ",")

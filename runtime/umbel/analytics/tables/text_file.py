@@ -32,6 +32,8 @@ Readings = dict[str, list[tuple[int, list[str]]]]  # the first rows, by the deli
 
 
 class TextFile:
+    """The reader of CSV and TSV files."""
+
     header: list[str]
     delimiter: str | None
     _rows_above: int
@@ -44,7 +46,7 @@ class TextFile:
         if not any(line.strip() for line in head):
             raise TableError("TableUnreadable", "the file is empty")
         given = settings.delimiter or ("\t" if settings.format == "tsv" else None)
-        readings = {it: _head_rows(head, it) for it in given or DELIMITERS}
+        readings = {mark: _head_rows(head, mark) for mark in given or DELIMITERS}
         if settings.names:
             self._take_names(readings, settings.names)
         else:
@@ -65,8 +67,8 @@ class TextFile:
         }
 
     def _find_names(self, head: Sequence[str], readings: Readings, wanted: Sequence[str]) -> None:
-        found = {it: find_header((row for _, row in rows[:HEADER_ROWS]), wanted) for it, rows in readings.items()}
-        self._split = max(found, key=lambda it: found[it][0])
+        found = {mark: find_header((row for _, row in rows[:HEADER_ROWS]), wanted) for mark, rows in readings.items()}
+        self._split = max(found, key=lambda mark: found[mark][0])
         self.delimiter = self._split
         self._rows_above = found[self._split][1] + 1
         self._lines_above, row = readings[self._split][self._rows_above - 1]
@@ -75,10 +77,10 @@ class TextFile:
             self.header.insert(0, "")
 
     def _take_names(self, readings: Readings, names: Sequence[str]) -> None:
-        fitting = {it: sum(len(row) - len(names) in (0, 1) for _, row in rows) for it, rows in readings.items()}
-        widest = {it: max(len(row) for _, row in rows) for it, rows in readings.items()}
-        order = sorted(readings, key=lambda it: it == ",")  # in `1,5;2,5` the commas are decimal marks
-        self.delimiter = self._split = max(order, key=lambda it: (widest[it] > 1 and fitting[it], widest[it]))
+        fitting = {mark: sum(len(row) - len(names) in (0, 1) for _, row in rows) for mark, rows in readings.items()}
+        widest = {mark: max(len(row) for _, row in rows) for mark, rows in readings.items()}
+        order = sorted(readings, key=lambda mark: mark == ",")  # in `1,5;2,5` the commas are decimal marks
+        self.delimiter = self._split = max(order, key=lambda mark: (widest[mark] > 1 and fitting[mark], widest[mark]))
         self._rows_above = self._lines_above = 0
         self.header = names_in(names)
 
@@ -100,7 +102,7 @@ class TextFile:
                 if table is None:
                     rows = self._any_rows(chunk, file, number)
                     block = body.block(number, rows)
-                    yield Block(block.rows, {name: pa.array(it, pa.string()) for name, it in block.cells.items()})
+                    yield Block(block.rows, {name: pa.array(cells, pa.string()) for name, cells in block.cells.items()})
                     number += len(rows)
                     continue
                 if body.wants_first_rows:
@@ -184,9 +186,9 @@ def _head_rows(head: Sequence[str], delimiter: str) -> list[tuple[int, list[str]
 
 
 def _by_spaces(head: Sequence[str]) -> Readings:
-    """Spaces also occur in titles and values, so they count only if they alone split every row alike."""
+    """Tries spaces as the delimiter. They also occur in titles and values, so they must split every row alike."""
     rows = _head_rows(head, " ")
-    if any(it in re.sub(r'"[^"]*"', "", head[0]) for it in DELIMITERS):
+    if any(mark in re.sub(r'"[^"]*"', "", head[0]) for mark in DELIMITERS):
         return {}
     is_even = all(len(row) == len(rows[0][1]) > 1 for _, row in rows[:HEADER_ROWS] if row)
     return {" ": rows} if is_even or _has_row_names(head, " ") else {}

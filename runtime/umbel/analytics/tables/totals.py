@@ -1,4 +1,4 @@
-"""Tells a last row of totals by its numbers. One that has a label, like `Total`, is found in `body`."""
+"""Recognizes a last row of totals by its numbers. A row with a label like `Total` is recognized in `body`."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ ROUNDING = 1e-3  # a spreadsheet exports numbers as it shows them
 
 
 @dataclass
-class _Column:
-    """All but ``last`` are about the rows above the last."""
+class _RunningSum:
+    """The running sum of one column. All fields except ``last`` cover the rows above the last one."""
 
     last: float = math.nan
     total: float = 0.0
@@ -39,20 +39,23 @@ class _Column:
         return abs(self.last) > self.largest and math.isclose(self.last, self.total, rel_tol=ROUNDING)
 
 
-class Totals:
-    """Takes the blocks of each column of numbers in order, with any codes for missing values still in them."""
+class TotalsRowCheck:
+    """The check that a table does not end with a row of totals.
+
+    It takes the blocks of each numeric column in order, with any codes for missing values still in them.
+    """
 
     def __init__(self) -> None:
-        self._columns: dict[str, _Column] = {}
+        self._columns: dict[str, _RunningSum] = {}
         self._row = 0
 
     def add(self, name: str, numbers: NDArray[Any], rows: Sequence[int]) -> None:
         if len(rows):
-            self._columns.setdefault(name, _Column()).add(numbers)
+            self._columns.setdefault(name, _RunningSum()).add(numbers)
             self._row = rows[-1]
 
     def check(self) -> None:
-        summed = {name: it.terms for name, it in self._columns.items() if it.ends_with_sum}
+        summed = {name: column.terms for name, column in self._columns.items() if column.ends_with_sum}
         if sum(summed.values()) >= LEAST_TERMS:
             fault = f"row {self._row} has the sum of the rows above it in {', '.join(list(summed)[:5])}"
             raise TableError("TableAmbiguous", f"{fault}; remove this row of totals, or move it up if it is a record")

@@ -21,6 +21,8 @@ BLOCK_ROWS = 1 << 15
 
 
 class ParquetFile:
+    """The reader of Parquet files, which streams them."""
+
     delimiter: str | None = None
 
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
@@ -34,11 +36,13 @@ class ParquetFile:
         stored, number = {name: self._stored[place] for name, place in self._places.items()}, 1
         with pyarrow.parquet.ParquetFile(self._path, pre_buffer=False, buffer_size=1 << 18) as file:
             for batch in file.iter_batches(BLOCK_ROWS, columns=sorted({*stored.values()}), use_threads=False):
-                yield Block(range(number, number + len(batch)), {name: batch[it] for name, it in stored.items()})
+                yield Block(range(number, number + len(batch)), {name: batch[field] for name, field in stored.items()})
                 number += len(batch)
 
 
 class Workbook:
+    """The reader of workbooks, which loads one sheet into memory."""
+
     delimiter: str | None = None
 
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
@@ -61,7 +65,10 @@ class Workbook:
         self.facts = {"format": "workbook", "sheet": name, "header": header}
 
     def _restore_errors(self, path: Path, sheet: str) -> None:
-        """Rows with nothing else stay empty: formulas are often filled down beyond the last record."""
+        """Puts the errors of formulas back into the cells, which calamine reads as empty.
+
+        A row with nothing else stays empty, because formulas are often filled down beyond the last record.
+        """
         places = {*self._places.values()}
         for number, place, text in error_cells(path, sheet):
             if self._above <= number < len(self._rows) and place in places:
@@ -89,13 +96,13 @@ def _rows_of(book: CalamineWorkbook, path: Path, sheet: str, count: int) -> list
 
 
 def _sheet_of(book: CalamineWorkbook, path: Path, wanted: Sequence[str], settings: TableSettings) -> str:
-    sheets = [it for it in book.sheets_metadata if it.typ == SheetTypeEnum.WorkSheet]
+    sheets = [sheet for sheet in book.sheets_metadata if sheet.typ == SheetTypeEnum.WorkSheet]
     if settings.sheet is not None:
-        if named := [it.name for it in sheets if key(it.name) == key(settings.sheet)]:
+        if named := [sheet.name for sheet in sheets if key(sheet.name) == key(settings.sheet)]:
             return named[0]
-        names = ", ".join(quoted(it.name) for it in sheets)
+        names = ", ".join(quoted(sheet.name) for sheet in sheets)
         raise TableError("TableUnreadable", f"there is no sheet {quoted(settings.sheet)}; the workbook has {names}")
-    visible = [it.name for it in sheets if it.visible == SheetVisibleEnum.Visible]
+    visible = [sheet.name for sheet in sheets if sheet.visible == SheetVisibleEnum.Visible]
     if len(visible) == 1:
         return visible[0]
     heads = {name: rows for name in visible if (rows := _rows_of(book, path, name, HEADER_ROWS))}

@@ -13,11 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from umbel.analytics.tables.columns import Column, Label, tidy
+from umbel.analytics.tables.columns import DeclaredColumn, Label, tidy
 from umbel.analytics.tables.errors import NO_RESULT, Reason, TableError, quoted
 from umbel.analytics.tables.notation import TRUTH, Notation, is_text, may_contain, plain, readings
 from umbel.analytics.tables.source import Cells
-from umbel.analytics.tables.totals import Totals
+from umbel.analytics.tables.totals import TotalsRowCheck
 
 Values = NDArray[np.float64]
 MISSING = ("", "NA", "N/A", "#N/A", "#NV", "<NA>", "NaN", "NULL", "\\N", "?", ".")  # not `-` or `none`: often a finding
@@ -27,13 +27,16 @@ YES_NO = {**TRUTH, "yes": 1.0, "no": 0.0}
 
 
 class Converter:
-    """Whole arrays of plain numbers are cast. Everything else is decided once for each distinct cell."""
+    """The conversion of one column's cells to float64.
 
-    def __init__(self, column: Column, notation: Notation, totals: Totals | None = None) -> None:
+    An array of plain numbers is cast as a whole. Otherwise each distinct cell is converted once.
+    """
+
+    def __init__(self, column: DeclaredColumn, notation: Notation, totals: TotalsRowCheck | None = None) -> None:
         self._column, self._notation, self._totals = column, notation, totals
-        self._missing_texts = {tidy(it).casefold() for it in column.missing if isinstance(it, str)}
-        self._missing_numbers = [number for it in column.missing if (number := _number_of(it)) is not None]
-        self._blanks = pa.array([*MISSING, *(it for it in column.missing if isinstance(it, str))])
+        self._missing_texts = {tidy(code).casefold() for code in column.missing if isinstance(code, str)}
+        self._missing_numbers = [number for code in column.missing if (number := _number_of(code)) is not None]
+        self._blanks = pa.array([*MISSING, *(code for code in column.missing if isinstance(code, str))])
         self._exact: dict[str, int] = {}
         self._similar: dict[str | float, set[int]] = {}
         for index, level in enumerate(column.declared):
@@ -41,7 +44,7 @@ class Converter:
             self._similar.setdefault(tidy(str(level)).casefold(), set()).add(index)
             if (number := _number_of(level)) is not None:
                 self._similar.setdefault(number, set()).add(index)
-        self._words = YES_NO if any(isinstance(it, bool) for it in column.declared) else TRUTH
+        self._words = YES_NO if any(isinstance(level, bool) for level in column.declared) else TRUTH
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
         cells = cells if isinstance(cells, list) else plain(cells)
@@ -113,7 +116,7 @@ class Converter:
         return number
 
     def _check_calculated(self, text: str) -> None:
-        """Not even `other` takes a spreadsheet's error."""
+        """Refuses a spreadsheet's error or uncalculated formula, even in a column with `other: true`."""
         reason: Reason = "UnknownLevel" if self._column.declared else "NotANumber"
         if text == NO_RESULT:
             raise _BadCell(reason, "is a formula without a stored result; open the file in a spreadsheet, and save it")
@@ -144,11 +147,14 @@ class Converter:
         raise _BadCell("UnknownLevel", f"is none of the levels {levels}; correct it, or list it in `levels`")
 
     def _check_code(self, text: str, level: Label) -> None:
-        """Codes such as 250.1 and 250.10 are one number. A spreadsheet adds `.0`, and drops leading zeros."""
+        """Refuses a cell that equals a quoted level only as a number, like 250.10 for the code 250.1.
+
+        An added `.0` and dropped leading zeros are accepted, because spreadsheets cause them.
+        """
         if not isinstance(level, str) or not readings(text) or not readings(code := tidy(level)):
             return
         spellings = {code, f"{code}.0", code if self._column.other else code.lstrip("0") or "0"}
-        if text != code and text.replace(",", ".").casefold() not in {it.casefold() for it in spellings}:
+        if text != code and text.replace(",", ".").casefold() not in {spelling.casefold() for spelling in spellings}:
             remedy = "list it in `levels` too, or write the level without quotes if they are the same"
             raise _BadCell("TableAmbiguous", f"equals the level {quoted(level)} only as a number; {remedy}")
 
@@ -165,7 +171,7 @@ class Converter:
 
 
 class _BadCell(Exception):
-    """A reason and the end of a sentence, from where the row is not known."""
+    """A cell that cannot be converted. The caller, which knows the row, completes the message."""
 
     def __init__(self, reason: Reason, text: str) -> None:
         self.reason, self.text = reason, text

@@ -18,8 +18,11 @@ def _none() -> Integers:
 
 
 @dataclass
-class Distribution:
-    """The cells that hold values of one column, in order. ``parents``: the cells to divide at the next level."""
+class FeatureCells:
+    """The cells of the grid that hold values of one feature, in order.
+
+    ``parents`` are the cells to divide at the next level.
+    """
 
     bins: int
     min_examples: int
@@ -29,7 +32,7 @@ class Distribution:
     parents: Integers = field(default_factory=_none)
 
     def refine(self, level: int, counts: Integers) -> None:
-        """Takes the counts of ``level``. Of its cells the fullest are divided, but none below the threshold."""
+        """Takes the counts of ``level``, and chooses the fullest cells to divide next, but none below the threshold."""
         starts, counts = parts_of(level, self.parents)[counts > 0], counts[counts > 0]
         kept = ~np.isin(self.starts, self.parents)
         fullest = np.argsort(-counts, kind="stable")[: 2 * self.bins]
@@ -47,7 +50,7 @@ class Distribution:
     def edges(self) -> list[float]:
         before = [0, *itertools.accumulate(self.counts.tolist())]
         sizes = range(self.min_examples, max(before[-1], self.min_examples) + 1)
-        size = sizes[bisect.bisect_left(sizes, True, key=lambda it: len(self._cuts(before, it)) < self.bins)]
+        size = sizes[bisect.bisect_left(sizes, True, key=lambda size: len(self._cuts(before, size)) < self.bins)]
         ends = self.starts + self.sizes
         found = (_roundest(value_of(ends[cut - 1]), value_of(self.starts[cut])) for cut in self._cuts(before, size))
         return sorted(set(found))
@@ -75,4 +78,4 @@ def _roundest(low: float, high: float) -> float:
     middle = (low + high) / 2
     with np.errstate(over="ignore"):
         rounded = (float(np.float32(f"{middle:.{digits}g}")) for digits in range(1, 10))
-        return next((it for it in rounded if low <= it <= high and math.isfinite(it)), high)
+        return next((edge for edge in rounded if low <= edge <= high and math.isfinite(edge)), high)

@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.trees.model import Setup, Tree
+from umbel.analytics.trees.model import BoostingSetup, Tree
 from umbel.manifest.fields.analysis import Analysis, Trees
 
 Inputs = Mapping[tuple[str, int | None], Any]  # by column, and the index of the level that an indicator stands for
@@ -38,7 +38,7 @@ def inputs_of(analysis: Analysis, step: Trees) -> dict[tuple[str, int | None], s
     return found
 
 
-def xgboost_json(analysis: Analysis, step: Trees, setup: Setup, rounds: Sequence[Sequence[Tree]]) -> str:
+def xgboost_json(analysis: Analysis, step: Trees, setup: BoostingSetup, rounds: Sequence[Sequence[Tree]]) -> str:
     names, classes = inputs_of(analysis, step), analysis.columns[step.target].categories
     places = {key: place for place, key in enumerate(names)}
     trees, outputs = [tree for trees in rounds for tree in trees], len(rounds[0])
@@ -72,7 +72,7 @@ def _objective(classes: int) -> dict[str, Any]:
     return {"name": "binary:logistic" if classes else "reg:squarederror", "reg_loss_param": {"scale_pos_weight": "1"}}
 
 
-def _tree(tree: Tree, setup: Setup, places: Inputs, *, cover: bool) -> dict[str, Any]:
+def _tree(tree: Tree, setup: BoostingSetup, places: Inputs, *, cover: bool) -> dict[str, Any]:
     nodes = len(tree.values)
     left, parents, inputs, default_left = [-1] * nodes, [NO_PARENT], [0] * nodes, [0] * nodes
     conditions, gains = tree.values.astype(np.float64), np.zeros(nodes)

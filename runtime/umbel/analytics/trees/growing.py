@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.analytics.trees.model import Integers, Setup, Tree
+from umbel.analytics.trees.model import BoostingSetup, Integers, Tree
 from umbel.manifest.fields.analysis import Trees
 
 Ask = Callable[[Integers, Sequence[int]], Integers]  # from the splits so far and some leaves to their histograms
@@ -18,7 +18,7 @@ ROUNDING = 1e-9  # of a node's own score: a smaller gain is none
 
 @dataclass(frozen=True)
 class Split:
-    """``left``: the sums of gradients, hessians and rows that go left."""
+    """A split of one node. ``left`` has the sums of the gradients, hessians and rows that go to the left child."""
 
     feature: int
     at: int
@@ -28,12 +28,14 @@ class Split:
 
 
 class Grower:
-    def __init__(self, setup: Setup, step: Trees, units: tuple[float, float], min_examples: int) -> None:
+    """The server's builder of trees, which chooses splits from the silos' summed histograms."""
+
+    def __init__(self, setup: BoostingSetup, step: Trees, units: tuple[float, float], min_examples: int) -> None:
         self._step, self._units, self._min_examples = step, units, min_examples
         self._starts = starts = setup.starts
         self._feature = np.repeat(np.arange(len(setup.features)), np.diff(starts))  # of each bin
         self._first, self._missing = starts[:-1][self._feature], starts[1:][self._feature] - 1
-        self._is_level = np.array([it.levels > 0 for it in setup.features])[self._feature]
+        self._is_level = np.array([feature.levels > 0 for feature in setup.features])[self._feature]
         self._has_values = np.arange(starts[-1]) != self._missing
 
     def grow(self, ask: Ask) -> Tree:
@@ -48,7 +50,7 @@ class Grower:
                     splits.append((node, split.feature, split.at, int(split.missing_left)))
                     gains.append(split.gain)
                     totals += [split.left, totals[node] - split.left]
-                    small, large = sorted((len(totals) - 2, len(totals) - 1), key=lambda it: int(totals[it][2]))
+                    small, large = sorted((len(totals) - 2, len(totals) - 1), key=lambda child: int(totals[child][2]))
                     if depth < self._step.depth and totals[large][2] >= 2 * self._min_examples:
                         parents[small] = large, sums
             leaves = self._asked(ask, splits, list(parents))

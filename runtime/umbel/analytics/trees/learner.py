@@ -1,4 +1,4 @@
-"""A silo's binned rows and their margins. It is a cache: the server can rebuild it from the setup and the trees."""
+"""Keeps a silo's binned rows and their margins. This is a cache, which can be rebuilt from the setup and the trees."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.analytics.trees.model import Integers, Setup, digest_after
+from umbel.analytics.trees.model import BoostingSetup, Integers, digest_after
 from umbel.analytics.trees.objectives import SCORE_BINS, Objective, chunks, score_counts
-from umbel.analytics.trees.sample import Sample
+from umbel.analytics.trees.sample import TreeRows
 
 Rows = NDArray[np.intp]
 # One complex addition sums gradient, hessian and count: the count takes the low bits of the imaginary part. With fewer
@@ -20,15 +20,18 @@ CHUNK = 1 << 14
 
 
 class Learner:
-    """``digests``: of the model after each boosting round so far, beginning with that of the setup."""
+    """A silo's binned rows, with their margins under the trees so far.
 
-    def __init__(self, sample: Sample, setup: Setup) -> None:
+    ``digests`` identify the model after each boosting round, beginning with the setup alone.
+    """
+
+    def __init__(self, sample: TreeRows, setup: BoostingSetup) -> None:
         self.setup, self._training = setup, sample.training
         self._objective = Objective(sample.levels[sample.step.target], setup.scale)
         self._bins = np.empty((sample.rows, len(setup.features)), np.uint8)
         self._target = np.empty(sample.rows)
         for place, batch in sample.batches(sample.features):
-            self._bins[place] = np.array([it.binned(batch[it.name]) for it in setup.features]).T
+            self._bins[place] = np.array([feature.binned(batch[feature.name]) for feature in setup.features]).T
             self._target[place] = batch[sample.step.target]
         self._margins = np.full((self._objective.outputs, sample.rows), setup.base)
         self._weights = np.empty(sample.rows, np.complex128)

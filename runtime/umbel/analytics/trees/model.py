@@ -17,8 +17,11 @@ MOST_BINS = 255  # with the bin for missing values they fit into a byte
 
 @dataclass(frozen=True)
 class Feature:
-    """A column of numbers has ``edges``: a value below the first is in bin 0. A column with ``levels`` has a bin for
-    each. With neither, the column is not used."""
+    """The bins of one feature.
+
+    A numeric column has ``edges``, and a value below the first edge is in bin 0. A column with ``levels`` has a bin for
+    each level. A feature with neither is not used.
+    """
 
     name: str
     edges: Sequence[float] | None = None
@@ -44,21 +47,26 @@ class Feature:
 
 
 @dataclass(frozen=True)
-class Setup:
-    """``base``: the margin before the first tree. ``scale``: a power of two above the range of a regression target."""
+class BoostingSetup:
+    """What is fixed before the first tree is grown.
+
+    ``base`` is the margin before the first tree. ``scale`` is a power of two above the range of a regression target.
+    """
 
     features: Sequence[Feature]
     base: float = 0.0
     scale: float = 1.0
 
     @classmethod
-    def from_json(cls, text: str) -> Setup:
+    def from_json(cls, text: str) -> BoostingSetup:
         fields = json.loads(text)
-        return cls([Feature(**it) for it in fields["features"]], fields["base"], fields["scale"])
+        return cls([Feature(**feature) for feature in fields["features"]], fields["base"], fields["scale"])
 
     @property
     def json(self) -> str:
-        return json.dumps({"features": [vars(it) for it in self.features], "base": self.base, "scale": self.scale})
+        return json.dumps(
+            {"features": [vars(feature) for feature in self.features], "base": self.base, "scale": self.scale}
+        )
 
     @property
     def digest(self) -> str:
@@ -67,13 +75,17 @@ class Setup:
     @property
     def starts(self) -> Integers:
         """Where each feature begins in a histogram, and where the last ends."""
-        return np.cumsum([0, *(it.bins + 1 for it in self.features)])
+        return np.cumsum([0, *(feature.bins + 1 for feature in self.features)])
 
 
 @dataclass(frozen=True)
 class Tree:
-    """``splits``: rows of node, feature, bin, and whether missing values go left. The root is node 0, and split i makes
-    the nodes 2i + 1 and 2i + 2. ``values``: float32, for each node. ``gains`` and ``covers`` stay at the server."""
+    """One decision tree.
+
+    Each row of ``splits`` has a node, a feature, a bin, and whether missing values go left. The root is node 0, and
+    split i makes the nodes 2i + 1 and 2i + 2. ``values`` has a float32 for each node. ``gains`` and ``covers`` are
+    never sent to the silos.
+    """
 
     splits: Integers
     values: NDArray[np.float32]

@@ -20,7 +20,10 @@ SCORE_BINS = 1024
 
 @dataclass(frozen=True)
 class Objective:
-    """``classes``: 0 for regression. Margins have a row for each output, and a column for each row of the table."""
+    """The loss that boosting minimizes.
+
+    ``classes`` is 0 for regression. Margins have a row for each output, and a column for each row of the table.
+    """
 
     classes: int
     scale: float = 1.0
@@ -89,7 +92,7 @@ def chunks(rows: int, size: int = 1 << 16) -> Iterator[slice]:
 
 
 def _log_sum_exp(margins: Floats) -> Floats:
-    """Adds class by class: `sum` chooses its order by the number of rows."""
+    """Adds the classes one by one, because the order of NumPy's `sum`, and so its rounding, depends on the shape."""
     most = margins.max(axis=0)
     found: Floats = most + np.log(functools.reduce(np.add, np.exp(margins - most)))
     return found

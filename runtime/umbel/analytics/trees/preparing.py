@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import basis
-from umbel.analytics.trees.binning import Distribution
+from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, parts_of
-from umbel.analytics.trees.model import MOST_BINS, Feature, Setup
+from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Feature
 from umbel.analytics.trees.objectives import Objective
 from umbel.manifest.fields.analysis import Analysis, Column, Trees
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos
@@ -21,7 +21,7 @@ LARGEST_TARGET = 1e17  # the file holds squares of it as float32
 
 def prepare(
     silos: Silos, ctx: ProgramContext, index: int, analysis: Analysis, step: Trees
-) -> tuple[Setup, dict[str, Any]]:
+) -> tuple[BoostingSetup, dict[str, Any]]:
     """Returns the setup, and the part of the result that says what is behind it."""
     census = {name: sums.tolist() for name, sums in silos.sum("trees_census", step=index).items()}
     names = analysis.features(step)
@@ -32,18 +32,18 @@ def prepare(
     found = _distributions(silos, index, numeric, min(step.bins, MOST_BINS), ctx.min_examples)
     features = [_feature(name, analysis.columns[name], found) if name in used else Feature(name) for name in names]
     if not census["classes"]:
-        setup = Setup(features, *_mean_and_scale(silos, index, step, found[step.target], census["training"]))
+        setup = BoostingSetup(features, *_mean_and_scale(silos, index, step, found[step.target], census["training"]))
     else:
         first, second, *others = census["classes"]
         chance = float(np.float32(second / max(first + second, 1)))
-        setup = Setup(features, 0.0 if others else math.log(chance / (1 - chance)))
+        setup = BoostingSetup(features, 0.0 if others else math.log(chance / (1 - chance)))
     return setup, basis(silos, ctx, index, census) | {
         "heldOutRows": census["rows"] - census["training"],
         "unusedFeatures": [name for name in names if name not in used],
     }
 
 
-def _feature(name: str, column: Column, found: Mapping[str, Distribution]) -> Feature:
+def _feature(name: str, column: Column, found: Mapping[str, FeatureCells]) -> Feature:
     if column.levels:
         return Feature(name, levels=len(column.categories))
     return Feature(name, found[name].edges() if column.above is None else [0.5])
@@ -64,19 +64,19 @@ def _too_few(ctx: ProgramContext, step: Trees, census: dict[str, Any], used: Seq
 
 def _distributions(
     silos: Silos, index: int, names: Sequence[str], bins: int, min_examples: int
-) -> dict[str, Distribution]:
-    found = {name: Distribution(bins, min_examples) for name in sorted(names)}
+) -> dict[str, FeatureCells]:
+    found = {name: FeatureCells(bins, min_examples) for name in sorted(names)}
     for level in range(len(SIZES)):
-        parents = {name: it.parents for name, it in found.items() if level == 0 or len(it.parents)}
+        parents = {name: counts.parents for name, counts in found.items() if level == 0 or len(counts.parents)}
         if parents:
             counts = silos.sum("trees_cells", step=index, level=level, parents=parents)["counts"]
-            ends = np.cumsum([len(parts_of(level, it)) for it in parents.values()])
+            ends = np.cumsum([len(parts_of(level, cells)) for cells in parents.values()])
             for name, own in zip(parents, np.split(counts, ends[:-1]), strict=True):
                 found[name].refine(level, own)
     return found
 
 
-def _mean_and_scale(silos: Silos, index: int, step: Trees, target: Distribution, rows: int) -> tuple[float, float]:
+def _mean_and_scale(silos: Silos, index: int, step: Trees, target: FeatureCells, rows: int) -> tuple[float, float]:
     low, high = target.bounds
     if max(-low, high) > LARGEST_TARGET:
         raise ProgramError(f"{step.target} has values beyond {LARGEST_TARGET:g}; list such codes in its `missing`")

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.trees.export import inputs_of, xgboost_json
 from umbel.analytics.trees.growing import Grower
-from umbel.analytics.trees.model import Integers, Setup, Tree, digest_after
+from umbel.analytics.trees.model import BoostingSetup, Integers, Tree, digest_after
 from umbel.analytics.trees.objectives import Objective, auc
 from umbel.analytics.trees.preparing import prepare
 from umbel.analytics.trees.silo import UNKNOWN_MODEL
@@ -50,11 +50,14 @@ def boost(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, ste
 
 
 class _Boosting:
-    """``rounds``: the trees of each boosting round. ``scores``: of the model after each."""
+    """The server's state while it boosts.
+
+    ``rounds`` has the trees of each boosting round, and ``scores`` the model's scores after each.
+    """
 
     def __init__(self, silos: Silos, ctx: ProgramContext, index: int, step: Trees, classes: int) -> None:
         self._silos, self._ctx, self._index, self._step = silos, ctx, index, step
-        self.setup = Setup.from_json(ctx.state["setup"])
+        self.setup = BoostingSetup.from_json(ctx.state["setup"])
         self.objective = Objective(classes, self.setup.scale)
         self.rounds: list[list[Tree]] = []
         self.scores: list[dict[str, Any]] = list(ctx.state["scores"])
@@ -105,7 +108,9 @@ class _Boosting:
                 return self._silos.sum(name, step=self._index, **payload)
             except SilosRefused as error:
                 attempt += 1
-                if others := {silo: it for silo, it in error.refusals.items() if it.reason != UNKNOWN_MODEL}:
+                if others := {
+                    silo: refusal for silo, refusal in error.refusals.items() if refusal.reason != UNKNOWN_MODEL
+                }:
                     raise SilosRefused(error.question, others) from error.__cause__
                 if attempt == ATTEMPTS:
                     raise
@@ -125,16 +130,20 @@ class _Boosting:
             group: self.objective.mean_loss(loss, count) if count else None
             for (group, count), loss in zip(rows.items(), sums["loss"], strict=True)
         }
-        areas = {group: auc(it, self._ctx.min_examples) for group, it in zip(rows, sums["margins"], strict=True)}
+        areas = {group: auc(total, self._ctx.min_examples) for group, total in zip(rows, sums["margins"], strict=True)}
         return {**losses, "auc": areas if self.objective.classes == 2 else None}
 
 
-def _importances(setup: Setup, trees: Sequence[Tree]) -> list[dict[str, Any]]:
+def _importances(setup: BoostingSetup, trees: Sequence[Tree]) -> list[dict[str, Any]]:
     """Returns each feature's share of the total gain and its number of splits, the most important first."""
     features = np.concatenate([tree.splits[:, 1] for tree in trees])
     gains = np.bincount(features, np.concatenate([tree.gains for tree in trees]), len(setup.features))
     splits = np.bincount(features, minlength=len(setup.features))
     return [
-        {"feature": setup.features[it].name, "gain": float(gains[it] / (gains.sum() or 1)), "splits": int(splits[it])}
-        for it in np.argsort(-gains, kind="stable")
+        {
+            "feature": setup.features[feature].name,
+            "gain": float(gains[feature] / (gains.sum() or 1)),
+            "splits": int(splits[feature]),
+        }
+        for feature in np.argsort(-gains, kind="stable")
     ]

@@ -13,11 +13,13 @@ from umbel.manifest.fields.analysis import Analysis, Trees
 from umbel.sdk.questions import QuestionContext
 
 
-class Sample:
-    """The rows that pass the filter and have a target, or none if they are below the privacy threshold. A feature with
-    fewer values than the threshold is missing in all rows.
+class TreeRows:
+    """The rows and features that a silo contributes to a `trees` step.
 
-    ``offered``: for each feature whether it has values. ``dropped``: the rows without a target."""
+    These are the rows that pass the filter and have a target, or none if there are fewer than `minExamples`. A feature
+    with fewer values than that counts as missing in all rows. ``offered`` says for each feature whether it has values,
+    and ``dropped`` counts the rows without a target.
+    """
 
     def __init__(self, ctx: QuestionContext, analysis: Analysis, step: Trees) -> None:
         self._ctx, self._analysis, self.step = ctx, analysis, step
@@ -41,7 +43,10 @@ class Sample:
         start = 0
         for batch, _ in self._with_target(names) if self.rows else ():
             count = len(batch[self.step.target])
-            yield slice(start, start + count), batch | {it: np.full(count, np.nan) for it in withheld if it in batch}
+            yield (
+                slice(start, start + count),
+                batch | {name: np.full(count, np.nan) for name in withheld if name in batch},
+            )
             start += count
 
     def _with_target(self, names: Sequence[str]) -> Iterator[tuple[Batch, int]]:
@@ -53,14 +58,14 @@ class Sample:
 
 
 def _mixed(words: NDArray[np.uint64]) -> NDArray[np.uint64]:
-    """The finaliser of SplitMix64."""
+    """Applies the finalizer of SplitMix64."""
     words = (words ^ (words >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
     words = (words ^ (words >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
     return words ^ (words >> np.uint64(31))
 
 
 def _hashes(batch: Batch, seed: int) -> NDArray[np.uint64]:
-    """A row's hash comes from its values, and not from its silo or place."""
+    """Returns a hash of each row's values, which depends neither on its silo nor on its position."""
     hashes = np.array([(seed + 1) * 0x9E3779B97F4A7C15 % 2**64], np.uint64)
     for name in sorted(batch):
         hashes = _mixed(hashes + np.where(np.isnan(batch[name]), np.inf, batch[name] + 0.0).view(np.uint64))

@@ -13,9 +13,9 @@ from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.table import table_of
 from umbel.analytics.trees.cells import counts_in, parts_of
 from umbel.analytics.trees.learner import Learner
-from umbel.analytics.trees.model import MOST_BINS, Integers, Setup, digest_after
+from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Integers, digest_after
 from umbel.analytics.trees.objectives import Objective
-from umbel.analytics.trees.sample import Sample
+from umbel.analytics.trees.sample import TreeRows
 from umbel.manifest.fields.analysis import Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -25,7 +25,10 @@ UNKNOWN_MODEL = "ModelUnknown"
 
 
 class TreeQuestions:
-    """``step`` is the index in spec.analysis.steps, and ``model`` the digest of the trees so far."""
+    """The questions that a silo answers for the step `trees`.
+
+    In each, ``step`` is the index in spec.analysis.steps, and ``model`` is the digest of the trees so far.
+    """
 
     @question
     def trees_census(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
@@ -50,7 +53,7 @@ class TreeQuestions:
         """Counts the training rows in the parts of the cells ``parents``, column after column by name."""
         sample, names = _sample(ctx, step), sorted(parents)
         _approved({*names} <= {*sample.features, sample.step.target}, "a column is not one of the step")
-        _approved(all(len(it) <= 2 * sample.step.bins for it in parents.values()), "more cells than `bins` needs")
+        _approved(all(len(cells) <= 2 * sample.step.bins for cells in parents.values()), "more cells than `bins` needs")
         counts = [np.zeros(len(parts_of(level, parents[name])), np.int64) for name in names]
         for place, batch in sample.batches(names):
             for name, found in zip(names, counts, strict=True):
@@ -70,11 +73,16 @@ class TreeQuestions:
     @question
     def trees_begin(self, ctx: QuestionContext, *, step: int, setup: str, rounds: int) -> dict[str, int]:
         """Bins the rows, unless the silo has done so and has no more than ``rounds`` of the model."""
-        sample, given = _sample(ctx, step), Setup.from_json(setup)
-        _approved(tuple(it.name for it in given.features) == sample.features, "the features are not those of the step")
-        for it in given.features:
-            fits = it.levels in (0, sample.levels[it.name]) and len(it.edges or ()) < min(sample.step.bins, MOST_BINS)
-            _approved(fits, f"{it.name} has more bins than the step allows")
+        sample, given = _sample(ctx, step), BoostingSetup.from_json(setup)
+        _approved(
+            tuple(feature.name for feature in given.features) == sample.features,
+            "the features are not those of the step",
+        )
+        for feature in given.features:
+            fits = feature.levels in (0, sample.levels[feature.name]) and len(feature.edges or ()) < min(
+                sample.step.bins, MOST_BINS
+            )
+            _approved(fits, f"{feature.name} has more bins than the step allows")
         known = ctx.cache[Trees].get(Learner)
         if known is None or known.digests[0] != given.digest or len(known.digests) > rounds + 1:
             ctx.cache[Trees][Learner] = Learner(sample, given)
@@ -101,14 +109,14 @@ class TreeQuestions:
         return {"sums": _learner(ctx, step, model).histograms(output, splits, nodes)}
 
 
-def _sample(ctx: QuestionContext, step: int) -> Sample:
-    """Only the rows of the latest step are kept in memory."""
+def _sample(ctx: QuestionContext, step: int) -> TreeRows:
+    """Returns the step's rows. Only those of the latest step are kept in memory."""
     if ctx.cache.get(Trees, {}).get("step") != step:
         TableSettings.model_validate(ctx.table).check_trees()
         ctx.cache.pop(Trees, None)
-        ctx.cache[Trees] = {"step": step, Sample: Sample(ctx, *step_of(ctx, step, Trees))}
+        ctx.cache[Trees] = {"step": step, TreeRows: TreeRows(ctx, *step_of(ctx, step, Trees))}
     table_of(ctx)  # stops if the file has changed
-    sample: Sample = ctx.cache[Trees][Sample]
+    sample: TreeRows = ctx.cache[Trees][TreeRows]
     return sample
 
 

@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Iterator
 
 from umbel.report.analysis import described, modelled
-from umbel.report.analysis.wording import Json, Table, Wording
+from umbel.report.analysis.wording import Json, ReportTable, Wording
 
 TABLES = {"describe": described.tables, "glm": modelled.glm, "survival": modelled.survival, "trees": modelled.trees}
 WIDTH = 100  # of sentences
@@ -19,10 +19,10 @@ def text(result: Json) -> str:
         for table in () if "failed" in step else TABLES[step["step"]](words, step):
             lines += ["", table.title, *_aligned(table)]
             lines += [line for note in table.notes for line in textwrap.wrap(note, WIDTH)]
-    return "\n".join("".join(it if it.isprintable() else " " for it in line) for line in lines[1:])
+    return "\n".join("".join(cell if cell.isprintable() else " " for cell in line) for line in lines[1:])
 
 
-def _aligned(table: Table) -> Iterator[str]:
+def _aligned(table: ReportTable) -> Iterator[str]:
     if not table.rows:
         return
     rows = [[f" {first}" if first.startswith(" ") else first, *rest] for first, *rest in (table.head, *table.rows)]

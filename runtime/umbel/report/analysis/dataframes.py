@@ -16,8 +16,10 @@ ALL, MISSING = "(all)", "(missing)"
 
 
 def frames(result: Json) -> dict[str, Any]:
-    """Names are like ``glm`` and ``describe.levels``; a second step of a kind is ``glm2``. A frame's ``attrs`` have the
-    silos and rows behind it."""
+    """Returns the tables by name, like ``glm`` and ``describe.levels``. A second step of a kind is ``glm2``.
+
+    A frame's ``attrs`` have the numbers of silos and rows behind it.
+    """
     import pandas as pd  # an extra
 
     found, kinds = {}, []
@@ -27,7 +29,9 @@ def frames(result: Json) -> dict[str, Any]:
         for suffix, index, records in () if "failed" in step else PARTS[kind](step):
             if records:
                 frame = pd.DataFrame(records)
-                counts = [it for it in frame if it in COUNTS and it not in index and suffix != ".correlations"]
+                counts = [
+                    column for column in frame if column in COUNTS and column not in index and suffix != ".correlations"
+                ]
                 frame = frame.astype(dict.fromkeys(counts, "Int64")).set_index(index)
                 behind = step["cox"] if suffix == ".cox" else step
                 frame.attrs = {key: behind[key] for key in BASIS if key in behind}
@@ -36,23 +40,27 @@ def frames(result: Json) -> dict[str, Any]:
 
 
 def _describe(step: Json) -> Iterator[Part]:
-    groups = [ALL, *(str(it["level"]) for it in step.get("groups", ()))]
+    groups = [ALL, *(str(entry["level"]) for entry in step.get("groups", ()))]
     summaries, levels, percentiles, bins = [], [], [], []
     for column in step["columns"]:
-        for group, it in zip(groups, [column["all"] or {}, *column.get("groups", ())], strict=False):
+        for group, summary in zip(groups, [column["all"] or {}, *column.get("groups", ())], strict=False):
             place = {"column": column["name"], "group": group}
-            values = {key: it.get(key) for key in ("count", "missing", "mean", "std")}
-            values |= {f"{own['percent']:g}%": own["value"] for own in it.get("percentiles", ())}
+            values = {key: summary.get(key) for key in ("count", "missing", "mean", "std")}
+            values |= {f"{own['percent']:g}%": own["value"] for own in summary.get("percentiles", ())}
             summaries.append(place | {"silos": column["silos"]} | values)
-            counted = zip(column.get("levels", ()), it.get("counts", ()), strict=False)
+            counted = zip(column.get("levels", ()), summary.get("counts", ()), strict=False)
             levels += [place | {"level": str(level), "count": count} for level, count in counted]
-            percentiles += [place | own for own in it.get("percentiles", ())]
-            bins += [place | own for own in it.get("histogram", ())]
+            percentiles += [place | own for own in summary.get("percentiles", ())]
+            bins += [place | own for own in summary.get("histogram", ())]
     yield "", ["column", "group"], summaries
     yield ".levels", ["column", "group", "level"], levels
     yield ".percentiles", ["column", "group", "percent"], percentiles
     yield ".histograms", ["column", "group"], bins
-    yield ".crosstabs", ["table", "row", "column"], [cell for it in step["crosstabs"] for cell in _cells(it)]
+    yield (
+        ".crosstabs",
+        ["table", "row", "column"],
+        [cell for crosstab in step["crosstabs"] for cell in _cells(crosstab)],
+    )
     if found := step.get("correlations"):
         names = found["columns"]
         lines = zip(names, found["values"], strict=True)
@@ -71,9 +79,13 @@ def _glm(step: Json) -> Iterator[Part]:
 
 
 def _survival(step: Json) -> Iterator[Part]:
-    curves = [(ALL if it["level"] is None else str(it["level"]), it) for it in step["curves"]]
-    yield "", ["group"], [{"group": at} | {key: it[key] for key in ("rows", "events", "median")} for at, it in curves]
-    yield ".curves", ["group", "time"], [{"group": at} | point for at, it in curves for point in it["points"]]
+    curves = [(ALL if curve["level"] is None else str(curve["level"]), curve) for curve in step["curves"]]
+    yield (
+        "",
+        ["group"],
+        [{"group": at} | {key: curve[key] for key in ("rows", "events", "median")} for at, curve in curves],
+    )
+    yield ".curves", ["group", "time"], [{"group": at} | point for at, curve in curves for point in curve["points"]]
     yield ".logRank", ["by"], [{"by": step["by"]} | step["logRank"]] if step["logRank"] else []
     yield ".cox", ["term"], step["cox"]["coefficients"] if step["cox"] else []
 
@@ -81,8 +93,8 @@ def _survival(step: Json) -> Iterator[Part]:
 def _trees(step: Json) -> Iterator[Part]:
     curve = {key: step["curve"][key] for key in ("train", "heldOut") if step["curve"][key]}
     yield "", ["feature"], step["importances"]
-    losses = [dict(zip(curve, it, strict=True)) for it in zip(*curve.values(), strict=True)]
-    yield ".curve", ["trees"], [{"trees": number} | it for number, it in enumerate(losses, 1)]
+    losses = [dict(zip(curve, pair, strict=True)) for pair in zip(*curve.values(), strict=True)]
+    yield ".curve", ["trees"], [{"trees": number} | loss for number, loss in enumerate(losses, 1)]
 
 
 PARTS = {"describe": _describe, "glm": _glm, "survival": _survival, "trees": _trees}

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, Table, Wording, count, number, trimmed
+from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, trimmed
 
 QUARTILES = (25, 50, 75)
 
 
-def tables(words: Wording, step: Json) -> Iterator[Table]:
+def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
     yield _baseline(words, step)
     for crosstab in step["crosstabs"]:
         yield _crosstab(words, crosstab)
     if correlations := step.get("correlations"):
         names = [words.label(name) for name in correlations["columns"]]
-        cells = [[ABSENT if it is None else f"{it:.2f}" for it in row] for row in correlations["values"]]
+        cells = [[ABSENT if cell is None else f"{cell:.2f}" for cell in row] for row in correlations["values"]]
         rows = [[name, *row] for name, row in zip(names, cells, strict=True)]
-        yield Table("Correlations", ["", *names], rows, ["Pearson's r, from the rows that have both values."])
+        yield ReportTable("Correlations", ["", *names], rows, ["Pearson's r, from the rows that have both values."])
 
 
-def _baseline(words: Wording, step: Json) -> Table:
+def _baseline(words: Wording, step: Json) -> ReportTable:
     groups = step.get("groups", [])
-    sizes = [step["rows"], *(it["rows"] for it in groups)]
+    sizes = [step["rows"], *(group["rows"] for group in groups)]
     rows, notes = [["rows", *map(count, sizes)]], []
     for column in step["columns"]:
         label = words.label(column["name"])
@@ -39,33 +39,36 @@ def _baseline(words: Wording, step: Json) -> Table:
             notes.append(f"{label}: values from {column['silos']} silos{kept}.")
     if any("levels" not in column and column["all"] for column in step["columns"]):
         notes.append(f"Percentiles are estimated within intervals of at least {words.least} rows (see result.json).")
-    head = ["", "all", *(words.group(step["by"], it["level"]) for it in groups)]
+    head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     title = f"Baseline characteristics by {words.label(step['by'])}" if groups else "Baseline characteristics"
-    return Table(title, head, rows, [*words.hidden(rows), *notes])
+    return ReportTable(title, head, rows, [*words.hidden(rows), *notes])
 
 
 def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
     summaries = [column["all"], *column.get("groups", ())]
     for at, level in enumerate(column.get("levels", ())):
-        yield [f" {level}", *(count(it["counts"][at], size) for it, size in zip(summaries, sizes, strict=True))]
+        yield [
+            f" {level}",
+            *(count(summary["counts"][at], size) for summary, size in zip(summaries, sizes, strict=True)),
+        ]
     if "levels" not in column:
-        found = [_statistics(it, column["all"].get("std")) for it in summaries]
+        found = [_statistics(summary, column["all"].get("std")) for summary in summaries]
         for name in found[0] or ["mean (SD)"]:
-            absent = [ABSENT if it["count"] == 0 else HIDDEN for it in summaries]
-            yield [f" {name}", *(it.get(name, instead) for it, instead in zip(found, absent, strict=True))]
+            absent = [ABSENT if summary["count"] == 0 else HIDDEN for summary in summaries]
+            yield [f" {name}", *(cell.get(name, instead) for cell, instead in zip(found, absent, strict=True))]
     if column["all"]["missing"] != 0:
-        yield [" missing", *(count(it["missing"], size) for it, size in zip(summaries, sizes, strict=True))]
+        yield [" missing", *(count(summary["missing"], size) for summary, size in zip(summaries, sizes, strict=True))]
 
 
 def _statistics(summary: Json, deviation: float | None) -> dict[str, str]:
     if "mean" not in summary:
         return {}
-    at = {it["percent"]: _percentile(it, deviation) for it in summary["percentiles"]}
+    at = {entry["percent"]: _percentile(entry, deviation) for entry in summary["percentiles"]}
     return {
         "mean (SD)": f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})",
         "median [Q1, Q3]": f"{at[50]} [{at[25]}, {at[75]}]",
         "percentiles 5, 95": f"{at[5]}, {at[95]}",
-        **{f"percentile {percent:g}": it for percent, it in at.items() if percent not in (5, *QUARTILES, 95)},
+        **{f"percentile {percent:g}": entry for percent, entry in at.items() if percent not in (5, *QUARTILES, 95)},
     }
 
 
@@ -76,11 +79,11 @@ def _percentile(found: Json, deviation: float | None) -> str:
     return HIDDEN
 
 
-def _crosstab(words: Wording, crosstab: Json) -> Table:
+def _crosstab(words: Wording, crosstab: Json) -> ReportTable:
     title = f"{words.label(crosstab['rows'])} by {words.label(crosstab['columns'])}"
     if crosstab["counts"] is None:
-        return Table(title, [], [], [f"Not released: too few silos have {words.least} values or more."])
-    across = [*(words.group(crosstab["columns"], it) for it in crosstab["columnLevels"]), "missing"]
+        return ReportTable(title, [], [], [f"Not released: too few silos have {words.least} values or more."])
+    across = [*(words.group(crosstab["columns"], level) for level in crosstab["columnLevels"]), "missing"]
     kept = [at for at, total in enumerate(crosstab["columnTotals"]) if at < len(across) - 1 or total != 0]
     lines = list(zip([*crosstab["rowLevels"], "missing"], crosstab["counts"], crosstab["rowTotals"], strict=True))
     rows = [
@@ -89,4 +92,4 @@ def _crosstab(words: Wording, crosstab: Json) -> Table:
     ]
     rows.append(["all", *(count(crosstab["columnTotals"][at]) for at in kept), ""])
     head = [words.label(crosstab["rows"]), *(across[at] for at in kept), "all"]
-    return Table(title, head, rows, list(words.hidden(rows)))
+    return ReportTable(title, head, rows, list(words.hidden(rows)))

@@ -8,7 +8,7 @@ from umbel.report import parts
 from umbel.report.analysis import figures
 from umbel.report.analysis.console import TABLES
 from umbel.report.analysis.modelled import HAZARD_RATIO, RATIOS
-from umbel.report.analysis.wording import HIDDEN, Json, Table, Wording
+from umbel.report.analysis.wording import HIDDEN, Json, ReportTable, Wording
 
 STYLE = """<style>
 section + .note { margin-top: 10px; }
@@ -29,10 +29,10 @@ svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: curr
 
 
 def page(name: str, result: Json) -> str:
-    """``name``: of the job."""
+    """Returns the report as HTML. ``name`` is the job's name."""
     words = Wording(result)
     lead = f"{words.extent()} result.json has every number at full precision."
-    state = ("Incomplete", "open") if any("failed" in it for it in result["steps"]) else ("Complete", "good")
+    state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
     footer = (
         f"Counts below {words.least} are suppressed. A group, a level or a filter can still cover the rows of a single "
         "silo, so check that before you share this report."
@@ -44,7 +44,7 @@ def page(name: str, result: Json) -> str:
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(words.heading(number, step), words.basis(step), [])
-    tables, note = [_table(it) for it in TABLES[step["step"]](words, step)], ""
+    tables, note = [_table(table) for table in TABLES[step["step"]](words, step)], ""
     if step["step"] == "describe":
         drawn = list(figures.histograms(words, step))
         shown = tables + drawn
@@ -67,8 +67,8 @@ def _note(text: str) -> str:
     return f'<p class="note">{html.escape(text)}</p>' if text else ""
 
 
-def _table(table: Table) -> str:
-    head = "".join(f'<th scope="col">{html.escape(it)}</th>' for it in table.head)
+def _table(table: ReportTable) -> str:
+    head = "".join(f'<th scope="col">{html.escape(heading)}</th>' for heading in table.head)
     body = "".join(
         f'<tr class="{"inner" * first.startswith(" ")}"><th scope="row">{html.escape(first)}</th>'
         + "".join(f"<td>{html.escape(cell)}</td>" for cell in rest)

@@ -55,19 +55,19 @@ def _axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable
 
 
 def histograms(words: Wording, step: Json) -> Iterator[str]:
-    """A bar's area is its share of the group's rows, so that merged bins do not look frequent."""
-    names = [words.group(step["by"], it["level"]) for it in step["groups"]] if "by" in step else ["all"]
+    """Yields a histogram for each column. A bar's area is its share of the rows, so merged bins do not stand out."""
+    names = [words.group(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
     for column in step["columns"]:
         summaries = zip(
             names, step.get("groups") or [step], column.get("groups") or [column["all"] or {}], strict=False
         )
         series = [
-            (name, _colour(at), _with_shares(it["histogram"], group["rows"], column["all"]))
-            for at, (name, group, it) in enumerate(summaries)
-            if "histogram" in it
+            (name, _colour(at), _with_shares(summary["histogram"], group["rows"], column["all"]))
+            for at, (name, group, summary) in enumerate(summaries)
+            if "histogram" in summary
         ]
-        every = [it for _, _, bins in series for it in bins]
-        edges = sorted({it[end] for it in every for end in ("low", "high") if it[end] is not None})
+        every = [bar for _, _, bins in series for bar in bins]
+        edges = sorted({bar[end] for bar in every for end in ("low", "high") if bar[end] is not None})
         if len(edges) > 1 and any(len(bins) > 1 for _, _, bins in series):
             label, legend = words.label(column["name"]), [(name, css) for name, css, _ in series]
             yield figure(label, _svg(WIDTH, HEIGHT, label, _bars(series, edges)), legend * ("by" in step))
@@ -76,32 +76,32 @@ def histograms(words: Wording, step: Json) -> Iterator[str]:
 def _with_shares(bins: Sequence[Json], rows: int, column: Json) -> list[Json]:
     """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
     group is taken to miss values as often as all rows do."""
-    total = sum(it["count"] or 0 for it in bins)
+    total = sum(bar["count"] or 0 for bar in bins)
     if bins[-1]["count"] is not None:
         last = bins[-1]["count"] / total
     elif column["missing"] is None:
         last, total = 1 - total / rows, rows
     else:
         last, total = None, max(total + 1, rows * column["count"] / (column["count"] + column["missing"]))
-    return [*({**it, "share": it["count"] / total} for it in bins[:-1]), {**bins[-1], "share": last}]
+    return [*({**bar, "share": bar["count"] / total} for bar in bins[:-1]), {**bins[-1], "share": last}]
 
 
 def _bars(series: Sequence[tuple[str, str, Sequence[Json]]], edges: Sequence[float]) -> list[str]:
     unit = min(high - low for low, high in pairwise(edges))
     reach, bars = max(2 * unit, (edges[-1] - edges[0]) / 6), []
     for name, css, bins in series:
-        for it in (it for it in bins if (it["low"], it["high"]) != (None, None)):
-            low = it["high"] - reach if it["low"] is None else it["low"]
-            high = it["low"] + reach if it["high"] is None else it["high"]
+        for bar in (bar for bar in bins if (bar["low"], bar["high"]) != (None, None)):
+            low = bar["high"] - reach if bar["low"] is None else bar["low"]
+            high = bar["low"] + reach if bar["high"] is None else bar["high"]
             ends = [
-                f"{word} {it[end]:.10g}" for word, end in (("from", "low"), ("below", "high")) if it[end] is not None
+                f"{word} {bar[end]:.10g}" for word, end in (("from", "low"), ("below", "high")) if bar[end] is not None
             ]
-            share = None if it["share"] is None else it["share"] * unit / (high - low)
+            share = None if bar["share"] is None else bar["share"] * unit / (high - low)
             style = f"bin {css}" + " open-ended" * (len(ends) < 2)
-            bars.append((low, high, share, style, css, f"{name}, {' and '.join(ends)}: {count(it['count'])}"))
-    ticks = nice_ticks(0, max(it[2] or 0 for it in bars) or 1, 4)
-    frame = Frame(WIDTH, min(it[0] for it in bars), max(it[1] for it in bars), 0, ticks[-1])
-    body = list(_axes(frame, nice_ticks(frame.x0, frame.x1, 8), ticks, lambda it: f"{100 * it:.3g}%"))
+            bars.append((low, high, share, style, css, f"{name}, {' and '.join(ends)}: {count(bar['count'])}"))
+    ticks = nice_ticks(0, max(bar[2] or 0 for bar in bars) or 1, 4)
+    frame = Frame(WIDTH, min(bar[0] for bar in bars), max(bar[1] for bar in bars), 0, ticks[-1])
+    body = list(_axes(frame, nice_ticks(frame.x0, frame.x1, 8), ticks, lambda tick: f"{100 * tick:.3g}%"))
     for low, high, share, style, css, tip in bars:
         if share is None:
             body.append(_text(frame.x((low + high) / 2), frame.y(0) - 2, HIDDEN, css=f"tinted {css}"))
@@ -116,11 +116,11 @@ def _bars(series: Sequence[tuple[str, str, Sequence[Json]]], edges: Sequence[flo
 
 
 def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[str]:
-    """Ratios lie on a logarithmic axis."""
-    rows = [it for it in model["coefficients"] if it["term"] != "Intercept"]
+    """Yields the forest plot of a model's coefficients. Ratios are drawn on a logarithmic axis."""
+    rows = [row for row in model["coefficients"] if row["term"] != "Intercept"]
     if not rows:
         return
-    low, high = min(0, *(it["low"] for it in rows)), max(0, *(it["high"] for it in rows))
+    low, high = min(0, *(row["low"] for row in rows)), max(0, *(row["high"] for row in rows))
     margin, left, right, bottom = (high - low or 1) / 20, 290, WIDE - 330, LINE * (len(rows) + 1)
 
     def x(value: float) -> float:
@@ -128,7 +128,7 @@ def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[str]:
 
     title = f"{ratio or 'coefficient'} (95% CI)"
     body = [_text(WIDE - 90, 14, title, "end"), _text(WIDE - RIGHT, 14, "p", "end"), _line(left, bottom, right, bottom)]
-    for place, tick in _ratio_ticks(low, high) if ratio else ((it, it) for it in nice_ticks(low, high, 7)):
+    for place, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
         if low - margin <= place <= high + margin:
             body += [_line(x(place), LINE, x(place), bottom + 4), _text(x(place), bottom + 17, f"{tick:.6g}")]
     body.append(_line(x(0), LINE, x(0), bottom, "null"))
@@ -152,14 +152,18 @@ def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
     elif high - low < 8:
         ticks = [factor * 10.0**power for power in range(-4, 5) for factor in (1, 2, 5)]
     else:
-        ticks = [10.0**it for it in nice_ticks(low / math.log(10), high / math.log(10), 6) if it == round(it)]
-    return [(math.log(it), it) for it in ticks if it > 0]
+        ticks = [
+            10.0**power for power in nice_ticks(low / math.log(10), high / math.log(10), 6) if power == round(power)
+        ]
+    return [(math.log(tick), tick) for tick in ticks if tick > 0]
 
 
 def curves(words: Wording, step: Json) -> Iterator[str]:
     """Steps would hide the events between two published points, so the points are joined by straight lines."""
     shown = [
-        (words.group(step["by"], it["level"]), _colour(at), it) for at, it in enumerate(step["curves"]) if it["points"]
+        (words.group(step["by"], curve["level"]), _colour(at), curve)
+        for at, curve in enumerate(step["curves"])
+        if curve["points"]
     ]
     if not shown:
         return
@@ -171,11 +175,11 @@ def curves(words: Wording, step: Json) -> Iterator[str]:
     for at, (name, css, curve) in enumerate(shown):
         start = {"time": 0, "survival": 1, "low": 1, "high": 1, "atRisk": curve["rows"]}
         points = [start, *thin(curve["points"])]
-        low, high, middle = ([(it["time"], it[key]) for it in points] for key in ("low", "high", "survival"))
+        low, high, middle = ([(point["time"], point[key]) for point in points] for key in ("low", "high", "survival"))
         body.append(f'<polygon class="band {css}" points="{_path(frame, high + low[::-1])}"/>')
         body.append(f'<polyline class="line {css}" points="{_path(frame, middle)}"/>')
         written = -math.inf
-        for point in (it for it in [start, *curve["points"]] if it["atRisk"] is not None):
+        for point in (point for point in [start, *curve["points"]] if point["atRisk"] is not None):
             x, y, risk = frame.x(point["time"]), frame.y(point["survival"]), count(point["atRisk"])
             if x - written > 8 * len(risk) + 8:
                 tip = (
@@ -213,11 +217,13 @@ def learning_curve(step: Json) -> str:
         ("training rows", "c-train", step["curve"]["train"]),
         ("held-out rows", "c-evaluate", step["curve"]["heldOut"]),
     )
-    series = [it for it in found if it[2]]
+    series = [line for line in found if line[2]]
     losses = [loss for _, _, own in series for loss in own]
     ticks = nice_ticks(min(losses), max(losses))
     frame = Frame(WIDTH, 0, step["grownTrees"], ticks[0], ticks[-1])
-    body = list(_axes(frame, [it for it in nice_ticks(0, frame.x1, 7) if it == round(it)], ticks, "{:.4g}".format))
+    body = list(
+        _axes(frame, [tick for tick in nice_ticks(0, frame.x1, 7) if tick == round(tick)], ticks, "{:.4g}".format)
+    )
     body.append(_line(frame.x(step["trees"]), TOP, frame.x(step["trees"]), HEIGHT - BOTTOM, "null"))
     body += [
         f'<polyline class="line {css}" points="{_path(frame, thin(list(enumerate(own, 1))))}"/>'

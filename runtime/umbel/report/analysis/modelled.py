@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Iterator
 
-from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, Table, Wording, count, number, p_value
+from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value
 
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
@@ -17,7 +17,7 @@ MOST_FEATURES = 20
 def term(words: Wording, name: str) -> str:
     """Returns ``sex[T.male]`` as ``sex: male``, with the columns' labels."""
     parts = re.findall(r"([^:\[]+)(?:\[(?:T\.)?(.*?)\](?=:|$))?", name)
-    return " \N{MULTIPLICATION SIGN} ".join(words.label(it) + f": {level}" * bool(level) for it, level in parts)
+    return " \N{MULTIPLICATION SIGN} ".join(words.label(name) + f": {level}" * bool(level) for name, level in parts)
 
 
 def effect(row: Json, ratio: str | None) -> str:
@@ -30,26 +30,26 @@ def effect(row: Json, ratio: str | None) -> str:
     return f"{number(estimate, scale)} ({number(low, scale)} to {number(high, scale)})"
 
 
-def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, notes: list[str]) -> Table:
+def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, notes: list[str]) -> ReportTable:
     head = ["", "coefficient", "SE", f"{ratio or 'estimate'} (95% CI)", "p"]
     rows = [
         [
-            term(words, it["term"]),
-            number(it["estimate"]),
-            number(it["standardError"]),
-            "" if ratio and it["term"] == "Intercept" else effect(it, ratio),
-            p_value(it["p"]),
+            term(words, row["term"]),
+            number(row["estimate"]),
+            number(row["standardError"]),
+            "" if ratio and row["term"] == "Intercept" else effect(row, ratio),
+            p_value(row["p"]),
         ]
-        for it in model["coefficients"]
+        for row in model["coefficients"]
     ]
     if references := ", ".join(f"{words.label(name)} = {level}" for name, level in model["references"].items()):
         notes = [*notes, f"Reference levels: {references}."]
     if not ratio:
-        head, rows = [head[0], "coefficient (95% CI)", "SE", "p"], [[it[0], it[3], it[2], it[4]] for it in rows]
-    return Table(title, head, rows, [*notes, "Wald tests and intervals."])
+        head, rows = [head[0], "coefficient (95% CI)", "SE", "p"], [[row[0], row[3], row[2], row[4]] for row in rows]
+    return ReportTable(title, head, rows, [*notes, "Wald tests and intervals."])
 
 
-def glm(words: Wording, step: Json) -> Iterator[Table]:
+def glm(words: Wording, step: Json) -> Iterator[ReportTable]:
     said = {
         "event": f"The outcome is {words.label(step['response'])} = {step['event']}.",
         "adjustForSilo": "Adjusted for the silo: each has an intercept of its own, which it keeps.",
@@ -61,15 +61,15 @@ def glm(words: Wording, step: Json) -> Iterator[Table]:
     yield _coefficients(words, f"{MODELS[step['family']]}: {step['formula']}", step, RATIOS.get(step["family"]), notes)
 
 
-def survival(words: Wording, step: Json) -> Iterator[Table]:
+def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
     rows = [
         [
-            words.group(step["by"], it["level"]),
-            count(it["rows"]),
-            count(it["events"]),
-            HIDDEN if it["rows"] is None else ABSENT if it["median"] is None else f"{it['median']:.12g}",
+            words.group(step["by"], curve["level"]),
+            count(curve["rows"]),
+            count(curve["events"]),
+            HIDDEN if curve["rows"] is None else ABSENT if curve["median"] is None else f"{curve['median']:.12g}",
         ]
-        for it in step["curves"]
+        for curve in step["curves"]
     ]
     event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
     notes = [event, *words.hidden(rows), f"Times are rounded up to multiples of {step['interval']:g}."]
@@ -81,7 +81,9 @@ def survival(words: Wording, step: Json) -> Iterator[Table]:
     if test := step["logRank"]:
         p = p_value(test["p"]).replace("<", "< ") if test["p"] < 0.001 else f"= {p_value(test['p'])}"
         notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, p {p}.")
-    yield Table("Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}"], rows, notes)
+    yield ReportTable(
+        "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}"], rows, notes
+    )
     if cox := step["cox"]:
         events = "" if cox["events"] is None else f" {cox['events']:,} events."
         stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
@@ -89,7 +91,7 @@ def survival(words: Wording, step: Json) -> Iterator[Table]:
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
 
 
-def trees(words: Wording, step: Json) -> Iterator[Table]:
+def trees(words: Wording, step: Json) -> Iterator[ReportTable]:
     curve, areas = step["curve"], step["auc"] or {}
     rows = [
         [name, number(curve[key][step["trees"] - 1]), *([number(areas[key])] if areas else [])]
@@ -103,8 +105,8 @@ def trees(words: Wording, step: Json) -> Iterator[Table]:
     if not curve["heldOut"]:
         notes.append("No rows were held out, so these scores are too good; set earlyStopping for an estimate.")
     title = f"{step['kind']} of {words.label(step['target'])}"
-    yield Table(title, ["", curve["metric"], *["AUC"] * bool(areas)], rows, notes)
+    yield ReportTable(title, ["", curve["metric"], *["AUC"] * bool(areas)], rows, notes)
     found = step["importances"]
-    rows = [[words.label(it["feature"]), f"{it['gain']:.1%}", count(it["splits"])] for it in found]
+    rows = [[words.label(feature["feature"]), f"{feature['gain']:.1%}", count(feature["splits"])] for feature in found]
     more = [f"result.json has all {len(found)} features."] * (len(found) > MOST_FEATURES)
-    yield Table("Importance of the features", ["", "share of the gain", "splits"], rows[:MOST_FEATURES], more)
+    yield ReportTable("Importance of the features", ["", "share of the gain", "splits"], rows[:MOST_FEATURES], more)

@@ -15,8 +15,11 @@ HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Surviva
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
-    """A row whose first cell begins with a blank belongs to the one above it."""
+class ReportTable:
+    """A table of text, for the console and the report.
+
+    A row whose first cell begins with a space is indented under the row above it.
+    """
 
     title: str
     head: Sequence[str]
@@ -26,6 +29,8 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Wording:
+    """The labels and notes for one result, shared by the console and the report."""
+
     result: Json
 
     @property
@@ -36,7 +41,7 @@ class Wording:
         return str(self.result["labels"].get(name, name))
 
     def group(self, by: str | None, level: object) -> str:
-        """A level that is text speaks for itself."""
+        """Returns the name of a group. A level that is text needs no column name in front of it."""
         if by is None:
             return "all"
         return level if isinstance(level, str) else f"{self.label(by)} = {level}"
@@ -46,10 +51,12 @@ class Wording:
 
     def extent(self) -> str:
         """Says how many silos and rows are behind the job's results."""
-        results = [it for step in self.result["steps"] for it in (step, step.get("cox")) if it and "failed" not in it]
-        silos = _range([it["silos"] for it in results])
-        rows = _range([it["rows"] for it in results if it["rows"] is not None])
-        failed = sum("failed" in it for it in self.result["steps"])
+        results = [
+            part for step in self.result["steps"] for part in (step, step.get("cox")) if part and "failed" not in part
+        ]
+        silos = _range([part["silos"] for part in results])
+        rows = _range([part["rows"] for part in results if part["rows"] is not None])
+        failed = sum("failed" in step for step in self.result["steps"])
         said = f"Computed from the sums of {silos} of the job's {self.result['silos']} silos, with {rows} rows."
         return said + f" {failed} of {len(self.result['steps'])} steps failed." * bool(failed)
 
@@ -83,7 +90,7 @@ class Wording:
 
 
 def _range(counts: Sequence[int]) -> str:
-    return " to ".join(f"{it:,}" for it in sorted({min(counts), max(counts)}))
+    return " to ".join(f"{number:,}" for number in sorted({min(counts), max(counts)}))
 
 
 def count(value: int | None, total: int | None = None) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from umbel.analytics.trees.binning import Distribution
+from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, counts_in
 from umbel.analytics.trees.model import Feature
 
@@ -14,7 +14,7 @@ NORMAL = np.random.default_rng(0).normal(size=20_000)
 
 def binned(values, bins=64):
     """Returns the edges, and the number of values in each bin."""
-    values, found = np.asarray(values, np.float64), Distribution(bins, 11)
+    values, found = np.asarray(values, np.float64), FeatureCells(bins, 11)
     for level in range(len(SIZES)):
         found.refine(level, counts_in(values, level, found.parents))
     feature = Feature("x", found.edges())
