@@ -22,6 +22,14 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
     assert f'href="{FORGE}/runtime/umbel/core/coordinator.py"' in html["architecture.html"]
     assert 'href="hub-chart.html"' in html["install.html"]
     assert re.search(r"<ul>\s*<li>Default: ", html["job.html"]), "a field's default is a nested item"
+    with_diagram = {name for name, text in html.items() if '<pre class="mermaid">' in text}
+    assert "architecture.html" in with_diagram
+    for name, text in html.items():
+        # The theme fetches Mermaid from a CDN unless it is defined before the theme's own script runs.
+        scripts = re.findall(r'<script src="([^"]*mermaid[^"]*)"', text.partition("javascripts/bundle.")[0])
+        assert len(scripts) == (name in with_diagram), name
+        for script in scripts:
+            assert b'globalThis["mermaid"]' in ((tmp_path / name).parent / script).read_bytes()
 
 
 def test_the_index_links_every_page() -> None:
