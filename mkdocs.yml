@@ -78,6 +78,8 @@ nav:
       - algorithms.md
       - cli.md
       - python.md
+      - client-reference.md
+      - server.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md
       - protocol.md

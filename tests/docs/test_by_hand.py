@@ -1,4 +1,4 @@
-"""A job on several machines, by the commands of docs/running.md alone: certificates, server, silos, status.
+"""A job on several machines, by the commands of docs/running.md and docs/server.md alone.
 
 The machines are folders of this one: the page's host name and ports are replaced, nothing else.
 """
@@ -23,7 +23,7 @@ from .text import ROOT, blocks
 
 pytestmark = pytest.mark.process
 
-PAGE = ROOT / "docs/running.md"
+RUNNING, SERVER = ROOT / "docs/running.md", ROOT / "docs/server.md"
 SILOS = ("silo-1", "silo-2", "silo-3")
 
 
@@ -81,8 +81,8 @@ def machines(tmp_path: Path) -> Iterator[Machines]:
 
 
 def the(word: str) -> str:
-    """The one block of the page with this command."""
-    (found,) = [block.text for block in blocks("sh") if block.page == PAGE and word in block.text]
+    """The one block of the two pages with this command."""
+    (found,) = [block.text for block in blocks("sh") if block.page in (RUNNING, SERVER) and word in block.text]
     return found
 
 
@@ -99,7 +99,7 @@ def test_a_job_by_hand(machines: Machines) -> None:
     assert 'fl_job_rounds_target{fl_job="my-job",fl_namespace="default"} 10.0' in get(f"{plain}/metrics")
     assert status(machines, "silo-1") is None, "a silo may not read it"
 
-    table = PAGE.read_text("utf-8").partition("### `/status`")[2].partition("###")[0]
+    table = SERVER.read_text("utf-8").partition("## `/status`")[2].partition("\n## ")[0]
     told = {key for line in table.splitlines() if line[:1] == "|" for key in re.findall(r"`(\w+)`", line.split("|")[1])}
     assert told == (status(machines, "observer") or {}).keys()
 

@@ -20,7 +20,7 @@ from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES, SITE_
 from .text import ROOT, Block, anchors, blocks, items, links, pages, tracked
 
 WIDTH = 120
-RUNNING = (ROOT / "docs/running.md").read_text("utf-8")
+SERVER = (ROOT / "docs/server.md").read_text("utf-8")
 # In pieces, so that this file may be searched too.
 REGISTRIES = tuple(
     ".".join(name)
@@ -124,11 +124,11 @@ def item(name: str, declared: DeclaredMetric) -> str:
 
 @pytest.mark.parametrize("name", METRICS)
 def test_every_metric_is_documented(name: str) -> None:
-    assert item(name, METRICS[name]) in items(RUNNING)
+    assert item(name, METRICS[name]) in items(SERVER)
 
 
 def test_only_existing_metrics_are_documented() -> None:
-    assert set(re.findall(r"^- `(fl_\w+)`", RUNNING, re.MULTILINE)) == METRICS.keys()
+    assert set(re.findall(r"^- `(fl_\w+)`", SERVER, re.MULTILINE)) == METRICS.keys()
 
 
 REASONS = [value for name, value in vars(reasons).items() if name.isupper() and isinstance(value, str)]
