@@ -84,6 +84,7 @@ nav:
       - Silo chart: silo-chart.md
       - protocol.md
       - http.md
+      - secure-aggregation-protocol.md
       - conformance.md
       - support.md
       - performance.md

@@ -1,4 +1,4 @@
-"""The published vectors are current, and follow from docs/secure-aggregation.md without any code of Umbel."""
+"""The published vectors are current, and follow from docs/secure-aggregation-protocol.md without Umbel's code."""
 
 from __future__ import annotations
 
