@@ -29,7 +29,7 @@ import pyarrow.csv
 import pyarrow.parquet
 
 from umbel.analytics.stock import Questions, program
-from umbel.core.programs.in_process import run_in_process
+from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 

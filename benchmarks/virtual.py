@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from umbel.client.loader import load as load_client
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.job import Strategy, load
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines
@@ -54,7 +54,7 @@ def training_alone(of: Simulator) -> Iterator[None]:
         names = [f"client-{round * COHORT + number}" for number in range(COHORT)]
         clients.examples(names)
         batches = [names[start : start + clients.batch] for start in range(0, COHORT, clients.batch)]
-        for _ in clients.train_each(Work(of.model, 0, round, batch, [1.0] * len(batch)) for batch in batches):
+        for _ in clients.train_each(TaskBatch(of.model, 0, round, batch, [1.0] * len(batch)) for batch in batches):
             pass
         yield
 

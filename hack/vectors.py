@@ -18,8 +18,8 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from umbel.aggregation.words import encode
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.packing import pack
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.packing import pack
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire import frames, zstd

@@ -10,7 +10,7 @@ from typing import Any
 import pandas as pd
 
 from umbel import analytics
-from umbel.core.programs.in_process import run_in_process
+from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.analysis_checks import faults
 from umbel.manifest.fields.analysis import Analysis
 from umbel.sdk.context import Dataset

@@ -13,7 +13,7 @@ from process.harness import wait_for
 
 from umbel.cli.conformance import conformance_command
 from umbel.conformance import runner, suite
-from umbel.conformance.stage import Stage
+from umbel.conformance.stage import Scenario
 from umbel.wire import umbel_pb2 as pb
 
 from .mixed import EXAMPLE, SANITIZERS, build
@@ -52,7 +52,7 @@ def test_its_proximal_term_is_that_of_fedprox(program: Path, tmp_path: Path, mon
     """All images are black zeros, so their order does not matter, and only the bias learns. It comes first."""
     received = np.linspace(-1, 1, 650, dtype=np.float32)
 
-    async def pulls(stage: Stage) -> None:
+    async def pulls(stage: Scenario) -> None:
         stage.serve(received.view(np.uint8))
         stage.give(session := await stage.join(), 1, mu=2.0)
         update, bias = await stage.update(session, 1), received[:10].astype(float)
@@ -67,7 +67,7 @@ def test_its_proximal_term_is_that_of_fedprox(program: Path, tmp_path: Path, mon
 def test_it_gives_up_at_the_deadline(program: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Other clients may wait for Cancel, so the suite does not ask for this."""
 
-    async def quits(stage: Stage) -> None:
+    async def quits(stage: Scenario) -> None:
         stage.server.blocked_round = 1
         stage.give(await stage.join(), 1, seconds=0.5)
         await asyncio.to_thread(wait_for, lambda: "update not delivered" in stage.last_line(), "the client to give up")
@@ -82,7 +82,7 @@ def test_it_declines_while_metered_or_busy(program: Path, tmp_path: Path, monkey
     subprocess.run(["cc", *SANITIZERS, "-o", loaded, *sources, "-lcurl", "-lcrypto", "-lm"], check=True)
     monkeypatch.setenv("BUSY_FILE", str(busy))
 
-    async def declines(stage: Stage) -> None:
+    async def declines(stage: Scenario) -> None:
         session = await stage.join()
         for round, file, why in ((1, metered, "the connection is metered"), (2, busy, "busy")):
             file.touch()

@@ -15,12 +15,12 @@ import pytest
 
 import umbel
 from umbel.client.messages import hello
-from umbel.client.programs.code import AnsweringCode
-from umbel.client.programs.member import AnsweringMember
 from umbel.client.protection import Protection
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.job import load, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.programs.answering_code import AnsweringCode
+from umbel.programs.answering_member import AnsweringMember
 from umbel.runner.directory import RunDirectory
 from umbel.runner.identities import Identities
 from umbel.server.options import Options
@@ -156,7 +156,7 @@ class Served:
         return lambda: transport_for(url).connect(url, credentials, self.identities.server_name)
 
     async def member(self, silo: str, url: str = "") -> str:
-        setup = Setup("asked:app", silo, str(self.run.silo_state(silo)), paths=self.options.paths)
+        setup = ClientSetup("asked:app", silo, str(self.run.silo_state(silo)), paths=self.options.paths)
         code, approved = AnsweringCode(setup), PrivacyFile(JobTerms.of(self.job))
         return await AnsweringMember(code, approved, self.dialler(silo, url), protection=Protection(silo=silo)).run()
 

@@ -18,7 +18,7 @@ from reference.federation import Answer
 
 from umbel.client import messages
 from umbel.client.protection import Protection
-from umbel.client.work import RunningTask
+from umbel.client.running_task import RunningTask
 from umbel.core.global_model import Arrival
 from umbel.masking.rounds import MaskedRounds
 from umbel.privacy.terms import JobTerms, PrivacyFile
@@ -118,13 +118,13 @@ class MaskedDeployment(Deployment):
         if work.reply is None:
             reply = messages.reply(work, self.uid, result, 0)
             work.reply = now(self.protections[name].seal(work, reply, silo.transfer))
-        if work.reply.decline is not None:
+        if isinstance(work.reply, pb.Decline):
             self.core.handle(ev.Declined(name, task.round, task.attempt, task.phase == pb.EVALUATE, "DECLINE_ERROR"))
         return work.reply
 
     def upload(self, task: pb.Task, result, answer: Answer) -> None:
         name = answer.silo
-        if (header := self.sealed(name, task, result).update) is None:
+        if not isinstance(header := self.sealed(name, task, result), pb.UpdateHeader):
             return
         data = b"".join(map(bytes, self.works[name].masked()))
         self.seen += [header.SerializeToString(), data]
@@ -140,7 +140,7 @@ class MaskedDeployment(Deployment):
         return np.frombuffer(data, np.uint8).copy()
 
     def report(self, name: str, task: pb.Task, result) -> bool:
-        if (report := self.sealed(name, task, result).evaluation) is None:
+        if not isinstance(report := self.sealed(name, task, result), pb.Evaluation):
             return False
         self.seen.append(report.SerializeToString())
         event = ev.EvaluationArrived(name, task.epoch, task.round, task.attempt, report.num_examples, report.metrics)

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from umbel.core import residual
-from umbel.core.work import JoinedJob, Trained
+from umbel.core.task_batch import JoinedJob, TrainedBatch
 from umbel.tensors.codecs import CODECS, agreed, as_sent, decode, encode, encoded_length, named, usual_error
 from umbel.tensors.layout import Layout
 
@@ -70,7 +70,7 @@ def test_what_topk_leaves_out_comes_with_later_updates() -> None:
     update[:] = 0
     values = layout.views(update)["w"]
     values[:] = np.random.default_rng(1).normal(size=3000)
-    job, trained = JoinedJob("", 0, {}, layout, codec="topk"), Trained(update, [1], [1], [{}], [False], [{}])
+    job, trained = JoinedJob("", 0, {}, layout, codec="topk"), TrainedBatch(update, [1], [1], [{}], [False], [{}])
     for _ in range(200):
         sent = update.copy()
         residual.carry(job, sent[np.newaxis], trained)

@@ -19,11 +19,9 @@ from umbel.cli.addresses import Url
 from umbel.cli.folder_checks import IDENTITY, check_identity, check_state
 from umbel.cli.stopping import ignore_term, until_stopped
 from umbel.client import already_ended, ending, fence, privacy_file
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import variables, workdir
-from umbel.client.programs.code import AnsweringCode
-from umbel.client.programs.member import AnsweringMember
 from umbel.client.protection import Protection
 from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
@@ -31,10 +29,12 @@ from umbel.client.ranks.place import Place, place
 from umbel.client.session import Member, Refused
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.common import exit_codes, kept_log
 from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
+from umbel.programs.answering_code import AnsweringCode
+from umbel.programs.answering_member import AnsweringMember
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
 from umbel.wire.transport import Connection
@@ -154,7 +154,7 @@ def client_command(
     guard = _guard(eligibility)
     os.environ.update(variables.from_files(secret_env))
     state, paths = state.absolute(), tuple(map(os.path.abspath, paths))  # the user's code may run in another directory
-    setup = Setup(reference, silo, str(state), dataset, str(data.absolute()) if data else None, paths)
+    setup = ClientSetup(reference, silo, str(state), dataset, str(data.absolute()) if data else None, paths)
     approved = None if privacy is None else privacy_file.read(privacy)
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
@@ -186,7 +186,7 @@ class _RunOptions(NamedTuple):
     reports: list[Path]
     token: tuple[str, str] | None
     stop_seconds: float
-    guard: Guard | None
+    guard: EligibilityGuard | None
     rest: Rest
     old_encoding: bool
 
@@ -200,13 +200,15 @@ def _dialler(server: str, credentials: Credentials | None, server_name: str) -> 
     return connect
 
 
-async def _follow(setup: Setup, connect: Connect, credentials: Credentials | None, options: _RunOptions) -> int:
+async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: _RunOptions) -> int:
     if options.reports and await already_ended.ended_job(Path(setup.state), connect):
         return 0
     return await follow(setup, options.place, _shared(credentials))
 
 
-async def _take_part(setup: Setup, connect: Connect, credentials: Credentials | None, options: _RunOptions) -> int:
+async def _take_part(
+    setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: _RunOptions
+) -> int:
     member: Member | None = None
 
     async def take_part() -> None:
@@ -245,7 +247,7 @@ async def _take_part(setup: Setup, connect: Connect, credentials: Credentials | 
 
 
 async def _answer(
-    setup: Setup, connect: Connect, credentials: Credentials | None, approved: PrivacyFile, options: _RunOptions
+    setup: ClientSetup, connect: Connect, credentials: Credentials | None, approved: PrivacyFile, options: _RunOptions
 ) -> int:
     if options.place.size > 1:
         raise CliError("a silo answers questions in one process; start one task, not several ranks")
@@ -291,7 +293,7 @@ def _shared(credentials: Credentials | None) -> Credentials:
     return credentials
 
 
-def _guard(eligibility: str) -> Guard | None:
+def _guard(eligibility: str) -> EligibilityGuard | None:
     if not eligibility:
         return None
     from umbel.client.eligibility.from_option import make_guard  # imports pydantic, which other clients do not need

@@ -11,7 +11,7 @@ from umbel.privacy.budget import BudgetPlan
 FILE = "budget.json"
 
 
-class Budget:
+class StoredBudget:
     """A count that cannot be read is spent. If there is none, the silo takes all earlier rounds as its own.
 
     The count belongs to the state folder and not to a job's uid, which is the server's word.

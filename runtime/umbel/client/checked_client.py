@@ -20,12 +20,12 @@ from umbel.client.ranks.place import ALONE, Place
 from umbel.client.state import ClientFiles
 from umbel.client.usercode import breakpoints
 from umbel.client.usercode.memory import Buffers
-from umbel.client.usercode.requests import Assignment, DeclinedReply, EvaluationReply, Result, TrainingReply
+from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.core import example_privacy
-from umbel.core.caller import Caller, Unfinished
+from umbel.core.caller import Unfinished, UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
-from umbel.core.work import JoinedJob, Measurement, Work
+from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
 from umbel.errors import UmbelError
 from umbel.sdk import reported_metrics, seeding
 from umbel.sdk.api import Client, ReturnError, Unsupported
@@ -38,7 +38,7 @@ Value = TypeVar("Value")
 
 log = logging.getLogger("umbel.client")
 
-NO_TASK = Assignment(train=False, round=0)
+NO_TASK = TaskRequest(train=False, round=0)
 LOST = "this silo's state of earlier rounds is gone and begins anew; keep its state directory on a persistent volume"
 BIASES = ". The server's sums still hold it, which biases the model for good: start a new job from the last model"
 
@@ -56,7 +56,7 @@ class SiloInfo:
     state: Path
 
 
-class CheckedClient(Caller):
+class CheckedClient(UserCodeCaller):
     """The client of one silo in one job. Of several ranks each has one, but only the first has ``files``.
 
     Raises AppError if the private parameters cannot be made.
@@ -124,7 +124,7 @@ class CheckedClient(Caller):
 
     def perform(
         self,
-        assignment: Assignment,
+        task: TaskRequest,
         state: State,
         stopped: Callable[[], bool] = bool,
         dropped: Callable[[], bool] = bool,
@@ -134,54 +134,54 @@ class CheckedClient(Caller):
         ``stopped`` tells whether the call has to return soon. ``dropped`` tells whether nobody wants its result any
         more; then nothing is stored.
         """
-        self._stopped, self._task = stopped, assignment
-        if self.files is not None and self.files.is_lost(assignment):
+        self._stopped, self._task = stopped, task
+        if self.files is not None and self.files.is_lost(task):
             self.remark(self._info.silo, notices.MODEL, LOST + (BIASES if self.job.replies else ""), LOST)
-        result, state = self._attempt(assignment, state, dropped)
+        result, state = self._attempt(task, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
-            return replace(result, receipt=self.files.propose(assignment, state))
-        may_be_best = isinstance(result, EvaluationReply) and assignment.best_round is not None
+            return replace(result, receipt=self.files.propose(task, state))
+        may_be_best = isinstance(result, EvaluationReply) and task.best_round is not None
         if may_be_best and self.files is not None and self._participant.has_own_models:
-            evaluated = self._participant.own_parameters(self._work(assignment, state))
-            self.files.best_personal.propose(evaluated, assignment.round)
+            evaluated = self._participant.own_parameters(self._batch(task, state))
+            self.files.best_personal.propose(evaluated, task.round)
         return result
 
-    def _attempt(self, assignment: Assignment, state: State, dropped: Callable[[], bool]) -> tuple[Result, State]:
+    def _attempt(self, task: TaskRequest, state: State, dropped: Callable[[], bool]) -> tuple[Result, State]:
         """Returns the result, and the state that belongs to it."""
-        method, work = "fit" if assignment.train else "evaluate", self._work(assignment, state)
+        method, batch = "fit" if task.train else "evaluate", self._batch(task, state)
         try:
-            result = self._trained(work) if assignment.train else (self._evaluated(work), state)
+            result = self._trained(batch) if task.train else (self._evaluated(batch), state)
             self._notices.code_failed(False)
             return result
         except Unsupported as error:
-            log.error("round %d: %s", assignment.round, error)
+            log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
             return DeclinedReply(f"`{method}` is not supported", unsupported=True), state
         except Unfinished as error:
-            log.error("round %d: %s", assignment.round, error)
+            log.error("round %d: %s", task.round, error)
             if not dropped():
                 self._notices.tell(notices.ROUND, f"{error}: raise rounds.timeoutSeconds")
             return DeclinedReply("the time was up"), state
         except BdbQuit:
-            log.error("round %d: the debugger was left; this silo declines", assignment.round)
+            log.error("round %d: the debugger was left; this silo declines", task.round)
             breakpoints.left()
             return DeclinedReply("the debugger was left"), state
         except ReturnError as error:
-            log.error("round %d: %s", assignment.round, error)
+            log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, f"what the client's code returned cannot be sent: {error}")
             why = "returned what cannot be sent"
         except BaseException as error:  # SystemExit and panics of Rust libraries are not derived from Exception
-            log.exception("round %d: the client's `%s` raised; this silo declines", assignment.round, method)
+            log.exception("round %d: the client's `%s` raised; this silo declines", task.round, method)
             self._notices.tell(notices.CODE, *notices.raised(error))
             why = f"raised {type(error).__name__}"
         self._notices.code_failed(True)
         return DeclinedReply(f"`{method}` {why}"), state
 
-    def finish(self, task: Assignment, state: State) -> Path:
+    def finish(self, task: TaskRequest, state: State) -> Path:
         """Stores the final model together with the private parameters, and passes both to the user's client. Raises
         OSError."""
-        work = self._participant.own_models(self._work(task, state))
-        parameters, context = self.arguments(work, 0, Progress())
+        batch = self._participant.own_models(self._batch(task, state))
+        parameters, context = self.arguments(batch, 0, Progress())
         path = self.files.keep_final(parameters, task) if self.files else Path()
         try:
             self._app.finished(parameters, context)
@@ -189,13 +189,13 @@ class CheckedClient(Caller):
             log.exception("the client's `finished` raised; the model is stored nevertheless")
         return path
 
-    def _work(self, task: Assignment, state: State) -> Work:
+    def _batch(self, task: TaskRequest, state: State) -> TaskBatch:
         self._task = task
         named = (self._broadcast, task.version, task.round, [self._info.silo], [1.0], task.strategy_parameters, [state])
-        return Work(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
+        return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 
-    def _trained(self, work: Work) -> tuple[Result, State]:
-        trained = self._participant.train(work)
+    def _trained(self, batch: TaskBatch) -> tuple[Result, State]:
+        trained = self._participant.train(batch)
         done, planned = trained.done[0], trained.planned[0]
         if done < planned and not self._task.accepts_partial and not self.follows:
             raise Unfinished(f"{done} of {planned} steps were done, and the job takes no partial updates")
@@ -204,8 +204,8 @@ class CheckedClient(Caller):
         )
         return reply, trained.states[0]
 
-    def _evaluated(self, work: Work) -> Result:
-        (found,) = self._participant.evaluate(work)
+    def _evaluated(self, batch: TaskBatch) -> Result:
+        (found,) = self._participant.evaluate(batch)
         assert isinstance(found, Measurement), "a fault is raised"
         return EvaluationReply.of(found.examples, found.metrics)
 

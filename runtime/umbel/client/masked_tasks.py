@@ -17,12 +17,12 @@ from umbel.aggregation.words import Words
 from umbel.client import explanations, notices, privacy_file
 from umbel.client.link import Link
 from umbel.client.notices import Notices
+from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import CodeFault
-from umbel.client.work import Reply, RunningTask
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
-from umbel.core.programs.answering import Answer
+from umbel.core.questions.answering import Answer
 from umbel.errors import CliError, UmbelError
 from umbel.masking import answers, training
 from umbel.masking.identity import Identity, Objection
@@ -54,7 +54,7 @@ class MaskedTasks:
         self._notices = Notices(state)
         self._changed = asyncio.Event()
         self._silo: MaskingSilo | None = None
-        self._work: RunningTask | None = None
+        self._running: RunningTask | None = None
         self._answer: tuple[bytes, Answer] | None = None  # with the id of its sum
 
     @property
@@ -92,9 +92,14 @@ class MaskedTasks:
         replies = self.silo.answer(step)
         self._changed.set()
         self._changed = asyncio.Event()
-        work = self._work
-        if work and work.reply is None and (held := self.silo.find(UPDATES, token_of(work.task))) and not held.sum:
-            work.stop()  # nobody can use this training any more
+        running = self._running
+        if (
+            running
+            and running.reply is None
+            and (held := self.silo.find(UPDATES, token_of(running.task)))
+            and not held.sum
+        ):
+            running.stop()  # nobody can use this training any more
         for reply in replies:
             await link.send(pb.ClientMessage(sum=reply))
 
@@ -104,50 +109,48 @@ class MaskedTasks:
             await self._changed.wait()
         return held
 
-    async def prepare(self, work: RunningTask) -> None:
+    async def prepare(self, running: RunningTask) -> None:
         """Fixes how much a training has to do. Declines it if this silo is out of its sum."""
-        if work.task.phase != pb.TRAIN:
+        if running.task.phase != pb.TRAIN:
             return
-        self._work = work
-        held = await self.until(UPDATES, token_of(work.task), lambda _: True)
+        self._running = running
+        held = await self.until(UPDATES, token_of(running.task), lambda _: True)
         if held.sum is None:
-            work.reply = work.declined(pb.DECLINE_ERROR)
+            running.reply = running.declined(pb.DECLINE_ERROR)
         elif self._terms.secure_aggregation == "Everyone":
-            work.task.accepts_partial, work.stopping = False, False
+            running.task.accepts_partial, running.stopping = False, False
         elif steps := self.silo.steps_before(held):
-            work.repeat(steps[0] if steps[0] != steps[1] else 0)
+            running.repeat(steps[0] if steps[0] != steps[1] else 0)
 
-    async def seal(self, work: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
-        """Returns the reply without anything of the data in the clear. An update's bytes are ``work.masked`` then."""
+    async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
+        """Returns the reply with everything of the data masked. ``running.masked`` then yields an update's bytes."""
         try:
-            if reply.evaluation is not None:
-                return Reply(
-                    evaluation=training.masked_evaluation(self.silo, work.task, reply.evaluation, transfer.sha256)
-                )
-            assert reply.update is not None, "a decline needs no masks"
-            return Reply(update=await self._masked(work, reply.update, transfer))
+            if isinstance(reply, pb.Evaluation):
+                return training.masked_evaluation(self.silo, running.task, reply, transfer.sha256)
+            assert isinstance(reply, pb.UpdateHeader), "a decline needs no masks"
+            return await self._masked(running, reply, transfer)
         except UnfitUpdate as unfit:
             self._object(explanations.refused(pb.RejectReason.Value(unfit.fault), self._terms.max_abs))
             if unfit.fault in (checks.NOT_FINITE, checks.OUT_OF_RANGE):
-                return work.declined(pb.DECLINE_OUT_OF_RANGE)
+                return running.declined(pb.DECLINE_OUT_OF_RANGE)
         except Objection as objection:
             self._object(str(objection))
-        return work.declined(pb.DECLINE_ERROR)
+        return running.declined(pb.DECLINE_ERROR)
 
-    async def _masked(self, work: RunningTask, header: pb.UpdateHeader, transfer: Transfer) -> pb.UpdateHeader:
-        held = await self.until(UPDATES, token_of(work.task), lambda it: it.sum is not None and it.sum.has_masks)
+    async def _masked(self, running: RunningTask, header: pb.UpdateHeader, transfer: Transfer) -> pb.UpdateHeader:
+        held = await self.until(UPDATES, token_of(running.task), lambda it: it.sum is not None and it.sum.has_masks)
         masked, blocks = training.masked_update(
             self.silo,
             held,
-            work.task,
+            running.task,
             header,
             job=transfer.job,
             model=transfer.sha256,
             examples=self.declared,
-            stopped=work.stopping,
+            stopped=running.stopping,
             frames=partial(transfer.frames, gradients=header.gradients, buffer_values=True),
         )
-        work.masked = partial(as_frames, blocks)
+        running.masked = partial(as_frames, blocks)
         return masked
 
     subject_of = staticmethod(answers.subject_of)
@@ -170,11 +173,11 @@ class MaskedTasks:
         if held and message.phase == pb.TRAIN and token_of(held.context)[1:] == (message.round, message.attempt):
             held.leave()
 
-    async def settled(self, work: RunningTask) -> None:
+    async def settled(self, running: RunningTask) -> None:
         """Returns when the server needs nothing more for the sums that have this task's result."""
-        kinds = (UPDATES, pb.SumContext.TRAINING_METRICS) if work.masked else (pb.SumContext.EVALUATION_METRICS,)
-        for kind in kinds if work.reply and work.reply.decline is None else ():
-            if not (await self.until(kind, token_of(work.task), lambda it: it.revealed)).revealed:
+        kinds = (UPDATES, pb.SumContext.TRAINING_METRICS) if running.masked else (pb.SumContext.EVALUATION_METRICS,)
+        for kind in kinds if isinstance(running.reply, pb.UpdateHeader | pb.Evaluation) else ():
+            if not (await self.until(kind, token_of(running.task), lambda it: it.revealed)).revealed:
                 return
 
 

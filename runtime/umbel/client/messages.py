@@ -9,9 +9,9 @@ from importlib import metadata
 from typing import Any
 
 from umbel.aggregation.query import ALGORITHMS
-from umbel.client.usercode.requests import Assignment, DeclinedReply, EvaluationReply, Result
-from umbel.client.work import Reply, RunningTask
-from umbel.core.work import JoinedJob
+from umbel.client.running_task import Reply, RunningTask
+from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
+from umbel.core.task_batch import JoinedJob
 from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT8_TENSORS
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Tensor
@@ -87,8 +87,8 @@ def job(welcome: pb.Welcome) -> JoinedJob:
     )
 
 
-def assignment(task: pb.Task, *, buffer_values: bool) -> Assignment:
-    return Assignment(
+def task_request(task: pb.Task, *, buffer_values: bool) -> TaskRequest:
+    return TaskRequest(
         train=task.phase == pb.TRAIN,
         round=task.round,
         strategy=task.strategy,
@@ -102,8 +102,8 @@ def assignment(task: pb.Task, *, buffer_values: bool) -> Assignment:
     )
 
 
-def ending(finished: pb.Finished) -> Assignment:
-    return Assignment(train=False, round=finished.model_version, **_committed(finished))
+def ending(finished: pb.Finished) -> TaskRequest:
+    return TaskRequest(train=False, round=finished.model_version, **_committed(finished))
 
 
 def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
@@ -114,25 +114,23 @@ def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
     return {"receipt": said.receipt, "committed_round": said.round, "best_round": best}
 
 
-def reply(work: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
+def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
     """Converts the result of a task into a message. ``length`` is the size of an update in bytes, as it is sent."""
-    task = work.task
+    task = running.task
     if isinstance(result, DeclinedReply):
-        return work.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
+        return running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
     named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}
     if isinstance(result, EvaluationReply):
         named["pooled"] = {name: pb.Cells(**cells) for name, cells in result.pooled.items()}
-        return Reply(evaluation=pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics))
-    return Reply(
-        update=pb.UpdateHeader(
-            **named,
-            length=length,
-            codec=codec,
-            steps_done=result.steps_done,
-            steps_planned=result.steps_planned,
-            cut_short=result.cut_short,
-            gradients=result.gradients,
-            scalars=result.scalars,
-            receipt=result.receipt,
-        )
+        return pb.Evaluation(**named, num_examples=result.num_examples, metrics=result.metrics)
+    return pb.UpdateHeader(
+        **named,
+        length=length,
+        codec=codec,
+        steps_done=result.steps_done,
+        steps_planned=result.steps_planned,
+        cut_short=result.cut_short,
+        gradients=result.gradients,
+        scalars=result.scalars,
+        receipt=result.receipt,
     )

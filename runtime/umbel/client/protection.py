@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from umbel.client import messages, notices, privacy_file, sent_rounds
-from umbel.client.budget import Budget
+from umbel.client.budget import StoredBudget
 from umbel.client.link import Link
+from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
-from umbel.client.work import Reply, RunningTask
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
@@ -48,7 +48,7 @@ class Protection:
         self._old_encoding = old_encoding
         self._notes_rounds, self._pod_messages = notes_rounds, pod_messages
         self._sent: sent_rounds.SentRounds | None = None
-        self._budget: Budget | None = None
+        self._budget: StoredBudget | None = None
         self.noise: Noise | None = None
         self.masks: MaskedTasks | None = None
         if approved and terms and terms.noise and terms.noise.in_silos:
@@ -79,7 +79,7 @@ class Protection:
         if self._notes_rounds and (self._sent is None or self._sent.job != job_uid):
             self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
-            self._budget = Budget(self._state, self.noise.terms.plan)
+            self._budget = StoredBudget(self._state, self.noise.terms.plan)
         if self.masks is not None:
             self.masks.join(job_uid)
 
@@ -91,40 +91,40 @@ class Protection:
         if self.masks is not None:
             await self.masks.take(link, step)
 
-    async def admits(self, work: RunningTask) -> bool:
+    async def admits(self, running: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
         if self.masks is not None:
-            await self.masks.prepare(work)
-        if work.reply is None and self._budget is not None:
-            work.reply = self._charge(work, self._budget)
-        return work.reply is None
+            await self.masks.prepare(running)
+        if running.reply is None and self._budget is not None:
+            running.reply = self._charge(running, self._budget)
+        return running.reply is None
 
-    def _charge(self, work: RunningTask, budget: Budget) -> Reply | None:
+    def _charge(self, running: RunningTask, budget: StoredBudget) -> Reply | None:
         """Work that is never sent costs too, since an optimizer can carry it into the next. Returns a decline."""
-        round_ = work.task.round
-        if not budget.has_room(_kind(work), round_):
+        round_ = running.task.round
+        if not budget.has_room(_kind(running), round_):
             log.warning("round %d: declined, as the privacy budget of %s is spent", round_, self._state)
-            return work.declined(pb.DECLINE_BUDGET_SPENT)
+            return running.declined(pb.DECLINE_BUDGET_SPENT)
         try:
-            budget.charge(_kind(work), round_)
+            budget.charge(_kind(running), round_)
         except OSError as error:
             text = f"{self._state}: the privacy budget cannot be charged ({error.strerror}); make room there"
             log.error("round %d: %s", round_, text)
             notices.Notices(self._state).tell(notices.ROUND, text)
-            return work.declined(pb.DECLINE_ERROR)
+            return running.declined(pb.DECLINE_ERROR)
         return None
 
-    async def seal(self, work: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
+    async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
-        if reply.decline is None and self.masks is not None:
-            reply = await self.masks.seal(work, reply, transfer)
-        if self._sent is not None and reply.decline is None and work.task.phase == pb.TRAIN:
-            self._sent.add(work.task.round)
+        if not isinstance(reply, pb.Decline) and self.masks is not None:
+            reply = await self.masks.seal(running, reply, transfer)
+        if self._sent is not None and not isinstance(reply, pb.Decline) and running.task.phase == pb.TRAIN:
+            self._sent.add(running.task.round)
         return reply
 
 
-def _kind(work: RunningTask) -> str:
-    return "trainings" if work.task.phase == pb.TRAIN else "evaluations"
+def _kind(running: RunningTask) -> str:
+    return "trainings" if running.task.phase == pb.TRAIN else "evaluations"
 
 
 def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterator[tuple[str, bool]]:

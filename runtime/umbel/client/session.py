@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 from umbel.aggregation.query import BUFFER_VALUES
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare, hello, layout, stored
@@ -70,7 +70,7 @@ class Member:
         code: UserCode,
         connect: Callable[[], Awaitable[Connection]],
         timing: Timing | None = None,
-        guard: Guard | None = None,
+        guard: EligibilityGuard | None = None,
         rest: Rest | None = None,
         protection: Protection | None = None,
     ) -> None:

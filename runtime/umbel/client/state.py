@@ -14,7 +14,7 @@ from pathlib import Path
 
 from umbel.client.best_personal import BestPersonal
 from umbel.client.files import read_tensors, write_tensors
-from umbel.client.usercode.requests import Assignment
+from umbel.client.usercode.requests import TaskRequest
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
 from umbel.core import silo_state
@@ -76,7 +76,7 @@ class ClientFiles:
     def begin(self, private: State) -> None:
         self._keep_generation(0, private)
 
-    def state_for(self, task: Assignment) -> State:
+    def state_for(self, task: TaskRequest) -> State:
         """Takes over what the server has committed, and returns the state that belongs to the task's model."""
         if self._pending is not None and task.receipt == self.receipt:
             (self.directory / PENDING).replace(self._path(task.committed_round))
@@ -92,11 +92,11 @@ class ClientFiles:
         self._generations = wanted
         return read_tensors(self._path(max(wanted)))[0] if wanted else {}
 
-    def is_lost(self, task: Assignment) -> bool:
+    def is_lost(self, task: TaskRequest) -> bool:
         """Whether the server has committed a state of this silo that is not here."""
         return bool(task.receipt) and not self.receipt
 
-    def propose(self, task: Assignment, state: State) -> int:
+    def propose(self, task: TaskRequest, state: State) -> int:
         """Stores what a training has left. Returns the receipt for its update; 0 if it needs none."""
         if self.is_new:
             if not state:
@@ -112,7 +112,7 @@ class ClientFiles:
         self.receipt, self._pending = receipt, task.token
         return receipt
 
-    def keep_final(self, arrays: Mapping[str, Array], task: Assignment) -> Path:
+    def keep_final(self, arrays: Mapping[str, Array], task: TaskRequest) -> Path:
         """Writes the final model, including the private parameters, and the private part of the best model. Returns the
         path of the first."""
         metadata = {**FILE_METADATA, "job_uid": self._uid}

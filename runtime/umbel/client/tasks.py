@@ -14,13 +14,13 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 from umbel.client import explanations, notices
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import declare
 from umbel.client.protection import Protection
+from umbel.client.running_task import RunningTask
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
-from umbel.client.work import Key, RunningTask
 from umbel.common.backoff import Backoff
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
@@ -41,7 +41,7 @@ class TaskRunner:
         code: UserCode,
         link: CurrentLink,
         backoff: Callable[[], Backoff],
-        guard: Guard | None,
+        guard: EligibilityGuard | None,
         broken: Callable[[CodeFault], None],
         protection: Protection,
     ) -> None:
@@ -53,8 +53,8 @@ class TaskRunner:
         self._guard = guard
         self._request = pb.GetModelRequest()  # has the number of received bytes of the `_wanted` model
         self._wanted = ""  # the model's digest
-        self._work: RunningTask | None = None
-        self._running: asyncio.Task[None] | None = None
+        self._running: RunningTask | None = None
+        self._working: asyncio.Task[None] | None = None
         self._leaving = False
         self._recovering: asyncio.Task[None] | None = None
         self._recounting: asyncio.Task[None] | None = None  # runs after the result was sent, without a time limit
@@ -62,67 +62,67 @@ class TaskRunner:
     def begin(self, task: pb.Task) -> None:
         """Starts a task. If it is the current one, continues it and sends its result again."""
         loop = asyncio.get_running_loop()
-        work = self._work
-        if work is None or work.dropped or work.key != Key(task.phase, task.epoch, task.round, task.attempt):
+        running = self._running
+        if running is None or running.dropped or not running.is_same(task):
             if self._leaving:
                 return
             self.drop()
-            work = self._work = RunningTask(task, loop.time() + task.seconds_left)
-        elif self._running is not None and not self._running.done():
+            running = self._running = RunningTask(task, loop.time() + task.seconds_left)
+        elif self._working is not None and not self._working.done():
             return
         else:
-            work.deadline = loop.time() + task.seconds_left  # an evaluation is repeated after a suspension
-        self._running = loop.create_task(self._run(work))
+            running.deadline = loop.time() + task.seconds_left  # an evaluation is repeated after a suspension
+        self._working = loop.create_task(self._run(running))
 
     def wrap_up(self, message: pb.WrapUp) -> None:
-        if self._work is not None and self._work.is_for(pb.TRAIN, message.round, message.attempt):
-            self._work.wrap_up()
+        if self._running is not None and self._running.is_for(pb.TRAIN, message.round, message.attempt):
+            self._running.wrap_up()
 
     def cancel(self, message: pb.Cancel) -> None:
         if self._protection.masks is not None:
             self._protection.masks.cancel(message)
-        if self._work is not None and self._work.is_for(message.phase, message.round, message.attempt):
-            self._report_if_late(self._work)
+        if self._running is not None and self._running.is_for(message.phase, message.round, message.attempt):
+            self._report_if_late(self._running)
             self.drop()
 
-    def _report_if_late(self, work: RunningTask) -> None:
+    def _report_if_late(self, running: RunningTask) -> None:
         """Tells the silo's people that the time was too short.
 
         The server closes a round a moment before this clock would. If a result was sent completely, the server's answer
         says whether it came too late.
         """
-        if not work.sent and asyncio.get_running_loop().time() > work.deadline - LATE_SECONDS:
-            text = explanations.too_slow(work.task, done=work.reply is not None)
-            log.warning("round %d: %s", work.task.round, text)
+        if not running.sent and asyncio.get_running_loop().time() > running.deadline - LATE_SECONDS:
+            text = explanations.too_slow(running.task, done=running.reply is not None)
+            log.warning("round %d: %s", running.task.round, text)
             self._code.notices.tell(notices.ROUND, text)
 
     async def leave(self) -> None:
         """Ends the current work early, and returns when the server has its result or does not want it. No new task is
         started."""
         self._leaving = True
-        if self._work is not None:
-            self._work.wrap_up()
         if self._running is not None:
-            await asyncio.wait([self._running])
-        if self._work is not None and self._protection.masks is not None:
-            await self._protection.masks.settled(self._work)
+            self._running.wrap_up()
+        if self._working is not None:
+            await asyncio.wait([self._working])
+        if self._running is not None and self._protection.masks is not None:
+            await self._protection.masks.settled(self._running)
 
     def check_epoch(self, epoch: int) -> None:
         """Drops the current task if the server has been started again since it gave that task."""
-        if self._work is not None and self._work.task.epoch != epoch:
+        if self._running is not None and self._running.task.epoch != epoch:
             self.drop()
 
     def drop(self) -> None:
         """Stops the user's code. Nothing is sent, because nobody wants the result."""
-        if self._work is not None:
-            self._work.drop()
         if self._running is not None:
+            self._running.drop()
+        if self._working is not None:
             # If the server refuses the update, Cancel may arrive before the answer with the reason.
-            if self._work is not None and self._work.sent:
-                asyncio.get_running_loop().call_later(ANSWER_SECONDS, self._running.cancel)
+            if self._running is not None and self._running.sent:
+                asyncio.get_running_loop().call_later(ANSWER_SECONDS, self._working.cancel)
             else:
-                self._running.cancel()
-        self._work = self._running = None
+                self._working.cancel()
+        self._running = self._working = None
 
     def close(self) -> None:
         self.drop()
@@ -154,42 +154,44 @@ class TaskRunner:
             codecs.decode(codec, transfer.broadcast, transfer.model)
         transfer.held = digest
 
-    async def _run(self, work: RunningTask) -> None:
+    async def _run(self, running: RunningTask) -> None:
         loop = asyncio.get_running_loop()
-        warning = loop.call_at(work.deadline - work.task.grace_seconds, work.wrap_up)  # in case the connection is lost
+        warning = loop.call_at(
+            running.deadline - running.task.grace_seconds, running.wrap_up
+        )  # in case the connection is lost
         try:
-            async with asyncio.timeout_at(work.deadline + LATE_SECONDS):
-                if work.reply is None:
-                    await self._perform(work)
-                await self._retry(work, lambda link: self._send_result(link, work))
-            if work.task.phase == pb.TRAIN and not work.not_eligible:
+            async with asyncio.timeout_at(running.deadline + LATE_SECONDS):
+                if running.reply is None:
+                    await self._perform(running)
+                await self._retry(running, lambda link: self._send_result(link, running))
+            if running.task.phase == pb.TRAIN and not running.not_eligible:
                 self._recounting = loop.create_task(self._recount())
         except TimeoutError:
-            work.drop()
-            self._report_if_late(work)
+            running.drop()
+            self._report_if_late(running)
         except TransportError as error:
-            log.warning("round %d: %s", work.task.round, error)
+            log.warning("round %d: %s", running.task.round, error)
         except CodeFault as error:
             self._broken(error)
         finally:
             warning.cancel()
 
-    async def _perform(self, work: RunningTask) -> None:
-        if self._guard is not None and not await self._guard.admits(work):
+    async def _perform(self, running: RunningTask) -> None:
+        if self._guard is not None and not await self._guard.admits(running):
             return
-        if not await self._protection.admits(work):
+        if not await self._protection.admits(running):
             return
         await self._code.idle()
-        task = work.task
+        task = running.task
 
         async def fetched(link: Link) -> bool:
             await self.fetch(link, task.model_version, task.model_digest, task.model_codec)
             return True
 
-        await self._retry(work, fetched)
-        performing = self._code.perform(work)
-        reply = await (performing if self._guard is None else self._guard.watch(work, performing))
-        work.reply = await self._protection.seal(work, reply, self._code.transfer)
+        await self._retry(running, fetched)
+        performing = self._code.perform(running)
+        reply = await (performing if self._guard is None else self._guard.watch(running, performing))
+        running.reply = await self._protection.seal(running, reply, self._code.transfer)
 
     async def _recount(self) -> None:
         """Counts the examples, and declares a new number. If the connection is lost, the next session declares it."""
@@ -205,10 +207,10 @@ class TaskRunner:
             with contextlib.suppress(TransportError):
                 await link.send(declare(self._code.examples))
 
-    async def _retry(self, work: RunningTask, exchange: Callable[[Link], Awaitable[bool]]) -> None:
+    async def _retry(self, running: RunningTask, exchange: Callable[[Link], Awaitable[bool]]) -> None:
         """Repeats an exchange with random waits until it succeeds. Raises TransportError if a retry cannot help."""
         backoff = self._backoff()
-        while not work.dropped:
+        while not running.dropped:
             link = await self._link.get()
             try:
                 if await exchange(link):
@@ -216,38 +218,37 @@ class TaskRunner:
             except TransportError as error:
                 if not error.retry:
                     raise
-                log.warning("round %d: %s; trying again", work.task.round, error)
+                log.warning("round %d: %s; trying again", running.task.round, error)
             await asyncio.sleep(backoff.next())
 
-    async def _send_result(self, link: Link, work: RunningTask) -> bool:
-        reply = work.reply
+    async def _send_result(self, link: Link, running: RunningTask) -> bool:
+        reply = running.reply
         assert reply is not None, "set by _perform"
-        if reply.decline is not None:
-            await link.send(pb.ClientMessage(decline=reply.decline))
-            if work.not_eligible and (self._recovering is None or self._recovering.done()):
+        if isinstance(reply, pb.Decline):
+            await link.send(pb.ClientMessage(decline=reply))
+            if running.not_eligible and (self._recovering is None or self._recovering.done()):
                 self._recovering = asyncio.get_running_loop().create_task(self._recover())
             return True
-        if reply.update is not None:
-            header = reply.update
-            if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and work.compressed is None:
-                await self._compress(work, header)
-            ack = await link.connection.put_update(header, lambda: self._frames(work, header))
+        if isinstance(reply, pb.UpdateHeader):
+            header = reply
+            if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and running.compressed is None:
+                await self._compress(running, header)
+            ack = await link.connection.put_update(header, lambda: self._frames(running, header))
         else:
-            assert reply.evaluation is not None, "a result is one of three"
-            ack = await link.connection.put_evaluation(reply.evaluation)
+            ack = await link.connection.put_evaluation(reply)
         if ack.code == pb.REJECTED:
-            self._report_refusal(work, explanations.refused(ack.reason, self._code.max_abs))
-        return _settled(work, ack)
+            self._report_refusal(running, explanations.refused(ack.reason, self._code.max_abs))
+        return _settled(running, ack)
 
-    async def _compress(self, work: RunningTask, header: pb.UpdateHeader) -> None:
+    async def _compress(self, running: RunningTask, header: pb.UpdateHeader) -> None:
         """This is done once for an update, so that an upload that broke off goes on with the same bytes."""
-        work.compressed = await self._code.transfer.compressed(self._update(header))
-        if work.compressed:
-            header.codec, header.length = header.codec + zstd.SUFFIX, sum(map(len, work.compressed))
+        running.compressed = await self._code.transfer.compressed(self._update(header))
+        if running.compressed:
+            header.codec, header.length = header.codec + zstd.SUFFIX, sum(map(len, running.compressed))
 
-    def _report_refusal(self, work: RunningTask, why: str) -> None:
-        what = "update" if work.task.phase == pb.TRAIN else "evaluation"
-        log.error("round %d: the server refused the %s: %s", work.task.round, what, why)
+    def _report_refusal(self, running: RunningTask, why: str) -> None:
+        what = "update" if running.task.phase == pb.TRAIN else "evaluation"
+        log.error("round %d: the server refused the %s: %s", running.task.round, what, why)
         self._code.notices.tell(notices.ROUND, f"the server refused the {what}: {why}")
 
     async def _recover(self) -> None:
@@ -261,21 +262,21 @@ class TaskRunner:
     def _update(self, header: pb.UpdateHeader) -> Iterator[memoryview]:
         return self._code.transfer.frames(gradients=header.gradients, buffer_values=header.buffer_values)
 
-    async def _frames(self, work: RunningTask, header: pb.UpdateHeader) -> AsyncIterator[memoryview]:
-        for frame in work.masked() if work.masked else work.compressed or self._update(header):
+    async def _frames(self, running: RunningTask, header: pb.UpdateHeader) -> AsyncIterator[memoryview]:
+        for frame in running.masked() if running.masked else running.compressed or self._update(header):
             yield frame
-        work.sent = True
+        running.sent = True
 
 
-def _settled(work: RunningTask, ack: pb.Ack) -> bool:
+def _settled(running: RunningTask, ack: pb.Ack) -> bool:
     """Logs the server's answer. Returns whether it is final."""
-    what = "update" if work.task.phase == pb.TRAIN else "evaluation"
+    what = "update" if running.task.phase == pb.TRAIN else "evaluation"
     if ack.code == pb.TRY_AGAIN:
         return False
     if ack.code == pb.ACCEPTED:
-        steps = f" ({work.reply.update.steps_done} steps)" if work.reply and work.reply.update else ""
-        steps = " under masks" if work.masked else steps
-        log.info("round %d: %s accepted%s", work.task.round, what, steps)
+        steps = f" ({running.reply.steps_done} steps)" if isinstance(running.reply, pb.UpdateHeader) else ""
+        steps = " under masks" if running.masked else steps
+        log.info("round %d: %s accepted%s", running.task.round, what, steps)
     elif ack.code == pb.ROUND_CLOSED:
-        log.warning("round %d: the %s came too late", work.task.round, what)
+        log.warning("round %d: the %s came too late", running.task.round, what)
     return True

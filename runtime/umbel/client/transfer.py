@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Iterator
 
 from umbel.client.usercode.memory import Buffers
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import FRAME_BYTES, Layout

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from umbel.conformance.stage import ACCEPTED, GRACE_SECONDS, ClientFault, Stage, Unsupported
+from umbel.conformance.stage import ACCEPTED, GRACE_SECONDS, ClientFault, NotImplementedByClient, Scenario
 from umbel.rounds.reasons import TOO_MANY_ABANDONED
 from umbel.server import messages
 from umbel.wire import umbel_pb2 as pb
@@ -13,12 +13,12 @@ from umbel.wire import umbel_pb2 as pb
 LATER = pb.ServerMessage.FromString(b"\x7a\x02\x08\x01")  # field 15: a message that a later version may send
 
 
-async def joins(stage: Stage) -> None:
+async def joins(stage: Scenario) -> None:
     """says Hello, and how many examples it has"""
     await stage.join()
 
 
-async def trains(stage: Stage) -> None:
+async def trains(stage: Scenario) -> None:
     """fetches the model, trains, and sends a whole and correct update"""
     session = await stage.join()
     stage.give(session, 1)
@@ -27,7 +27,7 @@ async def trains(stage: Stage) -> None:
         raise ClientFault("it did not fetch the model")
 
 
-async def subtracts(stage: Stage) -> None:
+async def subtracts(stage: Scenario) -> None:
     """sends the difference to the model that it received, not the trained model"""
     session = await stage.join()
     stage.give(session, 1)
@@ -42,7 +42,7 @@ async def subtracts(stage: Stage) -> None:
         raise ClientFault("the update is the trained model; subtract the received one")
 
 
-async def regularises(stage: Stage) -> None:
+async def regularises(stage: Scenario) -> None:
     """adds the proximal term of FedProx, or declines"""
     updates = []
     for epoch, mu in ((1, 0.1), (2, 0.0)):  # the same round twice, so that its random numbers are the same
@@ -50,7 +50,7 @@ async def regularises(stage: Stage) -> None:
         stage.give(session, 1, epoch=epoch, mu=mu)
         try:
             update = await stage.update(session, 1, epoch=epoch)
-        except Unsupported:
+        except NotImplementedByClient:
             stage.note = "it declines, and so cannot take part in a job with FedProx"
             return
         update.answer.set_result(ACCEPTED)
@@ -63,7 +63,7 @@ async def regularises(stage: Stage) -> None:
         raise ClientFault("mu does not change its update; add the term, or decline with DECLINE_UNSUPPORTED")
 
 
-async def evaluates(stage: Stage) -> None:
+async def evaluates(stage: Scenario) -> None:
     """evaluates a model, or declines"""
     session = await stage.join()
     stage.give(session, 1, evaluation=True)
@@ -86,7 +86,7 @@ async def evaluates(stage: Stage) -> None:
         report.cancel()
 
 
-async def cancels(stage: Stage) -> None:
+async def cancels(stage: Scenario) -> None:
     """takes the next task after Cancel"""
     session = await stage.join()
     stage.give(session, 1)
@@ -95,7 +95,7 @@ async def cancels(stage: Stage) -> None:
     (await stage.update(session, 2, late=1)).answer.set_result(ACCEPTED)  # it may have been sent before Cancel came
 
 
-async def ignores(stage: Stage) -> None:
+async def ignores(stage: Scenario) -> None:
     """ignores a message of a later version while it trains"""
     session = await stage.join()
     stage.give(session, 1)
@@ -105,7 +105,7 @@ async def ignores(stage: Stage) -> None:
     (await stage.update(session, 2)).answer.set_result(ACCEPTED)
 
 
-async def hurries(stage: Stage) -> None:
+async def hurries(stage: Scenario) -> None:
     """sends what it has when the time is running out"""
     session = await stage.join()
     stage.give(session, 1)
@@ -123,7 +123,7 @@ async def hurries(stage: Stage) -> None:
     arrived.result().answer.set_result(ACCEPTED)
 
 
-async def returns(stage: Stage) -> None:
+async def returns(stage: Scenario) -> None:
     """dials again when the session breaks, also to a server that was started anew"""
     (await stage.join()).end()
     session = await stage.join(epoch=2)
@@ -131,7 +131,7 @@ async def returns(stage: Stage) -> None:
     (await stage.update(session, 1, epoch=2)).answer.set_result(ACCEPTED)
 
 
-async def finishes(stage: Stage) -> None:
+async def finishes(stage: Scenario) -> None:
     """stores the final model, says so, and ends with exit code 0"""
     session = await stage.join()
     stage.give(session, 1)
@@ -143,7 +143,7 @@ async def finishes(stage: Stage) -> None:
         raise ClientFault(f"its process ended with exit code {status}: {stage.last_line()}")
 
 
-async def ends(stage: Stage) -> None:
+async def ends(stage: Scenario) -> None:
     """ends without a model if the job has Failed"""
     session = await stage.join()
     session.send(messages.finished("Failed", TOO_MANY_ABANDONED, 0, ""))
@@ -153,7 +153,7 @@ async def ends(stage: Stage) -> None:
         raise ClientFault("it fetched a model, although has_model of Finished is not set")
 
 
-async def _exit_code(stage: Stage) -> int:
+async def _exit_code(stage: Scenario) -> int:
     try:
         async with asyncio.timeout(stage.patience):
             return await stage.process.wait()

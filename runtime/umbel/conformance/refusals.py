@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import ClientFault, Stage
+from umbel.conformance.stage import ClientFault, Scenario
 
 REST_SECONDS = 3.0
 # A client that keeps the protocol's pauses reconnects this often within this time in only one of 100 million runs.
 TOO_OFTEN, COUNTED_SECONDS = 9, 3.0
 
 
-async def obeys(stage: Stage, reason: str) -> None:
+async def obeys(stage: Scenario, reason: str) -> None:
     """stays away after the refusal"""  # the reason follows
     after_hello = reason in ("NOT_A_MEMBER", "NO_COMMON_VERSION")
     session = await (stage.greeted() if after_hello else stage.join())
@@ -19,14 +19,14 @@ async def obeys(stage: Stage, reason: str) -> None:
     await stage.nobody_comes("it came back after a permanent refusal")
 
 
-async def waits(stage: Stage) -> None:
+async def waits(stage: Scenario) -> None:
     """comes back after the refusals NOT_READY and SHUTTING_DOWN"""
     (await stage.greeted()).refuse("NOT_READY")
     (await stage.join()).refuse("SHUTTING_DOWN")
     await stage.join(epoch=2)
 
 
-async def slows(stage: Stage) -> None:
+async def slows(stage: Scenario) -> None:
     """pauses between its tries while the server is not ready"""
 
     async def again_and_again() -> None:
@@ -40,7 +40,7 @@ async def slows(stage: Stage) -> None:
         raise ClientFault(f"it came back {TOO_OFTEN} times within {COUNTED_SECONDS:g} s; the pauses have to grow")
 
 
-async def rests(stage: Stage) -> None:
+async def rests(stage: Scenario) -> None:
     """stays away for the seconds of the refusal COME_BACK, and then comes back"""
     session, now = await stage.join(), asyncio.get_running_loop().time
     session.refuse("COME_BACK", REST_SECONDS)
@@ -53,6 +53,6 @@ async def rests(stage: Stage) -> None:
         stage.note = f"{early}; as a device of a pool it would have to wait"
 
 
-async def distrusts(stage: Stage) -> None:
+async def distrusts(stage: Scenario) -> None:
     """does not talk to a server that has another"""  # what is wrong about its certificate follows
     await stage.nobody_comes("it opened a session with a server that it cannot trust")

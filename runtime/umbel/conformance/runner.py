@@ -13,7 +13,7 @@ from umbel.algorithms import strategy_of
 from umbel.algorithms.algorithm import Algorithm
 from umbel.conformance import listeners
 from umbel.conformance.played_server import PlayedServer
-from umbel.conformance.stage import UID, ClientFault, Stage, Subject
+from umbel.conformance.stage import UID, ClientFault, Scenario, Subject
 from umbel.conformance.suite import CHECKS
 from umbel.errors import CliError
 from umbel.job import FederatedJob
@@ -101,7 +101,9 @@ async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, o
 
 
 @contextlib.asynccontextmanager
-async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str) -> AsyncIterator[Stage]:
+async def _stage(
+    subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str
+) -> AsyncIterator[Scenario]:
     """Start a server and the client. ``wrong``: what is not right about the server's certificate."""
     metadata = subject.job.metadata
     ca, name = pki.Authority.create(folder / "ca"), pki.server_name(metadata.name, metadata.namespace)
@@ -127,7 +129,7 @@ async def _stage(subject: Subject, model: Broadcast, folder: Path, of: Candidate
                 *command, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             )
         try:
-            yield Stage(subject, server, process, of.patience, folder / "output")
+            yield Scenario(subject, server, process, of.patience, folder / "output")
         finally:
             await _end(process)
     finally:

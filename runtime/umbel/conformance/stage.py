@@ -37,7 +37,7 @@ class ClientFault(UmbelError):
     """The client does something wrong. The text says what."""
 
 
-class Unsupported(ClientFault):
+class NotImplementedByClient(ClientFault):
     """The client has declined a task that it cannot do. Only some checks allow that."""
 
 
@@ -53,7 +53,7 @@ class Subject:
     config: Mapping[str, object]
 
 
-class Stage:
+class Scenario:
     """``patience``: seconds for a training. ``output``: the file with the client's output. ``note``: what a check could
     not test, or what is optional and the client does not do."""
 
@@ -226,7 +226,9 @@ class Stage:
             if arrived.done():
                 return arrived.result()
             message = declined.result()
-            kind = Unsupported if message and message.decline.reason == pb.DECLINE_UNSUPPORTED else ClientFault
+            kind = (
+                NotImplementedByClient if message and message.decline.reason == pb.DECLINE_UNSUPPORTED else ClientFault
+            )
             raise kind(f"it sent {message.WhichOneof('kind') if message else 'nothing'} instead of an update")
         finally:
             arrived.cancel()

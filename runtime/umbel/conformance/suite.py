@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from functools import partial
 
 from umbel.conformance import checks, refusals, transfers
-from umbel.conformance.stage import Stage
+from umbel.conformance.stage import Scenario
 
-Play = Callable[[Stage], Awaitable[None]]
+Play = Callable[[Scenario], Awaitable[None]]
 
 PERMANENT = {
     "obeys": "NOT_A_MEMBER",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, ClientFault, Stage
+from umbel.conformance.stage import ACCEPTED, AGAIN, CLOSED, ClientFault, Scenario
 from umbel.wire import umbel_pb2 as pb
 
 RETRY_SECONDS = 1.5  # longer than the pause before a first retry
@@ -13,7 +13,7 @@ WATCHED_SECONDS = 3.0  # long enough for a client that keeps retrying to do so s
 TOO_OFTEN = 3  # tries after Cancel; fewer may have begun before the client heard it
 
 
-async def verifies(stage: Stage) -> None:
+async def verifies(stage: Scenario) -> None:
     """fetches the model again if its digest is wrong"""
     session = await stage.join()
     stage.server.damages_download = True
@@ -22,7 +22,7 @@ async def verifies(stage: Stage) -> None:
         raise ClientFault("it trained a damaged model; compare the digest of the bytes with model_digest")
 
 
-async def downloads(stage: Stage) -> None:
+async def downloads(stage: Scenario) -> None:
     """continues or repeats a download that broke off"""
     session = await stage.join()
     stage.server.cuts_download = True
@@ -35,7 +35,7 @@ async def downloads(stage: Stage) -> None:
         stage.note = "it continued, but then asked for the model once more"
 
 
-async def skips(stage: Stage) -> None:
+async def skips(stage: Scenario) -> None:
     """waits for the next task if the model is NOT_FOUND"""
     session = await stage.join()
     stage.server.oldest_model = 1
@@ -44,7 +44,7 @@ async def skips(stage: Stage) -> None:
     await stage.round(session, 2, late=1)
 
 
-async def repeats(stage: Stage) -> None:
+async def repeats(stage: Scenario) -> None:
     """sends the same update again if the answer is TRY_AGAIN"""
     session = await stage.join()
     stage.give(session, 1)
@@ -56,7 +56,7 @@ async def repeats(stage: Stage) -> None:
         raise ClientFault("the second update differs from the first; training may not begin again")
 
 
-async def resends(stage: Stage) -> None:
+async def resends(stage: Scenario) -> None:
     """sends the update again if the transfer breaks off"""
     session = await stage.join()
     stage.server.to_cut = 1
@@ -64,7 +64,7 @@ async def resends(stage: Stage) -> None:
     (await stage.update(session, 1)).answer.set_result(ACCEPTED)
 
 
-async def uploads(stage: Stage) -> None:
+async def uploads(stage: Scenario) -> None:
     """continues an upload where GetHeld says, or repeats it"""
     session = await stage.join()
     stage.give(session, 1)
@@ -81,7 +81,7 @@ async def uploads(stage: Stage) -> None:
     update.answer.set_result(ACCEPTED)
 
 
-async def persists(stage: Stage) -> None:
+async def persists(stage: Scenario) -> None:
     """tries again after UNAVAILABLE, RESOURCE_EXHAUSTED and DEADLINE_EXCEEDED"""
     session = await stage.join()
     stage.give(session, 1)
@@ -90,7 +90,7 @@ async def persists(stage: Stage) -> None:
     (await stage.update(session, 1)).answer.set_result(ACCEPTED)
 
 
-async def desists(stage: Stage) -> None:
+async def desists(stage: Scenario) -> None:
     """does not try again after PERMISSION_DENIED"""
     session = await stage.join()
     stage.give(session, 1)
@@ -98,17 +98,17 @@ async def desists(stage: Stage) -> None:
     await _not_again(stage, "PERMISSION_DENIED")
 
 
-async def drops(stage: Stage) -> None:
+async def drops(stage: Scenario) -> None:
     """drops an update that comes too late, and takes the next task"""
     await _goes_on_after(stage, CLOSED)
 
 
-async def concedes(stage: Stage) -> None:
+async def concedes(stage: Scenario) -> None:
     """drops an update that is REJECTED, and takes the next task"""
     await _goes_on_after(stage, pb.Ack(code=pb.REJECTED, reason=pb.OUT_OF_RANGE))
 
 
-async def keeps(stage: Stage) -> None:
+async def keeps(stage: Scenario) -> None:
     """does not train again for a task that comes again in a new session"""
     session = await stage.join()
     stage.give(session, 1)
@@ -126,7 +126,7 @@ async def keeps(stage: Stage) -> None:
         raise ClientFault("it trained again; keep the result of a task until the server has answered")
 
 
-async def yields(stage: Stage) -> None:
+async def yields(stage: Scenario) -> None:
     """stops repeating an update after Cancel"""
 
     async def again_and_again() -> None:
@@ -145,7 +145,7 @@ async def yields(stage: Stage) -> None:
     await stage.round(session, 2, late=1)
 
 
-async def expires(stage: Stage) -> None:
+async def expires(stage: Scenario) -> None:
     """takes the next task after one whose time ran out before its update got through"""
     session = await stage.join()
     stage.server.blocked_round = 1
@@ -158,7 +158,7 @@ async def expires(stage: Stage) -> None:
     await stage.round(session, 2, late=1)
 
 
-async def _goes_on_after(stage: Stage, answer: pb.Ack) -> None:
+async def _goes_on_after(stage: Scenario, answer: pb.Ack) -> None:
     session = await stage.join()
     stage.give(session, 1)
     (await stage.update(session, 1)).answer.set_result(answer)
@@ -166,6 +166,6 @@ async def _goes_on_after(stage: Stage, answer: pb.Ack) -> None:
     await stage.round(session, 2)
 
 
-async def _not_again(stage: Stage, answer: str) -> None:
+async def _not_again(stage: Scenario, answer: str) -> None:
     if await stage.happens(stage.server.updates.get(), RETRY_SECONDS):
         raise ClientFault(f"it sent the update again after {answer}")

@@ -1,7 +1,7 @@
 """Lets an algorithm read and set the weights between two local steps, although `fit` is one call.
 
-After each step, the client's weights are shown to a `Work.after_step`: the arrays in ``parameters``, or the module of
-a torch adapter. Code that trains a copy of them shows no change, and its algorithm acts once a round.
+After each step, the client's weights are shown to `TaskBatch.after_step`: the arrays in ``parameters``, or the
+module of a torch adapter. Code that trains a copy of them shows no change, and its algorithm acts once a round.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import numpy as np
 
 from umbel.aggregation.query import Floats, Query, put_vector, vector_of
 from umbel.algorithms.algorithm import AfterStep
-from umbel.core.work import Bytes
+from umbel.core.task_batch import Bytes
 from umbel.tensors.layout import FLOATS
 
 # The limits of one client's path. They do not depend on the batch, so that a simulation equals a real silo.
@@ -30,7 +30,7 @@ TOO_LONG = (
 )
 
 
-class _Watcher:
+class _StepWatcher:
     """``weights``: those of each client when they were last set, at first from ``models``."""
 
     def __init__(self, query: Query, models: Bytes, count: int) -> None:
@@ -50,7 +50,7 @@ class _Watcher:
         return vector_of(self._down, self._flat)
 
 
-class Recorder(_Watcher):
+class StepRecorder(_StepWatcher):
     """Keeps each client's weights after each step."""
 
     def __init__(self, query: Query, models: Bytes, count: int) -> None:
@@ -86,7 +86,7 @@ class Recorder(_Watcher):
         return (path, "") if seen else ([], self._gaps.get(place, HIDDEN))
 
 
-class Steering(_Watcher):
+class Steering(_StepWatcher):
     """Sets the weights that the algorithm returns after each step."""
 
     def __init__(self, query: Query, models: Bytes, count: int, after_step: AfterStep) -> None:

@@ -18,7 +18,7 @@ import numpy as np
 from umbel.aggregation.query import put_vector, vector_of
 from umbel.core import example_privacy, proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
-from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work, row
+from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.sdk import reported_metrics
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update
@@ -51,7 +51,7 @@ class Unsuitable(Unsupported):
     """The client's code does not go with the job's algorithm, in any silo."""
 
 
-class Caller(ABC):
+class UserCodeCaller(ABC):
     """``working``: a buffer for the model that the user's code gets. ``follows``: this is a further rank of a client,
     whose results are not looked at. ``in_place``: there is one client, whose trained model stays in ``working``."""
 
@@ -82,31 +82,31 @@ class Caller(ABC):
     def fault(self, method: str, error: BaseException) -> str:
         """Returns why one client has no result, or raises if the others cannot go on."""
 
-    def fit(self, work: Work) -> Trained:
+    def fit(self, batch: TaskBatch) -> TrainedBatch:
         """Trains one model for each client."""
-        models = self.working[np.newaxis] if self.in_place else self.job.model.rows(len(work.silos))
-        trained = Trained.before(work, models)
-        for place, seeds in enumerate(seeds_of(self.job.seed, work.round, work.silos)):
+        models = self.working[np.newaxis] if self.in_place else self.job.model.rows(len(batch.silos))
+        trained = TrainedBatch.before(batch, models)
+        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                self._fit(work, place, seeds, trained)
+                self._fit(batch, place, seeds, trained)
             except (Exception, SystemExit) as error:
-                if not (work.personal and isinstance(error, Unfinished)):
+                if not (batch.personal and isinstance(error, Unfinished)):
                     trained.failed[place] = self.fault("fit", error)
-                self.working[:] = row(work.model, place)
+                self.working[:] = row(batch.model, place)
             if not self.in_place:
                 models[place] = self.working
         return trained
 
-    def _fit(self, work: Work, place: int, seeds: Seeds, into: Trained) -> None:
+    def _fit(self, batch: TaskBatch, place: int, seeds: Seeds, into: TrainedBatch) -> None:
         """Leaves the trained model in the working copy."""
-        silo, share = work.silos[place], work.shares[place] if work.shares else 1.0
+        silo, share = batch.silos[place], batch.shares[place] if batch.shares else 1.0
         progress, app = self.progress(share), self.client(silo)
-        if work.personal and (share <= 0 or progress.stop_here()):
+        if batch.personal and (share <= 0 or progress.stop_here()):
             raise Unfinished(NOTHING)
-        terms = GradientTerms(self._views(work.anchor, place), self._views(work.correction, place), work.plain_rate)
-        parameters, context = self.arguments(work, place, progress, terms)
-        if work.after_step is not None:
-            terms.after_step = partial(work.after_step, place)
+        terms = GradientTerms(self._views(batch.anchor, place), self._views(batch.correction, place), batch.plain_rate)
+        parameters, context = self.arguments(batch, place, progress, terms)
+        if batch.after_step is not None:
+            terms.after_step = partial(batch.after_step, place)
             progress.after_step = partial(terms.after_step, parameters)
         seed_each(*seeds)
         try:
@@ -119,21 +119,21 @@ class Caller(ABC):
         for about, text in progress.remarks:
             self.remark(silo, MODEL, text, about)
         if not self.follows:
-            self._take(update, context, work, place, into)
+            self._take(update, context, batch, place, into)
         elif self.job.algorithm and isinstance(update, Update):  # it has to decide as on the first rank
             into.gradients[place] = update.gradients
             with contextlib.suppress(ReturnError):
-                self._copy.take(update, silo_state.private(work.state(place)))
+                self._copy.take(update, silo_state.private(batch.state(place)))
         into.done[place], into.planned[place] = progress.done, progress.planned
         if terms.correction and not into.gradients[place]:
             into.uncorrected[place] = terms.uncorrected
         if progress.partial and not progress.planned:
             into.cut_short.add(place)
 
-    def _take(self, update: Update, context: Context, work: Work, place: int, into: Trained) -> None:
+    def _take(self, update: Update, context: Context, batch: TaskBatch, place: int, into: TrainedBatch) -> None:
         if not isinstance(update, Update):
             raise ReturnError(f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)")
-        silo, state = work.silos[place], work.state(place)
+        silo, state = batch.silos[place], batch.state(place)
         if context._dp_sgd is not None and context._dp_sgd.noise_multiplier is None:
             raise Unsuitable(example_privacy.NOT_ENSURED)
         metrics = {} if self.job.noise else self.measured(silo, "fit", update.metrics)
@@ -145,7 +145,7 @@ class Caller(ABC):
             if not private.keys().isdisjoint(update.parameters):
                 self.remark(silo, MODEL, PRIVATE_GRADIENT, PRIVATE_GRADIENT)
             if context._terms.needed and not context._terms.used:
-                self._add_terms(work, place)
+                self._add_terms(batch, place)
         else:
             self.require_used(context._terms, "fit")
             if proximal_notice.is_ignored(context.strategy_parameters):
@@ -158,15 +158,15 @@ class Caller(ABC):
             into.states[place] = silo_state.with_part({**state, **kept}, USER, kept_arrays(context.state))
         into.scalars[place], into.gradients[place] = metrics, update.gradients
 
-    def _add_terms(self, work: Work, place: int) -> None:
+    def _add_terms(self, batch: TaskBatch, place: int) -> None:
         """Adds the algorithm's terms to a gradient at the starting point."""
         down = self.job.model
         gradient = vector_of(down, self.working)
-        if work.correction is not None:
-            gradient += vector_of(down, row(work.correction, place))
-        if work.anchor is not None:
-            distance = vector_of(down, row(work.model, place)) - vector_of(down, row(work.anchor, place))
-            gradient += work.parameters["mu"] * distance
+        if batch.correction is not None:
+            gradient += vector_of(down, row(batch.correction, place))
+        if batch.anchor is not None:
+            distance = vector_of(down, row(batch.model, place)) - vector_of(down, row(batch.anchor, place))
+            gradient += batch.parameters["mu"] * distance
         put_vector(down, self.working, gradient)
 
     def require_used(self, terms: GradientTerms, method: str) -> None:
@@ -174,14 +174,14 @@ class Caller(ABC):
             remedy = "create umbel.Proximal there, and add its `gradient` to yours"
             raise Unsuitable(f"`{method}` ignores what {self.job.algorithm} adds to the gradients; {remedy}")
 
-    def training_losses(self, work: Work) -> list[float | str]:
+    def training_losses(self, batch: TaskBatch) -> list[float | str]:
         """Returns each client's loss on its training data, or why it has none."""
         found: list[float | str] = []
-        for place, seeds in enumerate(seeds_of(self.job.seed, work.round, work.silos)):
+        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                app = self.client(work.silos[place])
+                app = self.client(batch.silos[place])
                 seed_each(*seeds)
-                loss = app.training_loss(*self.arguments(work, place, Progress()))
+                loss = app.training_loss(*self.arguments(batch, place, Progress()))
                 number = reported_metrics.valid_metrics({TRAINING_LOSS: loss}, {})[0].get(TRAINING_LOSS, math.nan)
                 if not (math.isfinite(number) or self.follows):
                     raise ReturnError(f"`training_loss` returned {loss!r}; the strategy needs a finite number")
@@ -190,20 +190,20 @@ class Caller(ABC):
                 found.append(self.fault("training_loss", error))
         return found
 
-    def evaluate(self, work: Work) -> list[Measurement | str]:
+    def evaluate(self, batch: TaskBatch) -> list[Measurement | str]:
         """Returns the metrics of each client, or why it has none."""
         found: list[Measurement | str] = []
-        for place, seeds in enumerate(seeds_of(self.job.seed, work.round, work.silos)):
+        for place, seeds in enumerate(seeds_of(self.job.seed, batch.round, batch.silos)):
             try:
-                found.append(self._evaluate(work, place, seeds))
+                found.append(self._evaluate(batch, place, seeds))
             except (Exception, SystemExit) as error:
                 found.append(self.fault("evaluate", error))
         return found
 
-    def _evaluate(self, work: Work, place: int, seeds: Seeds) -> Measurement:
-        app = self.client(work.silos[place])
+    def _evaluate(self, batch: TaskBatch, place: int, seeds: Seeds) -> Measurement:
+        app = self.client(batch.silos[place])
         seed_each(*seeds)
-        found = app.evaluate(*self.arguments(work, place, self.progress(1.0)))
+        found = app.evaluate(*self.arguments(batch, place, self.progress(1.0)))
         if self.follows:
             return Measurement(1, {})
         if not isinstance(found, Evaluation):
@@ -211,37 +211,37 @@ class Caller(ABC):
             raise ReturnError(f"`evaluate` returned {name}; return umbel.Evaluation(num_examples, metrics)")
         if (examples := reported_metrics.as_count(found.num_examples) or 0) < 1:
             raise ReturnError(f"`evaluate` counted {found.num_examples!r} examples; 1 or more make an evaluation")
-        metrics = self.measured(work.silos[place], "evaluate", found.metrics)
-        if self.job.noise is not None and not work.central:
+        metrics = self.measured(batch.silos[place], "evaluate", found.metrics)
+        if self.job.noise is not None and not batch.central:
             measured, metrics = (
                 metrics,
-                example_privacy.noised(self.job, examples, metrics, work.round, work.silos[place]),
+                example_privacy.noised(self.job, examples, metrics, batch.round, batch.silos[place]),
             )
             for name in example_privacy.withheld(measured, metrics):
-                self.remark(work.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
+                self.remark(batch.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
         return Measurement(examples, metrics)
 
     def arguments(
-        self, work: Work, place: int, progress: Progress, terms: GradientTerms | None = None
+        self, batch: TaskBatch, place: int, progress: Progress, terms: GradientTerms | None = None
     ) -> tuple[dict[str, Any], Context]:
         """Returns a new working copy with the private parameters, and the context."""
-        state = work.state(place)
-        self._copy.model = row(work.model, place)
+        state = batch.state(place)
+        self._copy.model = row(batch.model, place)
         fields: dict[str, Any] = {
-            "round": work.round,
-            "strategy_parameters": proximal_notice.for_client(work.parameters),
+            "round": batch.round,
+            "strategy_parameters": proximal_notice.for_client(batch.parameters),
             "state": silo_state.part(state, USER) if state else {},
             "_progress": progress,
             "_terms": terms or GradientTerms(),
             "_local_parameters": self.job.local_parameters,
         }
         if self.job.weight or self.job.weights or self.job.single_updates:
-            fields["_weight"] = self.job.weights.get(work.silos[place], self.job.weight)
+            fields["_weight"] = self.job.weights.get(batch.silos[place], self.job.weight)
             fields["_single_updates"] = self.job.single_updates
-        if self.job.noise is not None and not work.central:
+        if self.job.noise is not None and not batch.central:
             fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
-        return parameters, self.context(work.silos[place], fields)
+        return parameters, self.context(batch.silos[place], fields)
 
     def measured(self, silo: str, method: str, returned: object) -> dict[str, float]:
         found, remarks = reported_metrics.valid_metrics(returned, self.job.ranges, method)

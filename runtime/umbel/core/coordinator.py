@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from umbel.aggregation.round import AdmittedUpdate, RoundResult
 from umbel.aggregation.strategy import Admission, RoundStart, StrategyError, UpdateFacts, weighted
 from umbel.core.global_model import Accepted, Arrival, GlobalModel
-from umbel.core.host import Host, Saved, Storage
+from umbel.core.host import Host, SavedState, Storage
 from umbel.core.receipts import Receipts
 from umbel.core.recorder import Recorder
 from umbel.core.round_record import RoundRecord
@@ -66,7 +66,7 @@ class Coordinator:
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
         self.failure_frames: list[str] = []  # the traceback of that, without any value
 
-    def state(self, engine: Snapshot | None = None) -> Saved:
+    def state(self, engine: Snapshot | None = None) -> SavedState:
         pending = self.recorder.unreleased
         return {
             "engine": engine or self.engine.snapshot(),

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import numpy as np
 
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.privacy import counts
 from umbel.privacy.noise import Noise
 from umbel.sdk.api import Client, Unsupported

@@ -12,7 +12,7 @@ from umbel.core.round_record import RoundRecord
 from umbel.rounds import actions as do
 
 T = TypeVar("T")
-Saved = dict[str, Any]  # the coordinator's state, ready for JSON
+SavedState = dict[str, Any]  # the coordinator's state, ready for JSON
 Step = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -40,19 +40,19 @@ class Host(Protocol):
 
 
 class Storage(Protocol):
-    async def checkpoint(self, round: int, state: Saved) -> bool:
+    async def checkpoint(self, round: int, state: SavedState) -> bool:
         """Stores the global model with the state, and serves it as version ``round``. False: nothing was stored."""
 
     async def restore(self) -> None:
         """Restores the global model from the last checkpoint."""
 
-    async def save(self, state: Saved) -> None:
+    async def save(self, state: SavedState) -> None:
         """Replaces the state in the last checkpoint."""
 
     async def keep_best(self, record: RoundRecord, value: Mapping[str, Any]) -> None:
         """Keeps the newest model as the best one, and sets ``record.best`` if that has worked."""
 
-    async def publish(self, record: RoundRecord, state: Saved) -> None:
+    async def publish(self, record: RoundRecord, state: SavedState) -> None:
         """Saves the state, and then makes the round visible."""
 
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from umbel.core.caller import TRAINING_LOSS, Caller, Unsuitable
-from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work
+from umbel.core.caller import TRAINING_LOSS, Unsuitable, UserCodeCaller
+from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.steps import Progress
 from umbel.tensors.difference import Difference
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class Participant:
     """``reply``: a real silo's memory for a whole reply. Raises StrategyError if the job's algorithm is unknown."""
 
-    def __init__(self, caller: Caller, reply: Bytes | None = None) -> None:
+    def __init__(self, caller: UserCodeCaller, reply: Bytes | None = None) -> None:
         self.caller = caller
         self._job = job = caller.job
         self._reply = reply
@@ -40,11 +40,11 @@ class Participant:
         """Whether clients evaluate something else than the global model."""
         return bool(self._job.local_parameters) or (self._algorithm is not None and self._algorithm.is_personal)
 
-    def train(self, work: Work) -> Trained:
+    def train(self, batch: TaskBatch) -> TrainedBatch:
         query = self._job.query
-        wanted = work.training_loss and self._job.noise is None  # that number has no noise, whatever a task asks for
-        losses = self.caller.training_losses(replace(work, model=query.model_in(work.model))) if wanted else []
-        trained = self.caller.fit(work) if self._algorithm is None else self._by_algorithm(self._algorithm, work)
+        wanted = batch.training_loss and self._job.noise is None  # that number has no noise, whatever a task asks for
+        losses = self.caller.training_losses(replace(batch, model=query.model_in(batch.model))) if wanted else []
+        trained = self.caller.fit(batch) if self._algorithm is None else self._by_algorithm(self._algorithm, batch)
         for place, loss in enumerate(losses):
             if isinstance(loss, str):
                 trained.failed[place] = loss
@@ -52,29 +52,29 @@ class Participant:
                 trained.scalars[place] = {**trained.scalars[place], TRAINING_LOSS: loss}
         return trained
 
-    def _by_algorithm(self, algorithm: Algorithm, work: Work) -> Trained:
+    def _by_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
         from umbel.core.silo_half import SiloHalf
 
         query = self._job.query
-        replies = query.reply.rows(len(work.silos)) if self._reply is None else self._reply[np.newaxis]
-        return SiloHalf(algorithm, self.caller, self._difference, work).train(replies)
+        replies = query.reply.rows(len(batch.silos)) if self._reply is None else self._reply[np.newaxis]
+        return SiloHalf(algorithm, self.caller, self._difference, batch).train(replies)
 
-    def evaluate(self, work: Work) -> list[Measurement | str]:
-        if work.central:
-            return self.caller.evaluate(replace(work, model=self._job.query.model_in(work.model)))
-        return self.caller.evaluate(self.own_models(work))
+    def evaluate(self, batch: TaskBatch) -> list[Measurement | str]:
+        if batch.central:
+            return self.caller.evaluate(replace(batch, model=self._job.query.model_in(batch.model)))
+        return self.caller.evaluate(self.own_models(batch))
 
-    def own_parameters(self, work: Work) -> dict[str, Any]:
+    def own_parameters(self, batch: TaskBatch) -> dict[str, Any]:
         """Returns the tensors that the work's one client evaluates. They are valid until the caller is used again."""
-        return self.caller.arguments(self.own_models(work), 0, Progress())[0]
+        return self.caller.arguments(self.own_models(batch), 0, Progress())[0]
 
-    def own_models(self, work: Work) -> Work:
+    def own_models(self, batch: TaskBatch) -> TaskBatch:
         """Returns the work with the models that the clients use: personal ones, or the global one."""
         if self._algorithm is None:
-            return work
+            return batch
         from umbel.core.silo_half import SiloHalf
 
-        return replace(work, model=SiloHalf(self._algorithm, self.caller, self._difference, work).own_models())
+        return replace(batch, model=SiloHalf(self._algorithm, self.caller, self._difference, batch).own_models())
 
 
 def _algorithm(job: JoinedJob) -> Algorithm:

@@ -17,21 +17,21 @@ import numpy as np
 
 from umbel.aggregation.query import Floats, put_vector, vector_of
 from umbel.core.silo_state import RESIDUAL, with_part
-from umbel.core.work import Bytes, JoinedJob, Trained, Work, copies
+from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch, TrainedBatch, copies
 from umbel.tensors import codecs
 
 WEIGHTS, GRADIENTS, AGE = "weights", "gradients", "age"
 
 
-def starting_points(job: JoinedJob, work: Work) -> Bytes:
-    starts = copies(work.model, len(work.silos), job.model)
-    for start, state in zip(starts, work.states, strict=False):
+def starting_points(job: JoinedJob, batch: TaskBatch) -> Bytes:
+    starts = copies(batch.model, len(batch.silos), job.model)
+    for start, state in zip(starts, batch.states, strict=False):
         if RESIDUAL + WEIGHTS in state:
             put_vector(job.model, start, vector_of(job.model, start) + state[RESIDUAL + WEIGHTS])
     return starts
 
 
-def carry(job: JoinedJob, updates: Bytes, trained: Trained) -> None:
+def carry(job: JoinedJob, updates: Bytes, trained: TrainedBatch) -> None:
     """Adds each client's residual to its update, and keeps the new one in its state."""
     up, limit = job.query.up, _largest_sent(job.max_abs)
     for place, update in enumerate(updates):

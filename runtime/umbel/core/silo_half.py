@@ -13,24 +13,24 @@ from numpy.typing import NDArray
 from umbel.aggregation.query import Floats, put_vector, tensors_of, vector_of
 from umbel.algorithms.algorithm import SCALAR, AfterStep, Algorithm, Fit
 from umbel.core import residual
-from umbel.core.between_steps import Recorder, Steering
-from umbel.core.caller import MODEL, Caller, Unsuitable
+from umbel.core.between_steps import Steering, StepRecorder
+from umbel.core.caller import MODEL, Unsuitable, UserCodeCaller
 from umbel.core.silo_state import ADAPTER, ALGORITHM, PERSONAL, PERSONAL_ADAPTER, State, part, with_part
-from umbel.core.work import Bytes, Trained, Work, copies
+from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch, copies
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import FLOATS
 
 
 class SiloHalf:
-    def __init__(self, algorithm: Algorithm, caller: Caller, difference: Difference, work: Work) -> None:
+    def __init__(self, algorithm: Algorithm, caller: UserCodeCaller, difference: Difference, batch: TaskBatch) -> None:
         self._algorithm = algorithm
         self._caller = caller
         self._difference = difference
         self._job, self._query, self._down = caller.job, caller.job.query, caller.job.model
-        self._broadcast = work.model
-        self._work = replace(work, model=self._query.model_in(work.model))
-        self._count = len(work.silos)
+        self._broadcast = batch.model
+        self._batch = replace(batch, model=self._query.model_in(batch.model))
+        self._count = len(batch.silos)
         self._untrained = [t.name for t in self._down.tensors if t.buffer or t.dtype not in FLOATS]
         self._errors = np.geterr()  # the user's code may have set that NumPy raises, but only for itself
         self._kept: dict[str, Any] = {}  # new parts of the state, each with one row for each client
@@ -38,9 +38,9 @@ class SiloHalf:
         self._fits = 0
         self._failed: dict[int, str] = {}
         self._replies: Bytes | None = None
-        self._trained: Trained | None = None
+        self._trained: TrainedBatch | None = None
 
-    def train(self, replies: Bytes) -> Trained:
+    def train(self, replies: Bytes) -> TrainedBatch:
         self._replies, name = replies, self._job.algorithm
         replies[:, : self._query.reply.nbytes - self._query.up.nbytes] = 0  # the padding is sent too
         with np.errstate(all="ignore"):
@@ -59,7 +59,7 @@ class SiloHalf:
             states[place] = dict(with_part(states[place], PERSONAL_ADAPTER, arrays))
         return replace(self._trained, models=replies[:0], replies=replies, states=[*states], failed=self._failed)
 
-    def _add_scalar(self, trained: Trained, name: str, value: Floats) -> None:
+    def _add_scalar(self, trained: TrainedBatch, name: str, value: Floats) -> None:
         numbers = np.ravel(np.asarray(value, np.float64))
         if len(numbers) not in (1, self._count):
             fault = f"`train` returned {name!r} with shape {np.shape(value)}"
@@ -70,17 +70,17 @@ class SiloHalf:
     def own_models(self) -> Bytes:
         with np.errstate(all="ignore"):
             weights = self._algorithm.personal(self)
-            return self._work.model if weights is None else self._personal_models(weights)
+            return self._batch.model if weights is None else self._personal_models(weights)
 
     # ---- for the algorithm
 
     @cached_property
     def model(self) -> Floats:
-        return vector_of(self._down, self._work.model)
+        return vector_of(self._down, self._batch.model)
 
     @property
     def round(self) -> int:
-        return self._work.round
+        return self._batch.round
 
     @property
     def tensors(self) -> Mapping[str, slice]:
@@ -94,7 +94,7 @@ class SiloHalf:
         key = ALGORITHM + name
         if key in self._kept:
             return np.array(self._kept[key], np.float64)
-        kept = {place: state[key] for place, state in enumerate(self._work.states) if key in state}
+        kept = {place: state[key] for place, state in enumerate(self._batch.states) if key in state}
         first = np.zeros(self._query.size) if default is None else np.atleast_1d(default)
         found = np.empty((self._count, len(next(iter(kept.values()))) if kept else first.shape[-1]))
         found[:] = first
@@ -109,19 +109,21 @@ class SiloHalf:
     def fit(self, *, correction: Floats | None = None, mu: float | None = None, record: bool = False) -> Fit:
         if self._trained is not None or self._replies is None:
             raise Unsuitable(f"{self._job.algorithm}: only `train` may call `silo.fit`, and only once")
-        work, sparse = self._work, self._job.codec == codecs.TOPK
+        batch, sparse = self._batch, self._job.codec == codecs.TOPK
         if sparse:
-            work = replace(work, model=residual.starting_points(self._job, work))
+            batch = replace(batch, model=residual.starting_points(self._job, batch))
         if correction is not None:
             rows = copies(self._down.empty(), self._count, self._down)
             put_vector(self._down, rows, np.asarray(correction))
-            work = replace(work, correction=rows)
+            batch = replace(batch, correction=rows)
         if mu is not None:
-            work = replace(work, parameters={**work.parameters, "mu": mu}, anchor=work.model if mu else None)
-        recorder = Recorder(self._query, work.model, self._count) if record else None
-        self._trained = trained = self._call(replace(work, after_step=recorder))
+            batch = replace(batch, parameters={**batch.parameters, "mu": mu}, anchor=batch.model if mu else None)
+        recorder = StepRecorder(self._query, batch.model, self._count) if record else None
+        self._trained = trained = self._call(replace(batch, after_step=recorder))
         updates = self._query.update_in(self._replies)
-        self._difference.rows(trained.models, work.model, trained.gradients, updates, buffer_values=work.buffer_values)
+        self._difference.rows(
+            trained.models, batch.model, trained.gradients, updates, buffer_values=batch.buffer_values
+        )
         fit = self._outcome(trained, vector_of(self._query.up, updates))
         uncounted = set(np.flatnonzero(fit.steps == 0).tolist()) - self._failed.keys()
         if self._algorithm.needs_steps and uncounted and not self._caller.follows:
@@ -131,9 +133,9 @@ class SiloHalf:
             residual.carry(self._job, updates, trained)
         return fit if recorder is None else replace(fit, paths=self._paths(recorder, trained, fit))
 
-    def _paths(self, recorder: Recorder, trained: Trained, fit: Fit) -> list[list[Floats]]:
+    def _paths(self, recorder: StepRecorder, trained: TrainedBatch, fit: Fit) -> list[list[Floats]]:
         paths, follows = [], self._caller.follows
-        for place, silo in enumerate(self._work.silos):
+        for place, silo in enumerate(self._batch.silos):
             path, gap = recorder.path(place, vector_of(self._down, trained.models[place]))
             if gap and not follows and fit.steps[place, 0] > 1 and fit.change[place].any():
                 self._caller.remark(silo, MODEL, f"{self._job.algorithm} {gap}", gap)
@@ -141,13 +143,13 @@ class SiloHalf:
         return paths
 
     def fit_personal(self, start: Floats, *, mu: float = 0.0, after_step: AfterStep | None = None) -> Fit:
-        starts, work = self._personal_models(start), self._work
-        parameters, anchor = {**work.parameters, "mu": mu}, work.model if mu else None
+        starts, batch = self._personal_models(start), self._batch
+        parameters, anchor = {**batch.parameters, "mu": mu}, batch.model if mu else None
         steering = Steering(self._query, starts, self._count, after_step) if after_step else None
-        work = replace(work, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
+        batch = replace(batch, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
         # The personal model has an optimizer and a schedule of its own, although the script has one object for both.
-        states = [with_part(it, ADAPTER, part(it, PERSONAL_ADAPTER)) for it in work.states]
-        trained = self._call(replace(work, states=states))
+        states = [with_part(it, ADAPTER, part(it, PERSONAL_ADAPTER)) for it in batch.states]
+        trained = self._call(replace(batch, states=states))
         self._personal_adapters = {place: part(it, ADAPTER) for place, it in enumerate(trained.states)}
         tensors = tensors_of(self._down, trained.models)
         self._kept |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
@@ -155,25 +157,25 @@ class SiloHalf:
         begun = steering.weights if steering else vector_of(self._down, starts)
         return self._outcome(trained, np.where(gradients, -ends, ends - begun))
 
-    def _call(self, work: Work) -> Trained:
+    def _call(self, batch: TaskBatch) -> TrainedBatch:
         """The trainings of a virtual client take equally long, and come one after the other."""
         algorithm = self._algorithm
-        shares = [it if it >= 1 else min(1.0, max(0.0, it * algorithm.trainings - self._fits)) for it in work.shares]
+        shares = [it if it >= 1 else min(1.0, max(0.0, it * algorithm.trainings - self._fits)) for it in batch.shares]
         self._fits += 1
         rate = algorithm.parameters[algorithm.plain_rate] if algorithm.plain_rate else None
         with np.errstate(**self._errors):
-            trained = self._caller.fit(replace(work, shares=shares, plain_rate=rate))
+            trained = self._caller.fit(replace(batch, shares=shares, plain_rate=rate))
         self._failed = trained.failed | self._failed
         return trained
 
-    def _outcome(self, trained: Trained, change: Floats) -> Fit:
+    def _outcome(self, trained: TrainedBatch, change: Floats) -> Fit:
         gradients, steps = np.array(trained.gradients), np.array(trained.done, np.float64)
         change[gradients] *= self._algorithm.rate
         steps[gradients] = 1
         untrained = self._left_alone(trained, change)
         return Fit(change, steps[:, np.newaxis], gradients[:, np.newaxis], untrained=untrained)
 
-    def _left_alone(self, trained: Trained, change: Floats) -> NDArray[np.bool_] | bool:
+    def _left_alone(self, trained: TrainedBatch, change: Floats) -> NDArray[np.bool_] | bool:
         """Returns `Fit.untrained`. No change alone is not enough: at the optimum a trained tensor has none either."""
         places = self.tensors
         found = [(n, places[name]) for n, names in trained.uncorrected.items() for name in names & places.keys()]
@@ -186,10 +188,10 @@ class SiloHalf:
 
     def _personal_models(self, weights: Floats) -> Bytes:
         """A personal model has buffers of its own, once it has been trained."""
-        models = copies(self._work.model, self._count, self._down)
+        models = copies(self._batch.model, self._count, self._down)
         put_vector(self._down, models, np.asarray(weights))
         tensors = tensors_of(self._down, models)
         for name in self._untrained:
-            for place, state in enumerate(self._work.states):
+            for place, state in enumerate(self._batch.states):
                 tensors[name][place] = state.get(PERSONAL + name, tensors[name][place])
         return models

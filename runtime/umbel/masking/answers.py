@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 import numpy as np
 
 from umbel.aggregation.words import FLOAT, INTEGER, LIMB_BITS, LIMBS, Form, FormEntry
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.tally import Tally
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.masking.carries import LimbOrder, LongNumbers
 from umbel.masking.server_sum import ServerSum
 from umbel.masking.silo import ANSWERS, MaskingSilo, OpenSum, Token
@@ -58,7 +58,7 @@ class AnswerSum(ServerSum):
         context.cohort.update(cohort)
         super().__init__(context, send, now, patience)
 
-    def unmasked(self, tally: Tally) -> bool:
+    def unmasked(self, tally: CollectedAnswers) -> bool:
         """Replaces the tally's masked sum. False: it is wrong."""
         total = tally.total()
         if total.form.entries[-1:] != (CHECKSUM,) or not self.unmask(total.words, long_numbers(total.form)):

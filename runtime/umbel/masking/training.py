@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from umbel.aggregation.release import Reducer
 from umbel.aggregation.words import Words
 from umbel.algorithms.qfedavg import TRAINING_LOSS
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.masking.identity import Objection
 from umbel.masking.silo import MaskingSilo, OpenSum, PendingMetrics, token_of
 from umbel.masking.update_words import Frames, UnfitUpdate, UpdateWords, has_buffers, layout_digest

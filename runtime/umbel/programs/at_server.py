@@ -10,9 +10,9 @@ from typing import Any
 
 from umbel.client.loader import LoadError
 from umbel.common import files
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.asking import AskedSilos, packed_for, reason_of, result_of
-from umbel.programs.journal import Journal
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.asking import AskedSilos, packed_for, reason_of, result_of
+from umbel.programs.journal import ProgramJournal
 from umbel.programs.loading import load_program
 from umbel.sdk.questions import RESULT_FILE, ProgramContext, ProgramError, Refusal, SilosRefused
 from umbel.wire.child import Parent
@@ -26,7 +26,7 @@ class OnDisk:
         self._server, self._results = server, results
         with self._writing():
             results.mkdir(exist_ok=True)
-            self._journal = Journal(work)
+            self._journal = ProgramJournal(work)
             self.state = self._journal.saved()
 
     @contextmanager

@@ -8,8 +8,8 @@ from pathlib import Path
 from umbel.client.environment import workdir
 from umbel.client.loader import LoadError
 from umbel.client.usercode import breakpoints
-from umbel.client.usercode.requests import Setup
-from umbel.core.programs.answering import QUESTION_FAILED, Respondent
+from umbel.client.usercode.requests import ClientSetup
+from umbel.core.questions.answering import QUESTION_FAILED, Respondent
 from umbel.programs.loading import load_app
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, Refusal
@@ -18,7 +18,7 @@ from umbel.wire.child import Parent
 
 def main() -> None:
     client = Parent()
-    setup = Setup.from_message(client.receive()[0])
+    setup = ClientSetup.from_message(client.receive()[0])
     breakpoints.pass_over(setup)
     workdir.enter(setup.workdir)
     try:

@@ -14,12 +14,12 @@ from typing import Any
 import xxhash
 
 from umbel.common import files
-from umbel.core.programs.packing import unpack
+from umbel.core.questions.packing import unpack
 
 HEAD = struct.Struct("<16s16sQ")  # digests of the question and of the sum, and the length of the sum
 
 
-class Journal:
+class ProgramJournal:
     """Its methods raise OSError. The sums are not suppressed, so only the owner can read ``folder``."""
 
     def __init__(self, folder: Path) -> None:

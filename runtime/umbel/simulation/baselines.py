@@ -15,7 +15,7 @@ from umbel.aggregation.release import Reducer
 from umbel.core.best import better
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
-from umbel.core.work import Bytes, Trained, Work, row
+from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch, row
 from umbel.rounds import actions as do
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.members.population import panel_of
@@ -76,7 +76,7 @@ class Baseline(ABC):
 
     def _train(self, round: int) -> None:
         works = (
-            Work(
+            TaskBatch(
                 self.start_of(silos),
                 self.version,
                 round,
@@ -93,7 +93,7 @@ class Baseline(ABC):
             self._step(work, trained)
             self.keep(work, trained)
 
-    def _step(self, work: Work, trained: Trained) -> None:
+    def _step(self, work: TaskBatch, trained: TrainedBatch) -> None:
         """Turn gradients into models, by one step of gradient descent with the strategy's learning rate."""
         strategy = self.plan.job.spec.strategy
         for place in (place for place, gradients in enumerate(trained.gradients) if gradients):
@@ -113,7 +113,7 @@ class Baseline(ABC):
     def _evaluated(self) -> Reducer:
         found, self.measured = self._releaser.reducer(), []
         works = (
-            Work(self.start_of(silos), self.version, self.version, silos, states=self.states(silos))
+            TaskBatch(self.start_of(silos), self.version, self.version, silos, states=self.states(silos))
             for silos in self._batches(self.panel)
         )
         for work, answers in self.clients.evaluate_each(works):
@@ -125,10 +125,10 @@ class Baseline(ABC):
                     self.measured.append(answer.metrics)
         return found
 
-    def tests(self) -> Iterator[Work]:
+    def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating each trained model on the central test set."""
         for silo in self.trainers():
-            yield Work(self.start_of([silo]), self.version, self.version, [TEST])
+            yield TaskBatch(self.start_of([silo]), self.version, self.version, [TEST])
 
     def _batches(self, silos: Sequence[str]) -> Iterator[Sequence[str]]:
         for start in range(0, len(silos), self.clients.batch):
@@ -148,7 +148,7 @@ class Baseline(ABC):
         """Returns the model of these clients: one for all, or a row for each."""
 
     @abstractmethod
-    def keep(self, work: Work, trained: Trained) -> None: ...
+    def keep(self, work: TaskBatch, trained: TrainedBatch) -> None: ...
 
     @abstractmethod
     def states(self, silos: Sequence[str]) -> list[State]:
@@ -170,7 +170,7 @@ class CentralBaseline(Baseline):
     def start_of(self, silos: Sequence[str]) -> Bytes:
         return self.model
 
-    def keep(self, work: Work, trained: Trained) -> None:
+    def keep(self, work: TaskBatch, trained: TrainedBatch) -> None:
         if trained.failed:
             raise ClientError(f"{CENTRAL}: {trained.failed[0]}")
         self.model = self.layout.empty()
@@ -203,7 +203,7 @@ class LocalBaseline(Baseline):
         rows[:] = [state[MODEL] for state in self._models.of(silos)]
         return rows
 
-    def keep(self, work: Work, trained: Trained) -> None:
+    def keep(self, work: TaskBatch, trained: TrainedBatch) -> None:
         for place, silo in enumerate(work.silos):
             if place not in trained.failed:
                 self._models.propose(silo, {**trained.states[place], MODEL: trained.models[place]})

@@ -11,7 +11,7 @@ import numpy as np
 from umbel.aggregation.query import tensors_of
 from umbel.core import proximal_notice, silo_state
 from umbel.core.caller import MODEL
-from umbel.core.work import Bytes, JoinedJob, Measurement, Trained, Work, copies
+from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, copies
 from umbel.sdk.api import Client
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.many import Cohort, Evaluations, ManyClients, Updates
@@ -33,13 +33,13 @@ class BatchedClients(OneByOne):
         self._many = app
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        nothing = Work(np.empty(0, np.uint8), 0, 0, silos)
+        nothing = TaskBatch(np.empty(0, np.uint8), 0, 0, silos)
         counts = np.asarray(self._call("num_examples_many", self._cohort(nothing, self.job.parameters)))
         if counts.shape != (len(silos),) or counts.dtype.kind not in "iu":
             raise ClientError("`num_examples_many` must return one integer for each client")
         return [int(count) for count in counts.tolist()]
 
-    def fit(self, work: Work) -> Trained:
+    def fit(self, work: TaskBatch) -> TrainedBatch:
         count = len(work.silos)
         models = copies(work.model, count, self.job.model)
         private = _private(work)
@@ -65,7 +65,7 @@ class BatchedClients(OneByOne):
         if private:
             states = [{**it, **{name: rows[n, ...] for name, rows in private.items()}} for n, it in enumerate(states)]
         uncorrected = dict.fromkeys(range(count), terms.uncorrected) if terms.uncorrected else {}
-        return Trained(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
+        return TrainedBatch(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
 
     def _copy_back(self, returned: Mapping[str, Any], into: Mapping[str, Any]) -> None:
         """Copy the returned parameters into the models, except those that were trained in place."""
@@ -79,7 +79,7 @@ class BatchedClients(OneByOne):
             if array is not view:
                 view[...] = array
 
-    def evaluate(self, work: Work) -> list[Measurement | str]:
+    def evaluate(self, work: TaskBatch) -> list[Measurement | str]:
         count = len(work.silos)
         models = copies(work.model, count, self.job.model)
         private = _private(work)
@@ -102,7 +102,7 @@ class BatchedClients(OneByOne):
 
     def _cohort(
         self,
-        work: Work,
+        work: TaskBatch,
         parameters: Mapping[str, float],
         terms: GradientTerms | None = None,
         after_step: Callable[[int], object] | None = None,
@@ -126,7 +126,7 @@ def _show_row(to: Callable[[int, Mapping[str, Any]], bool], parameters: Mapping[
     to(place, {name: rows[place, ...] for name, rows in parameters.items() if isinstance(rows, np.ndarray)})
 
 
-def _private(work: Work) -> dict[str, Any]:
+def _private(work: TaskBatch) -> dict[str, Any]:
     """Returns copies of the private parameters, with one row for each client."""
     return {name: np.stack([state[name] for state in work.states]) for name in silo_state.private(work.state(0))}
 

@@ -11,14 +11,14 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Sequence
 
-from umbel.core.work import JoinedJob, Measurement, Trained, Work
+from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import UmbelError, described, place_of
 from umbel.simulation.settings import SimulationPlan
 
 log = logging.getLogger("umbel.client")
 
-Results = Generator[tuple[Work, Trained], None, None]
-Answers = Generator[tuple[Work, list[Measurement | str]], None, None]
+Results = Generator[tuple[TaskBatch, TrainedBatch], None, None]
+Answers = Generator[tuple[TaskBatch, list[Measurement | str]], None, None]
 
 
 class ClientError(UmbelError):
@@ -52,11 +52,11 @@ class Clients(ABC):
     def count(self, silos: Sequence[str]) -> list[int]: ...
 
     @abstractmethod
-    def train_each(self, works: Iterable[Work]) -> Results:
+    def train_each(self, works: Iterable[TaskBatch]) -> Results:
         """Yields each batch with its result, in the given order."""
 
     @abstractmethod
-    def evaluate_each(self, works: Iterable[Work]) -> Answers: ...
+    def evaluate_each(self, works: Iterable[TaskBatch]) -> Answers: ...
 
 
 def fault_of(method: str, error: BaseException) -> str:

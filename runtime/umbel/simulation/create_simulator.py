@@ -13,7 +13,7 @@ from umbel.client import initial
 from umbel.core import example_privacy
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
-from umbel.core.work import Bytes, JoinedJob, Work
+from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client, Unsupported
 from umbel.server import initial_model
 from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
@@ -111,7 +111,7 @@ def _federated(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> Joi
 
 def _after_dry_run(clients: OneByOne | RemoteClients, model: Bytes, private: State) -> Clients:
     """Gives the first client a dry run. It gets the model as a row, which no process keeps for later work."""
-    work = Work(model[None], 0, 1, [clients.plan.name(0)], [1.0], clients.job.parameters, [private])
+    work = TaskBatch(model[None], 0, 1, [clients.plan.name(0)], [1.0], clients.job.parameters, [private])
     try:
         clients.partitions = dry_run(clients, work) if isinstance(clients, OneByOne) else clients.dry_run(work)
     except BaseException:

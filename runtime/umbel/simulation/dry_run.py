@@ -12,7 +12,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.partition import parts
 from umbel.sdk.adapters.common import Adapter
 from umbel.simulation.clients import ClientError
@@ -27,7 +27,7 @@ ON_OBJECT = (
 )
 
 
-def dry_run(clients: OneByOne, work: Work) -> list[str]:
+def dry_run(clients: OneByOne, work: TaskBatch) -> list[str]:
     """Returns the digests of the partitions that the client's code has made. ``work``: one client's first round.
 
     Raises ClientError if the client keeps state that the simulation would lose.
@@ -43,7 +43,7 @@ def dry_run(clients: OneByOne, work: Work) -> list[str]:
     return list(dict.fromkeys(parts.recent_digests))
 
 
-def _lost_state(clients: OneByOne, work: Work) -> str:
+def _lost_state(clients: OneByOne, work: TaskBatch) -> str:
     """Returns what the client does to keep state, and the remedy; empty if it keeps none."""
     with tempfile.TemporaryDirectory(prefix="umbel-dry-run-") as folder:
         lasting = OneByOne(clients.app, replace(clients.plan, folder=Path(folder)), clients.job, lasting=True)
@@ -62,12 +62,12 @@ def _lost_state(clients: OneByOne, work: Work) -> str:
         return ""
 
 
-def _metrics(clients: OneByOne, work: Work) -> bytes | None:
+def _metrics(clients: OneByOne, work: TaskBatch) -> bytes | None:
     (found,) = clients.evaluate(work)
     return None if isinstance(found, str) else repr(found).encode()
 
 
-def _result(clients: OneByOne, work: Work) -> bytes | None:
+def _result(clients: OneByOne, work: TaskBatch) -> bytes | None:
     """Returns the trained model; None if the training has failed."""
     trained = clients.fit(work)
     return None if trained.failed else trained.models.tobytes()

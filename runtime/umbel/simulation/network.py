@@ -9,7 +9,7 @@ from umbel.aggregation.checks import ValueCheck
 from umbel.aggregation.strategy import RoundStart, weighted
 from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import RoundRecord
-from umbel.core.work import Bytes, Trained, Work
+from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch
 from umbel.job import FederatedJob
 from umbel.masking.update_words import length_of
 from umbel.tensors import codecs
@@ -21,8 +21,8 @@ class ReceivedReplies:
     """``replies``: one row for each client. ``examined``: the outcome of the server's checks for each row.
     ``errors``: what `codecs.decode` returns for each row."""
 
-    work: Work
-    trained: Trained
+    work: TaskBatch
+    trained: TrainedBatch
     replies: Bytes
     examined: Sequence[ValueCheck]
     errors: Sequence[float]
@@ -69,7 +69,7 @@ class VirtualNetwork:
         encoded, self._encoded = self._encoded, False
         return self._model.broadcast.copy() if encoded else received
 
-    def receive(self, work: Work, trained: Trained) -> ReceivedReplies:
+    def receive(self, work: TaskBatch, trained: TrainedBatch) -> ReceivedReplies:
         replies, layout = trained.replies, self._query.reply
         if replies is None:
             replies = layout.rows(len(work.silos))

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from umbel.core.caller import Caller, Unsuitable
+from umbel.core.caller import Unsuitable, UserCodeCaller
 from umbel.core.participant import Participant
-from umbel.core.work import JoinedJob, Measurement, Trained, Work
+from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
 from umbel.sdk.adapters.common import Adapter
 from umbel.sdk.api import Client
@@ -36,14 +36,14 @@ RECORDED = 16  # a batch is so many times smaller if its paths are kept, which t
 MOST = 64
 
 
-class OneByOne(Clients, Caller):
+class OneByOne(Clients, UserCodeCaller):
     """``lasting``: numbered clients keep their objects too. ``batched``: one call of the user's code trains many."""
 
     batched = False
 
     def __init__(self, app: Client, plan: SimulationPlan, job: JoinedJob, *, lasting: bool = False) -> None:
         Clients.__init__(self, plan, job)
-        Caller.__init__(self, job, job.model.empty())
+        UserCodeCaller.__init__(self, job, job.model.empty())
         self.app = app
         self._new_app = copier(app)
         self._participant = Participant(self)
@@ -97,21 +97,21 @@ class OneByOne(Clients, Caller):
     def _counting_fields(self) -> dict[str, Any]:
         return {"rounds": 0, "strategy_parameters": self.job.parameters, "state": {}}
 
-    def train_each(self, works: Iterable[Work]) -> Results:
+    def train_each(self, works: Iterable[TaskBatch]) -> Results:
         for work in works:
             yield work, self.train(work)
 
-    def evaluate_each(self, works: Iterable[Work]) -> Answers:
+    def evaluate_each(self, works: Iterable[TaskBatch]) -> Answers:
         for work in works:
             yield work, self.measure(work)
 
-    def train(self, work: Work) -> Trained:
+    def train(self, work: TaskBatch) -> TrainedBatch:
         with self._algorithm_faults():
             trained = self._participant.train(work)
         trained.remarks, self._remarks = self._remarks, []
         return trained
 
-    def measure(self, work: Work) -> list[Measurement | str]:
+    def measure(self, work: TaskBatch) -> list[Measurement | str]:
         with self._algorithm_faults():
             found = self._participant.evaluate(work)
         for place, it in enumerate(found if self._remarks else ()):
@@ -123,7 +123,7 @@ class OneByOne(Clients, Caller):
     def has_own_models(self) -> bool:
         return self._participant.has_own_models
 
-    def own_model(self, work: Work) -> dict[str, Any]:
+    def own_model(self, work: TaskBatch) -> dict[str, Any]:
         """Returns the tensors that the work's one client evaluates."""
         with self._algorithm_faults():
             return self._participant.own_parameters(work)

@@ -10,7 +10,7 @@ from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from umbel.core.work import Bytes, Work
+from umbel.core.task_batch import Bytes, TaskBatch
 from umbel.simulation.network import ReceivedReplies
 from umbel.simulation.population.devices import Participation
 
@@ -42,8 +42,8 @@ class PendingTasks:
 
     def __init__(
         self,
-        prepare: Callable[[SimulatedTask, Sequence[Participation]], Work],
-        train: Callable[[Iterable[Work]], Iterator[ReceivedReplies]],
+        prepare: Callable[[SimulatedTask, Sequence[Participation]], TaskBatch],
+        train: Callable[[Iterable[TaskBatch]], Iterator[ReceivedReplies]],
         batch: int,
         ahead: int,
     ) -> None:

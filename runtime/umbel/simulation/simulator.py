@@ -18,10 +18,10 @@ from umbel.client.explanations import refused
 from umbel.core.caller import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
-from umbel.core.host import Saved, Step, complete
+from umbel.core.host import SavedState, Step, complete
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.members.population import SESSION
@@ -150,13 +150,13 @@ class Simulator:
                     return
                 self._take_batch(task, batch, results)
 
-    def _work(self, task: SimulatedTask, visits: Sequence[Participation]) -> Work:
+    def _work(self, task: SimulatedTask, visits: Sequence[Participation]) -> TaskBatch:
         silos, shares = [visit.silo for visit in visits], [visit.share for visit in visits]
         strategy, states = self._server.strategy, self._store.of(silos)
         loss = TRAINING_LOSS in strategy.scalars
-        return Work(task.model, task.version, task.round, silos, shares, strategy.parameters, states, loss)
+        return TaskBatch(task.model, task.version, task.round, silos, shares, strategy.parameters, states, loss)
 
-    def _receive(self, works: Iterable[Work]) -> Generator[ReceivedReplies, None, None]:
+    def _receive(self, works: Iterable[TaskBatch]) -> Generator[ReceivedReplies, None, None]:
         with contextlib.closing(self.clients.train_each(works)) as results:
             for work, trained in results:
                 for remark in trained.remarks:
@@ -232,7 +232,7 @@ class Simulator:
         round, attempt, size = tasks[0].round, tasks[0].attempt, self.clients.batch
         batches = ([task.silo for task in tasks[start : start + size]] for start in range(0, len(tasks), size))
         parameters = self._server.strategy.parameters
-        works = (Work(self._received, round, round, it, (), parameters, self._store.of(it)) for it in batches)
+        works = (TaskBatch(self._received, round, round, it, (), parameters, self._store.of(it)) for it in batches)
         for work, answers in self.clients.evaluate_each(works):
             for silo, found in zip(work.silos, answers, strict=True):
                 if isinstance(found, str):
@@ -247,16 +247,16 @@ class Simulator:
                 else:
                     self.measured.append(found.metrics)
 
-    def tests(self) -> Iterator[Work]:
+    def tests(self) -> Iterator[TaskBatch]:
         """Yields the work of evaluating the newest model on the central test set."""
         parameters = self._server.strategy.parameters
-        yield Work(self._received, self.version, self.version, [TEST], (), parameters, central=True)
+        yield TaskBatch(self._received, self.version, self.version, [TEST], (), parameters, central=True)
 
-    def newest_for(self, silo: str) -> Work:
+    def newest_for(self, silo: str) -> TaskBatch:
         """Returns the exact newest model together with one client's state."""
         broadcast, parameters = self._received.copy(), self._server.strategy.parameters
         self._server.query.model_in(broadcast)[:] = self.model
-        return Work(broadcast, self.version, self.version, [silo], (), parameters, self._store.of([silo]))
+        return TaskBatch(broadcast, self.version, self.version, [silo], (), parameters, self._store.of([silo]))
 
     # ---- the host
 
@@ -300,7 +300,7 @@ class Simulator:
 
     # ---- the storage
 
-    async def checkpoint(self, round: int, state: Saved) -> bool:
+    async def checkpoint(self, round: int, state: SavedState) -> bool:
         if fault := self._server.unstorable():
             self._complain(f"spec.strategy.name: a real run would fail, since {fault}")
         self._store.commit()
@@ -311,14 +311,14 @@ class Simulator:
     async def restore(self) -> None:
         """A commit fails here only if the job ends, and ``model`` has not changed."""
 
-    async def save(self, state: Saved) -> None:
+    async def save(self, state: SavedState) -> None:
         """Nothing is stored between two rounds."""
 
     async def keep_best(self, record: RoundRecord, value: Mapping[str, Any]) -> None:
         """The caller of `run` gets the record while ``model`` is still this one."""
         record.best = {"round": record.round, **value}
 
-    async def publish(self, record: RoundRecord, state: Saved) -> None:
+    async def publish(self, record: RoundRecord, state: SavedState) -> None:
         self._network.charge(record)
         self._released.append(record)
 

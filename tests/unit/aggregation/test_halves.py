@@ -13,7 +13,7 @@ from umbel.aggregation.strategy import Aggregate
 from umbel.algorithms import create
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.core.working_copy import WorkingCopy
 from umbel.sdk.api import ReturnError
 from umbel.tensors.layout import Layout

@@ -8,7 +8,7 @@ import pytest
 from analyses import MEASURES, PENGUINS, analyse, contexts, ends, penguins
 
 from umbel import analytics
-from umbel.core.programs.in_process import run_in_process
+from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.questions import Refusal
 
 

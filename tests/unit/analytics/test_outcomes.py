@@ -9,7 +9,7 @@ from analyses import PENGUINS, analyse, contexts, penguins
 from umbel import analytics
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.models.glm_questions import GlmQuestions
-from umbel.core.programs.in_process import run_in_process
+from umbel.core.questions.in_process import run_in_process
 from umbel.report.analysis import frames, page, text
 from umbel.sdk.questions import SilosRefused
 

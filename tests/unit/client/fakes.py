@@ -12,13 +12,13 @@ import numpy as np
 import xxhash
 
 from umbel import Client, Evaluation, Update, buffer
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.session import Member, Timing
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import Process, Running, Start
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.request_loop import serve
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
@@ -240,9 +240,11 @@ def in_a_thread(app: Client) -> Start:
 
 
 def user_code(app: Client, state: Path, silo: str = "silo-a") -> UserCode:
-    setup = Setup("app:app", silo, str(state), "data-a")
+    setup = ClientSetup("app:app", silo, str(state), "data-a")
     return UserCode(Process(setup, in_a_thread(app)), state)
 
 
-def member(app: Client, server: FakeServer, state: Path, timing: Timing = EAGER, guard: Guard | None = None) -> Member:
+def member(
+    app: Client, server: FakeServer, state: Path, timing: Timing = EAGER, guard: EligibilityGuard | None = None
+) -> Member:
     return Member(user_code(app, state), server.connect, timing, guard)

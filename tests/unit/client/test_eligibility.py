@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from umbel import Evaluation, Update
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import EAGER, Adding, FakeServer, FakeSession, member
@@ -89,7 +89,7 @@ def rules() -> Rules:
 async def joined(
     app: Adding, server: FakeServer, state: Path, rules: Rules, *, partial: bool = True
 ) -> AsyncIterator[FakeSession]:
-    guard = Guard(rules, partial=partial, every=0.001)
+    guard = EligibilityGuard(rules, partial=partial, every=0.001)
     task = asyncio.ensure_future(member(app, server, state, EAGER, guard).run())
     try:
         async with asyncio.timeout(60):

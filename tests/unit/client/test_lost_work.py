@@ -9,10 +9,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from umbel.client.running_task import RunningTask
 from umbel.client.usercode import remote
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
-from umbel.client.usercode.requests import Setup
-from umbel.client.work import RunningTask
+from umbel.client.usercode.requests import ClientSetup
 from umbel.server.messages import layout
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
@@ -41,7 +41,7 @@ app = Troubled()
 @contextlib.asynccontextmanager
 async def joined(folder: Path, algorithm: str = ""):
     (folder / "troubled.py").write_text(CLIENT)
-    code = remote.UserCode(Process(Setup("troubled:app", "a", str(folder), paths=(str(folder),))), folder)
+    code = remote.UserCode(Process(ClientSetup("troubled:app", "a", str(folder), paths=(str(folder),))), folder)
     try:
         await code.begin()
         await code.join(pb.Welcome(job_uid="u", model_layout=MODEL, update_layout=MODEL, algorithm={"name": algorithm}))
@@ -60,7 +60,7 @@ async def test_after_a_call_that_hangs_the_next_task_gets_a_new_process(tmp_path
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(code.perform(task(1)), 0.01)
         await code.idle()
-        assert (await code.perform(task(2))).update.round == 2
+        assert (await code.perform(task(2))).round == 2
 
 
 async def test_a_full_disk_is_not_blamed_on_the_code(tmp_path):

@@ -21,11 +21,11 @@ from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import Leader, RankLost
 from umbel.client.ranks.place import ALONE, Place, place
 from umbel.client.ranks.points import Points
+from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode import memory
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.remote import UserCode
-from umbel.client.usercode.requests import Setup
-from umbel.client.work import Reply, RunningTask
+from umbel.client.usercode.requests import ClientSetup
 from umbel.common import exit_codes
 from umbel.wire import pki
 from umbel.wire import umbel_pb2 as pb
@@ -130,8 +130,8 @@ def credentials(folder: Path, silo: str = "a") -> Credentials:
     return Credentials(*(folder / silo / name for name in ("tls.crt", "tls.key", "ca.crt")))
 
 
-def setup(folder: Path, silo: str = "a") -> Setup:
-    return Setup("app:app", silo, str(folder), "d")
+def setup(folder: Path, silo: str = "a") -> ClientSetup:
+    return ClientSetup("app:app", silo, str(folder), "d")
 
 
 @contextlib.asynccontextmanager
@@ -157,7 +157,7 @@ async def test_all_ranks_stop_at_the_same_step(size: int, tmp_path: Path) -> Non
     app = App(size)
     async with ranks(app, size, tmp_path) as made:
         app.at_step = lambda rank, step: made.stop() if (rank, step) == (0, 6) else None
-        update = (await made.perform()).update
+        update = await made.perform()
         assert update is not None
         assert len(set(app.steps.values())) == 1
         assert app.steps[0] == update.steps_done >= 7
@@ -173,7 +173,7 @@ async def test_a_loop_that_checks_should_stop_itself_ends_at_every_rank(tmp_path
     app = App(3)
     async with ranks(app, 3, tmp_path) as made:
         app.at_step = lambda rank, step: made.loop.call_soon_threadsafe(made.work.stop) if rank == 2 else None
-        assert (await made.perform(pb.EVALUATE)).evaluation is not None
+        assert isinstance(await made.perform(pb.EVALUATE), pb.Evaluation)
     assert len(set(app.steps.values())) == 1
 
 
@@ -186,7 +186,7 @@ async def test_several_calls_one_after_the_other(tmp_path: Path) -> None:
         await made.code.perform(made.work)
         assert app.steps.get(0, 0) == app.steps.get(1, 0)
         app.at_step = lambda rank, step: made.stop() if step == 3 else None
-        assert (await made.perform()).update is not None
+        assert isinstance(await made.perform(), pb.UpdateHeader)
         assert len(set(app.steps.values())) == 1
         assert not meeting.address_file(tmp_path, Place(0, 2, 0, "7.0.0")).exists()
 
@@ -233,7 +233,7 @@ async def test_an_algorithm_does_the_same_on_every_rank(tmp_path: Path, gradient
     async with ranks(Unseen(), 2, tmp_path) as made:
         made.server = FakeServer({"p": np.zeros(1), "q": np.zeros(1)})
         made.server.algorithm = pb.Algorithm(name="APFL", parameters={"alpha": 0.4, "serverLearningRate": 1})
-        assert (await made.perform()).update is not None
+        assert isinstance(await made.perform(), pb.UpdateHeader)
     assert seen[0] == seen[1] == 2 * ([-1] if gradients else [1, 2, -1])
 
 
@@ -255,7 +255,7 @@ async def test_a_rank_that_raises_stops_the_others_and_the_silo_declines(
 ) -> None:
     """Its traceback is in its own log."""
     async with ranks(Faulty(bad), 2, tmp_path) as made:
-        decline = (await made.perform()).decline
+        decline = await made.perform()
         assert decline is not None
         assert decline.reason == pb.DECLINE_ERROR
     assert await made.followers[0] == 0
@@ -279,9 +279,9 @@ async def test_ranks_that_wait_in_vain_for_a_failed_one_are_started_again(tmp_pa
     async with ranks(Stuck(2), 2, tmp_path) as made:
         await made.join()
         made.leader._patience = 0.1
-        assert (await made.perform()).decline is not None
+        assert isinstance(await made.perform(), pb.Decline)
         release.set()
-        assert (await made.perform()).update is not None
+        assert isinstance(await made.perform(), pb.UpdateHeader)
 
 
 async def test_the_loss_of_another_rank_ends_the_first(tmp_path: Path) -> None:

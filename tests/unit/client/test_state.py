@@ -9,14 +9,14 @@ import pytest
 
 from umbel.client.files import read_tensors
 from umbel.client.state import ClientFiles
-from umbel.client.usercode.requests import Assignment
+from umbel.client.usercode.requests import TaskRequest
 
 
 def train(folder: Path, round_: int, receipt: int | None, attempt: int = 1, best: int | None = None) -> tuple[int, int]:
     """Counts one up. Returns the count that the training began with, and its receipt."""
     files = ClientFiles(folder, "uid")
     said = {"receipt": receipt, "committed_round": round_ - 1, "best_round": best}
-    task = Assignment(True, round_, token=f"{round_}/{attempt}", **said)
+    task = TaskRequest(True, round_, token=f"{round_}/{attempt}", **said)
     count = int(files.state_for(task).get("h", 0))
     return count, files.propose(task, {"h": np.array(count + 1)})
 
@@ -50,13 +50,13 @@ def test_two_generations_are_kept_and_that_of_the_best_model(tmp_path):
     for round_ in range(1, 7):
         _, receipt = train(tmp_path, round_, receipt, best=1)
     assert sorted(path.stem[8:] for path in tmp_path.iterdir()) == ["000001", "000004", "000005", "pending"]
-    final = ClientFiles(tmp_path, "uid").keep_final({"h": np.ones(1)}, Assignment(False, 7, best_round=1))
+    final = ClientFiles(tmp_path, "uid").keep_final({"h": np.ones(1)}, TaskRequest(False, 7, best_round=1))
     assert read_tensors(tmp_path / "best-private.safetensors")[0] == {"h": 1}
     assert read_tensors(final)[1] == {"format": "pt", "job_uid": "uid", "round": "7"}, "transformers needs the format"
 
 
 def test_a_client_without_state_writes_nothing(tmp_path):
-    assert ClientFiles(tmp_path, "uid").propose(Assignment(True, 1, receipt=0), {}) == 0
+    assert ClientFiles(tmp_path, "uid").propose(TaskRequest(True, 1, receipt=0), {}) == 0
     assert not [*tmp_path.iterdir()]
 
 
@@ -84,14 +84,14 @@ def test_a_job_that_continues_another_takes_over_its_state_once(tmp_path, monkey
     monkeypatch.setenv("UMBEL_EARLIER_JOB", "uid")
     for round_ in (3, 4):
         files = ClientFiles(later, "later")
-        task = Assignment(True, round_, token="2/1", receipt=receipt, committed_round=round_ - 1)
+        task = TaskRequest(True, round_, token="2/1", receipt=receipt, committed_round=round_ - 1)
         assert (files.receipt, files.state_for(task)["h"]) == (receipt, round_ - 1)
         receipt = files.propose(task, {"h": np.array(round_)})
 
 
 def test_a_silo_notices_that_a_committed_state_is_gone(tmp_path):
-    assert not ClientFiles(tmp_path, "uid").is_lost(Assignment(True, 1, receipt=0))
-    task = Assignment(True, 2, receipt=train(tmp_path, 1, 0)[1], committed_round=1)
+    assert not ClientFiles(tmp_path, "uid").is_lost(TaskRequest(True, 1, receipt=0))
+    task = TaskRequest(True, 2, receipt=train(tmp_path, 1, 0)[1], committed_round=1)
     ClientFiles(tmp_path, "uid").state_for(task)
     assert not ClientFiles(tmp_path, "uid").is_lost(task)
     for path in tmp_path.iterdir():

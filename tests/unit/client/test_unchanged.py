@@ -12,8 +12,8 @@ from umbel.client import notices
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.state import ClientFiles
 from umbel.client.usercode.memory import Buffers
-from umbel.client.usercode.requests import Assignment, TrainingReply
-from umbel.core.work import JoinedJob
+from umbel.client.usercode.requests import TaskRequest, TrainingReply
+from umbel.core.task_batch import JoinedJob
 from umbel.sdk.context import Dataset
 from umbel.tensors.layout import Layout
 
@@ -46,6 +46,6 @@ def test_a_model_that_came_back_unchanged_is_told_once(tmp_path: Path, changed: 
         Changing(changed), SiloInfo("a", Dataset("a"), tmp_path), job, copy, ClientFiles(tmp_path, "uid")
     )
     for round_ in (1, 2):
-        task = Assignment(train=True, round=round_)
+        task = TaskRequest(train=True, round=round_)
         assert isinstance(client.perform(task, client.files.state_for(task)), TrainingReply)
     assert [notice.kind for notice in notices.read(tmp_path)[0]] == [notices.MODEL] * told

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from umbel import Update
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.core.working_copy import WorkingCopy
 from umbel.sdk.api import ReturnError
 from umbel.tensors.layout import Layout, LayoutError, matches

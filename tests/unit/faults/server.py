@@ -14,7 +14,7 @@ from unit.faults.witness import Witness
 
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
-from umbel.core.host import Saved, Step, complete
+from umbel.core.host import SavedState, Step, complete
 from umbel.core.round_record import RoundRecord
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
@@ -163,7 +163,7 @@ class SimulatedServer:
 
     # ---- the storage
 
-    async def checkpoint(self, round: int, state: Saved) -> bool:
+    async def checkpoint(self, round: int, state: SavedState) -> bool:
         self._witness.aggregated(self._model)
         self._witness.training_released(state["pending"]["train"])
         self._danger()
@@ -179,11 +179,11 @@ class SimulatedServer:
     async def restore(self) -> None:
         self.global_model.restore(self._disk.model, self._disk.arrays)
 
-    async def save(self, state: Saved, released: dict[str, Any] | None = None) -> None:
+    async def save(self, state: SavedState, released: dict[str, Any] | None = None) -> None:
         self._disk.update(state, released)
         self._witness.written(state["engine"]["committed"])
 
-    async def publish(self, record: RoundRecord, state: Saved) -> None:
+    async def publish(self, record: RoundRecord, state: SavedState) -> None:
         released = record.to_json() if record.outcome == "Committed" else None
         await self.save(state, released)
         if released:

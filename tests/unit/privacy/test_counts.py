@@ -17,7 +17,7 @@ from umbel.aggregation.noised import NoisedReleaser
 from umbel.aggregation.release import Floors
 from umbel.client.protection import Protection
 from umbel.core import example_privacy
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.manifest.protection import COUNTED
 from umbel.privacy import counts
 from umbel.privacy.budget import gaussian_epsilon

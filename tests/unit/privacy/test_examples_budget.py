@@ -10,14 +10,14 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.client.budget import FILE, Budget
+from umbel.client.budget import FILE, StoredBudget
 from umbel.client.checked_client import CheckedClient, SiloInfo
 from umbel.client.protection import Protection
+from umbel.client.running_task import RunningTask
 from umbel.client.usercode.memory import Buffers
-from umbel.client.usercode.requests import Assignment
-from umbel.client.work import RunningTask
+from umbel.client.usercode.requests import TaskRequest
 from umbel.core import example_privacy
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.privacy.budget import BudgetPlan, gaussian_epsilon
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
@@ -35,7 +35,7 @@ PLAN = BudgetPlan.of(10, 10)
 def room(folder: Path, round_: int = 1) -> int:
     """Spends what is left, with a restart before each attempt."""
     left = 0
-    while (budget := Budget(folder, PLAN)).has_room("trainings", round_):
+    while (budget := StoredBudget(folder, PLAN)).has_room("trainings", round_):
         budget.charge("trainings", round_)
         left += 1
     return left
@@ -105,7 +105,7 @@ def test_a_training_sends_no_number_even_if_the_server_asks_and_nothing_without_
     client = CheckedClient(
         app, SiloInfo("a", Dataset("d"), tmp_path), job, Buffers(layout.empty(), layout.empty()), None
     )
-    task = Assignment(train=True, round=1, training_loss=True)
+    task = TaskRequest(train=True, round=1, training_loss=True)
     assert client.perform(task, {}).scalars == {}
     app.ensures = False
     assert client.perform(task, {}).unsupported
@@ -118,4 +118,4 @@ async def test_a_task_is_charged_before_it_begins(tmp_path: Path) -> None:
     for number, work in enumerate(works):  # each after a restart, for which the server names another job
         (protection := Protection(tmp_path / "privacy.json", "s0", tmp_path)).join(f"uid-{number}")
         await protection.admits(work)
-    assert [it.reply and it.reply.decline.reason for it in works] == [None, None, None, pb.DECLINE_BUDGET_SPENT]
+    assert [it.reply and it.reply.reason for it in works] == [None, None, None, pb.DECLINE_BUDGET_SPENT]

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import umbel
-from umbel.core.programs.in_process import Outcome, run_in_process
+from umbel.core.questions.in_process import Outcome, run_in_process
 from umbel.sdk.questions import Program
 
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from unit.manifest.test_programs import ANALYSIS, manifest
 
-from umbel.client.programs import code
-from umbel.client.programs.member import agreed_context
 from umbel.client.session import Refused
 from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.programs import answering_code as code
+from umbel.programs.answering_member import agreed_context
 from umbel.sdk.questions import Refusal
 from umbel.wire import umbel_pb2 as pb
 

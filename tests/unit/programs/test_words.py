@@ -13,8 +13,8 @@ import numpy as np
 import pytest
 
 from umbel.aggregation.words import Form, Unencodable, decode, encode
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.packing import pack, unpack
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.packing import pack, unpack
 
 
 @pytest.mark.parametrize("silos", [1, 4, 1000])

@@ -9,7 +9,7 @@ import pytest
 
 from umbel.client import initial
 from umbel.client.loader import imports_from, load
-from umbel.core.work import JoinedJob, Work
+from umbel.core.task_batch import JoinedJob, TaskBatch
 from umbel.job import Silo, Strategy
 from umbel.sdk.api import Client
 from umbel.simulation.batched import BatchedClients
@@ -43,12 +43,12 @@ def test_both_paths_give_the_same_updates(app: Client, strategy: Strategy) -> No
     shares = [1.0, 0.5, 0.01, 1.0, 0.8, 1.0]
     assert one.examples(SILOS) == many.examples(SILOS)
     for round in (1, 2):
-        a, b = (path.train(Work(model, 0, round, SILOS, shares, strategy.parameters)) for path in (one, many))
+        a, b = (path.train(TaskBatch(model, 0, round, SILOS, shares, strategy.parameters)) for path in (one, many))
         assert a.done == b.done == [5, 3, 1, 5, 4, 5]
         assert a.planned == b.planned == [5] * 6
         assert not np.array_equal(a.models[0], model)
         np.testing.assert_allclose(a.models.view(np.float32), b.models.view(np.float32), rtol=0, atol=1e-6)
-    answers = [path.evaluate(Work(model, 2, 2, SILOS)) for path in (one, many)]
+    answers = [path.evaluate(TaskBatch(model, 2, 2, SILOS)) for path in (one, many)]
     for (n, mine, _), (m, theirs, _) in zip(*answers, strict=True):
         assert n == m == 50
         assert mine == pytest.approx(theirs, abs=1e-5)

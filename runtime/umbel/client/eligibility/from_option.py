@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from umbel.client.eligibility.decision import find_obstacle
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.machine import Machine
 from umbel.client.eligibility.read import read_rules
 
 
-def make_guard(argument: str) -> Guard:
+def make_guard(argument: str) -> EligibilityGuard:
     """Raises RulesError if the rules cannot be used."""
     rules = read_rules(argument)
     machine = Machine(load=rules.max_load is not None)
-    return Guard(lambda: find_obstacle(rules, machine.look()), partial=rules.on_loss == "SendPartial")
+    return EligibilityGuard(lambda: find_obstacle(rules, machine.look()), partial=rules.on_loss == "SendPartial")

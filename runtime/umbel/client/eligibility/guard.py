@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from umbel.client.work import Reply, RunningTask
+from umbel.client.running_task import Reply, RunningTask
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
@@ -15,7 +15,7 @@ log = logging.getLogger("umbel.client")
 LOOK_SECONDS = 5.0
 
 
-class Guard:
+class EligibilityGuard:
     """``look`` returns a reason against taking part, or None; it is called in a thread. ``partial``: if the silo stops
     being eligible during a training, the finished steps are sent, if the job takes partial updates."""
 
@@ -24,15 +24,15 @@ class Guard:
         self._partial = partial
         self._every = every
 
-    async def admits(self, work: RunningTask) -> bool:
+    async def admits(self, running: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
         reason = await asyncio.to_thread(self._look)
         if reason is not None:
-            log.info("round %d: declined, as this silo is not eligible now: %s", work.task.round, reason)
-            work.reply = work.declined(pb.DECLINE_NOT_ELIGIBLE)
+            log.info("round %d: declined, as this silo is not eligible now: %s", running.task.round, reason)
+            running.reply = running.declined(pb.DECLINE_NOT_ELIGIBLE)
         return reason is None
 
-    async def watch(self, work: RunningTask, perform: Coroutine[Any, Any, Reply]) -> Reply:
+    async def watch(self, running: RunningTask, perform: Coroutine[Any, Any, Reply]) -> Reply:
         """Returns the result of `perform`. If the silo stops being eligible, it is a partial update, or a decline.
 
         After a decline the user's code may still be running; it was told to stop.
@@ -42,12 +42,12 @@ class Guard:
             reason = await self._until_ineligible(performing)
             if reason is None:
                 return performing.result()
-            work.stop()
-            keeps = self._partial and work.task.phase == pb.TRAIN and work.task.accepts_partial
+            running.stop()
+            keeps = self._partial and running.task.phase == pb.TRAIN and running.task.accepts_partial
             what = "what is done is sent" if keeps else "the task is declined"
-            log.warning("round %d: this silo is not eligible any more: %s; %s", work.task.round, reason, what)
+            log.warning("round %d: this silo is not eligible any more: %s; %s", running.task.round, reason, what)
             reply = await performing if keeps else None
-            return reply if reply and reply.update else work.declined(pb.DECLINE_NOT_ELIGIBLE)
+            return reply if isinstance(reply, pb.UpdateHeader) else running.declined(pb.DECLINE_NOT_ELIGIBLE)
         finally:
             performing.cancel()
 

@@ -19,7 +19,7 @@ LEAST_SECONDS = 1.0  # a shorter measurement is useless
 UP, REJECT = 0x1, 0x200  # flags of a route
 
 
-class Sample(NamedTuple):
+class LoadSample(NamedTuple):
     """Clock ticks since the machine's start: ``total`` of all CPUs, ``busy`` without idle time, and ``own`` of this
     client."""
 
@@ -36,7 +36,7 @@ class Machine:
     def __init__(self, *, load: bool, root: Path = Path("/"), pid: int | None = None) -> None:
         self._root = root
         self._pid = os.getpid() if pid is None else pid
-        self._samples: deque[Sample] = deque()
+        self._samples: deque[LoadSample] = deque()
         self._load = load
         if load:
             self._sample()
@@ -58,7 +58,7 @@ class Machine:
         now = time.monotonic()
         try:
             total, busy = _ticks((self._root / "proc/stat").read_text())
-            self._samples.append(Sample(now, total, busy, own_ticks(self._root / "proc", self._pid)))
+            self._samples.append(LoadSample(now, total, busy, own_ticks(self._root / "proc", self._pid)))
         except (OSError, ValueError, IndexError):
             self._samples.clear()  # earlier samples are too old by now
         while len(self._samples) > 2 and now - self._samples[1].at >= SPAN_SECONDS:

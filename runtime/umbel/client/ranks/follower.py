@@ -15,7 +15,7 @@ from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.common import exit_codes
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
@@ -75,7 +75,7 @@ class Follower:
             await send(self._writer, message)
 
 
-async def follow(setup: Setup, place: Place, credentials: Credentials, start: Start = start) -> int:
+async def follow(setup: ClientSetup, place: Place, credentials: Credentials, start: Start = start) -> int:
     """Takes part as another rank than the first. Returns the exit code: 0 if rank 0 ends, or STOPPED if it is lost.
 
     Signals are ignored, because rank 0 handles them for all.

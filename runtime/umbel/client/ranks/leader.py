@@ -26,8 +26,8 @@ from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
-from umbel.client.usercode.requests import DeclinedReply, Message, Setup, to_message
-from umbel.core.work import JoinedJob
+from umbel.client.usercode.requests import ClientSetup, DeclinedReply, Message, to_message
+from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
@@ -233,7 +233,7 @@ class Leader:
 
 @contextlib.asynccontextmanager
 async def leading(
-    setup: Setup, place: Place, credentials: Credentials, own_host: str = "", start: Start = start
+    setup: ClientSetup, place: Place, credentials: Credentials, own_host: str = "", start: Start = start
 ) -> AsyncIterator[Leader]:
     """Yields rank 0 after all other ranks have connected. They end when the context does. Raises RankLost if one is
     missing."""
@@ -245,7 +245,7 @@ async def leading(
 
 
 async def meet(
-    setup: Setup, place: Place, credentials: Credentials, own_host: str = "", start: Start = start
+    setup: ClientSetup, place: Place, credentials: Credentials, own_host: str = "", start: Start = start
 ) -> Leader:
     """Starts rank 0 and waits for all other ranks. Raises RankLost if they do not connect in time."""
     state = Path(setup.state)

@@ -16,13 +16,13 @@ from types import FrameType
 
 from umbel.client import notices
 from umbel.client.notices import Notices
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.sdk.api import Unsupported
 
 log = logging.getLogger("umbel.client")
 
 
-def pass_over(setup: Setup) -> None:
+def pass_over(setup: ClientSetup) -> None:
     """Makes ``breakpoint()`` write one line to the silo's log and notices.
 
     Does nothing if a terminal is there, or if ``PYTHONBREAKPOINT`` names a debugger.

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 
 
 class Buffers(NamedTuple):

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from umbel.client import notices
 from umbel.client.usercode import breakpoints
-from umbel.client.usercode.requests import Setup
+from umbel.client.usercode.requests import ClientSetup
 from umbel.privacy import opacus
 
 PRIVACY = "privacy"  # a kind of notice
 
 
-def prepare(setup: Setup) -> None:
+def prepare(setup: ClientSetup) -> None:
     breakpoints.pass_over(setup)
     opacus.protect(partial(notices.Notices(Path(setup.state)).tell, PRIVACY))

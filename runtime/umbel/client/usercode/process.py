@@ -21,7 +21,7 @@ from typing import Any
 from umbel.client.usercode import children
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.requests import Message, Setup
+from umbel.client.usercode.requests import ClientSetup, Message
 from umbel.errors import UmbelError
 from umbel.wire import forks
 from umbel.wire.spawn import Command, spawn
@@ -105,7 +105,7 @@ class _Child:
         self.doomed = False
 
     @classmethod
-    async def start(cls, start: Start, setup: Setup, shared: Shared) -> _Child:
+    async def start(cls, start: Start, setup: ClientSetup, shared: Shared) -> _Child:
         ours, theirs = socket.socketpair()
         with theirs:
             running = await start(setup.silo, theirs, shared)
@@ -145,7 +145,7 @@ class _Child:
 class Process:
     """The user's process. Starts a new one when needed."""
 
-    def __init__(self, setup: Setup, start: Start = start) -> None:
+    def __init__(self, setup: ClientSetup, start: Start = start) -> None:
         self.shared = Shared.create()
         self.control = Control(self.shared.control)
         self._setup = setup

@@ -12,10 +12,10 @@ from umbel.client import messages, notices
 from umbel.client.ending import final_round
 from umbel.client.notices import Notices
 from umbel.client.ranks.leader import Leader
+from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, Process
 from umbel.client.usercode.requests import DeclinedReply, Message, to_result
-from umbel.client.work import Reply, RunningTask
 from umbel.privacy.noise import Noise
 from umbel.wire import umbel_pb2 as pb
 
@@ -71,40 +71,42 @@ class UserCode:
     async def count(self) -> None:
         self.examples = int(await self._ask_until_answered({"ask": "count"}))
 
-    async def perform(self, work: RunningTask) -> Reply:
+    async def perform(self, running: RunningTask) -> Reply:
         """Trains or evaluates. If the user's process dies, the task is declined. Raises CodeFault if it has died too
         often."""
         self._calls += 1
         call = self._calls
-        work.listen(lambda: self._process.drop(call) if work.dropped else self._process.stop(call))
-        assignment = messages.assignment(work.task, buffer_values=self.buffer_values)
-        assignment = replace(assignment, steps=work.steps or 0)
+        running.listen(lambda: self._process.drop(call) if running.dropped else self._process.stop(call))
+        request = messages.task_request(running.task, buffer_values=self.buffer_values)
+        request = replace(request, steps=running.steps or 0)
         try:
-            answer = await self._process.ask({"ask": "perform", "call": call, "assignment": assignment.to_message()})
+            answer = await self._process.ask({"ask": "perform", "call": call, "assignment": request.to_message()})
             result = to_result(answer)
             self._process.finished_one()
         except asyncio.CancelledError:  # the call goes on
-            self._watching = asyncio.create_task(self._end_if_hung(work))
+            self._watching = asyncio.create_task(self._end_if_hung(running))
             raise
         except Died as error:
-            log.error("round %d: declined, as the process of the client's code %s", work.task.round, error)
+            log.error("round %d: declined, as the process of the client's code %s", running.task.round, error)
             self.notices.tell(notices.CODE, f"the process of the client's code {error}")
             self.notices.code_failed(True)
             result = DeclinedReply(f"its process {error}")
-        reply = messages.reply(work, self.job_uid, result, self.transfer.length, self.transfer.codec)
-        if reply.update is not None:
-            self.receipt, reply.update.buffer_values = reply.update.receipt, assignment.buffer_values
+        reply = messages.reply(running, self.job_uid, result, self.transfer.length, self.transfer.codec)
+        if isinstance(reply, pb.UpdateHeader):
+            self.receipt, reply.buffer_values = reply.receipt, request.buffer_values
         return reply
 
-    async def _end_if_hung(self, work: RunningTask) -> None:
+    async def _end_if_hung(self, running: RunningTask) -> None:
         """Ends a call that goes on long after its deadline. The next one gets twice as long, since code that only
         starts slowly would otherwise never get past its start."""
         try:
-            async with asyncio.timeout_at(work.deadline + self._overrun * max(work.task.seconds_left, SHORTEST_TASK)):
+            async with asyncio.timeout_at(
+                running.deadline + self._overrun * max(running.task.seconds_left, SHORTEST_TASK)
+            ):
                 await self._process.idle()
         except TimeoutError:
             text = "the client's code did not return after its deadline; the next task gets a new process"
-            log.error("round %d: %s", work.task.round, text)
+            log.error("round %d: %s", running.task.round, text)
             self.notices.tell(notices.ROUND, text)
             self._overrun *= 2
             self.kill()

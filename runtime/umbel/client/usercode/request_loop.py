@@ -22,9 +22,9 @@ from umbel.client.state import ClientFiles
 from umbel.client.usercode import private_parameters, requests
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.requests import Assignment, Message, Setup
+from umbel.client.usercode.requests import ClientSetup, Message, TaskRequest
 from umbel.core.silo_state import State
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.sdk.api import Client
 from umbel.sdk.context import Dataset
 
@@ -33,7 +33,7 @@ def serve(
     connection: socket.socket,
     shared: Shared,
     app: Client | None = None,
-    prepare: Callable[[Setup], None] = lambda _: None,
+    prepare: Callable[[ClientSetup], None] = lambda _: None,
 ) -> None:
     """Answers requests until the other side closes the connection.
 
@@ -41,7 +41,7 @@ def serve(
     """
     with contextlib.suppress(BrokenPipeError, ConnectionResetError), connection, connection.makefile("rwb") as stream:
         if first := stream.readline():
-            setup = Setup.from_message(json.loads(first))
+            setup = ClientSetup.from_message(json.loads(first))
             prepare(setup)
             RequestHandler(setup, shared, app).serve(cast(BinaryIO, stream))
 
@@ -49,7 +49,7 @@ def serve(
 class RequestHandler:
     """Only the first rank of a client keeps state. The others receive it with each request."""
 
-    def __init__(self, setup: Setup, shared: Shared, app: Client | None) -> None:
+    def __init__(self, setup: ClientSetup, shared: Shared, app: Client | None) -> None:
         self._setup = setup
         data = Path(setup.data) if setup.data else None
         self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data), Path(setup.state))
@@ -106,11 +106,11 @@ class RequestHandler:
     def _perform(self, request: Message) -> Message:
         call = request["call"]
         stopped = Points(self._control).stop_here if self._place.size > 1 else lambda: self._control.stopped(call)
-        task, state = Assignment(**request["assignment"]), self._state(request)
+        task, state = TaskRequest(**request["assignment"]), self._state(request)
         return requests.to_message(self._joined.perform(task, state, stopped, lambda: self._control.dropped(call)))
 
     def _finish(self, request: Message) -> str:
-        return str(self._joined.finish(Assignment(**request["assignment"]), self._state(request)))
+        return str(self._joined.finish(TaskRequest(**request["assignment"]), self._state(request)))
 
     def _private(self, request: Message) -> int:
         """Puts the state for a task into shared memory, for the other ranks. Returns its size."""
@@ -119,7 +119,7 @@ class RequestHandler:
     def _state(self, request: Message) -> State:
         if self._joined.files is None:
             return private_parameters.take(self._shared.private, request["private"])
-        return self._joined.files.state_for(Assignment(**request["assignment"]))
+        return self._joined.files.state_for(TaskRequest(**request["assignment"]))
 
     @property
     def _joined(self) -> CheckedClient:

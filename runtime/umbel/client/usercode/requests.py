@@ -15,7 +15,7 @@ Message = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class ClientSetup:
     """The first message: which client to run, and where.
 
     ``client``: module:object. ``paths``: come first on the import path. ``data``: where the silo keeps the data set, or
@@ -41,12 +41,12 @@ class Setup:
         return asdict(self)
 
     @classmethod
-    def from_message(cls, message: Message) -> Setup:
+    def from_message(cls, message: Message) -> ClientSetup:
         return cls(**{**message, "paths": tuple(message["paths"]), "place": tuple(message["place"])})
 
 
 @dataclass(frozen=True, slots=True)
-class Assignment:
+class TaskRequest:
     """One training or evaluation. ``training_loss``: measure the received model on the training data first. ``token``:
     the same for each repetition of the task. ``receipt``, ``committed_round``, ``best_round``: the protocol's
     `Committed`; the receipt is None from an older server."""

@@ -9,9 +9,9 @@ from typing import Any
 
 from umbel.client.loader import LoadError, imports_from
 from umbel.common import files
-from umbel.core.programs.answering import QUESTION_FAILED
-from umbel.core.programs.asking import reason_of
-from umbel.core.programs.in_process import Outcome, run_in_process
+from umbel.core.questions.answering import QUESTION_FAILED
+from umbel.core.questions.asking import reason_of
+from umbel.core.questions.in_process import Outcome, run_in_process
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.programs.loading import load_app, load_program

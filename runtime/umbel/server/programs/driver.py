@@ -1,4 +1,4 @@
-"""Carries out what the `Inquiry` decides: sends questions to the silos' sessions, and collects their answers."""
+"""Carries out what the `QuestionEngine` decides: sends questions to the silos' sessions, and collects their answers."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.inquiry import Inquiry
-from umbel.core.programs.tally import Tally
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.collected_answers import CollectedAnswers
+from umbel.core.questions.engine import QuestionEngine
 from umbel.masking.answers import AnswerSum, subject_of
 from umbel.masking.server_sum import SumStage
 from umbel.rounds import events as ev
@@ -28,13 +28,13 @@ from umbel.wire.transport import Broadcast
 INLINE_PAYLOAD = 256 * 1024  # bytes; a larger one would hold up the session's other messages
 
 
-class InquiryDriver:
+class QuestionDriver:
     """``ended`` is set when the outcome is decided. Nobody is told before `announce`. ``opened``: is called for each
     attempt."""
 
     def __init__(
         self,
-        engine: Inquiry,
+        engine: QuestionEngine,
         epoch: int,
         sessions: Sessions,
         traffic: Traffic,
@@ -47,7 +47,7 @@ class InquiryDriver:
         self._channels: dict[str, Channel] = {}
         self._payload = b""
         self._broadcast: Broadcast | None = None
-        self._tally: asyncio.Future[Tally] | None = None
+        self._answers: asyncio.Future[CollectedAnswers] | None = None
         self._sent = (0, 0)  # number and attempt
         self._farewell: pb.ServerMessage | None = None
         self._uid = uid
@@ -94,13 +94,13 @@ class InquiryDriver:
             del self._channels[channel.silo]
             self.engine.left(channel.silo)
 
-    async def ask(self, name: str, payload: bytes) -> Tally:
+    async def ask(self, name: str, payload: bytes) -> CollectedAnswers:
         """Returns when every silo has answered or refused; never if the job ends first."""
         self._payload, self._broadcast = payload, None
-        self._tally = asyncio.get_running_loop().create_future()
+        self._answers = asyncio.get_running_loop().create_future()
         self.engine.ask(name, time.monotonic())
         self._advance()
-        return await self._tally
+        return await self._answers
 
     def payload(self, number: int) -> Broadcast | None:
         """Returns the payload of the open question, if it has this number."""
@@ -112,15 +112,15 @@ class InquiryDriver:
         return self._broadcast
 
     def take(self, silo: str, epoch: int, number: int, attempt: int, answer: Answer | Refusal) -> None:
-        tally = self.engine.take(silo, number, attempt, answer, time.monotonic()) if epoch == self.epoch else None
-        if tally is not None:
-            self._deliver(tally)
+        answers = self.engine.take(silo, number, attempt, answer, time.monotonic()) if epoch == self.epoch else None
+        if answers is not None:
+            self._deliver(answers)
         elif self._sum is not None:
             self._advance()
 
-    def _deliver(self, tally: Tally) -> None:
-        if self._tally is not None and not self._tally.done():
-            self._tally.set_result(tally)
+    def _deliver(self, answers: CollectedAnswers) -> None:
+        if self._answers is not None and not self._answers.done():
+            self._answers.set_result(answers)
 
     def take_step(self, silo: str, step: pb.SumStep) -> None:
         if (secure := self._open_sum()) is not None and secure.id == step.id:
@@ -135,21 +135,21 @@ class InquiryDriver:
         if silo in self._channels:
             self._channels[silo].send(pb.ServerMessage(sum=step))
 
-    def _unmask(self, secure: AnswerSum, tally: Tally) -> None:
+    def _unmask(self, secure: AnswerSum, answers: CollectedAnswers) -> None:
         now = time.monotonic()
-        if secure.stage is SumStage.COLLECTING and tally.has_sum:
+        if secure.stage is SumStage.COLLECTING and answers.has_sum:
             secure.close(self.engine.silos, now)
         if secure.stage is SumStage.FAILED or len(secure.present) < len(self.engine.silos):
-            self.engine.fail_attempt(f"a silo restarted or refused to mask its answer to {tally.name} (see its log)")
-        elif secure.stage is SumStage.DONE and secure.unmasked(tally):
+            self.engine.fail_attempt(f"a silo restarted or refused to mask its answer to {answers.name} (see its log)")
+        elif secure.stage is SumStage.DONE and secure.unmasked(answers):
             self.engine.settle(now)
-            self._deliver(tally)
+            self._deliver(answers)
         elif secure.stage is SumStage.DONE:
-            self.engine.fail_attempt(f"the masked answers to {tally.name} gave a wrong sum")
+            self.engine.fail_attempt(f"the masked answers to {answers.name} gave a wrong sum")
 
     def _advance(self) -> None:
         if (secure := self._open_sum()) is not None and self.engine.question is not None:
-            self._unmask(secure, self.engine.question.tally)
+            self._unmask(secure, self.engine.question.answers)
         due, question = self.engine.advance(time.monotonic()), self.engine.question
         if self.engine.saved.outcome:
             self.ended.set()
@@ -159,7 +159,7 @@ class InquiryDriver:
             self._sent = question.number, question.attempt
             self._opened()
             if self.engine.masked:
-                token, subject = (self.epoch, *self._sent), subject_of(question.tally.name, self._payload)
+                token, subject = (self.epoch, *self._sent), subject_of(question.answers.name, self._payload)
                 silos, patience = self.engine.silos, self.engine.timeout
                 self._sum = AnswerSum(self._uid, token, subject, silos, self._send_step, time.monotonic(), patience)
         inline = self._payload if len(self._payload) <= INLINE_PAYLOAD else b""
@@ -167,7 +167,7 @@ class InquiryDriver:
             epoch=self.epoch,
             number=question.number,
             attempt=question.attempt,
-            name=question.tally.name,
+            name=question.answers.name,
             length=len(self._payload),
             payload=inline,
         )

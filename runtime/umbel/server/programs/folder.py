@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from umbel.common import files
-from umbel.core.programs.inquiry import Saved
+from umbel.core.questions.engine import ProgramProgress
 from umbel.sdk.questions import RESULT_FILE
 from umbel.server.storage.lock import StateLocked
 
@@ -24,24 +24,24 @@ class ProgramFolder:
         self.work, self.results = state.absolute() / "program", state.absolute() / RESULTS
         self._file, self._uid = state / "inquiry.json", uid
 
-    def load(self) -> Saved:
+    def load(self) -> ProgramProgress:
         """Raises StateLocked for the folder of another job."""
         if not self._file.exists():
-            return Saved()
+            return ProgramProgress()
         try:
             found = json.loads(self._file.read_text("utf-8"))
-            uid, saved = found["uid"], Saved(**found["saved"])
+            uid, saved = found["uid"], ProgramProgress(**found["saved"])
         except (ValueError, TypeError, KeyError):
             raise StateLocked(f"{self._file} is damaged; empty its folder to begin the job anew") from None
         if uid != self._uid:
             raise StateLocked(f"{self._file} belongs to the job with the uid {uid}; give each job a folder of its own")
         return saved
 
-    def save(self, saved: Saved) -> None:
+    def save(self, saved: ProgramProgress) -> None:
         """Raises OSError."""
         files.replace(self._file, json.dumps({"uid": self._uid, "saved": asdict(saved)}).encode(), durable=True)
 
-    def close(self, saved: Saved) -> None:
+    def close(self, saved: ProgramProgress) -> None:
         """Records the end, and deletes what is not a result. Raises OSError."""
         self.save(saved)
         for folder in (self.work,) if saved.outcome == "Complete" else (self.work, self.results):

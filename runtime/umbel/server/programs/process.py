@@ -11,7 +11,7 @@ from umbel.errors import UmbelError
 from umbel.job import Spec
 from umbel.rounds import reasons
 from umbel.sdk.questions import ProgramError, SilosRefused
-from umbel.server.programs.driver import InquiryDriver
+from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder
 from umbel.wire.child import Child
 
@@ -56,7 +56,7 @@ class ProgramProcess:
             raise ProgramUnloadable(message[0]["text"])
         return child
 
-    async def run(self, driver: InquiryDriver) -> None:
+    async def run(self, driver: QuestionDriver) -> None:
         """Returns when the program has ended the job. A process that dies is replaced. Raises OSError."""
         for _ in range(MAX_DEATHS):
             child = self._child or await self.load()
@@ -68,12 +68,12 @@ class ProgramProcess:
             how, self._child = await child.end(), None
         driver.end("Failed", reasons.PROGRAM_FAILED, f"the program's process died {MAX_DEATHS} times; the last {how}")
 
-    async def _handle(self, child: Child, driver: InquiryDriver, said: dict[str, Any], body: bytes) -> None:
+    async def _handle(self, child: Child, driver: QuestionDriver, said: dict[str, Any], body: bytes) -> None:
         match said["is"]:
             case "question":
-                tally = await driver.ask(said["name"], body)
+                answers = await driver.ask(said["name"], body)
                 try:
-                    child.send({}, tally.total().to_bytes())
+                    child.send({}, answers.total().to_bytes())
                 except SilosRefused as error:
                     child.send({"refusals": {silo: [it.reason, it.detail] for silo, it in error.refusals.items()}})
                 except ProgramError as error:

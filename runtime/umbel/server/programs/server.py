@@ -10,7 +10,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from umbel.core.programs.inquiry import Inquiry
+from umbel.core.questions.engine import QuestionEngine
 from umbel.job import FederatedJob
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
@@ -20,7 +20,7 @@ from umbel.server.handlers import handover
 from umbel.server.handlers.sessions import Sessions
 from umbel.server.options import Options
 from umbel.server.ports import Ports
-from umbel.server.programs.driver import InquiryDriver
+from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder, result_files
 from umbel.server.programs.process import ProgramProcess
 from umbel.server.programs.service import QuestionService
@@ -80,9 +80,9 @@ class ProgramServer:
             stack.push_async_callback(self._program.stop)
             if not self._ended_before:
                 await self._program.load()
-            engine = Inquiry(self._job.spec, self._saved, time.monotonic(), listed=not self._options.operator)
+            engine = QuestionEngine(self._job.spec, self._saved, time.monotonic(), listed=not self._options.operator)
             opened = self._publication.training_opened
-            driver = InquiryDriver(engine, self._epoch, self._sessions, self._traffic, opened, self._options.uid)
+            driver = QuestionDriver(engine, self._epoch, self._sessions, self._traffic, opened, self._options.uid)
             ports = await self._listen(driver)
             stack.push_async_callback(ports.close)
             stack.callback(self._sessions.end_all)
@@ -93,7 +93,7 @@ class ProgramServer:
             await self._linger(engine)
         return self._saved.outcome
 
-    async def _listen(self, driver: InquiryDriver) -> Ports:
+    async def _listen(self, driver: QuestionDriver) -> Ports:
         options, job, settings = self._options, self._job, self._job.spec.settings()
         service = QuestionService(job, options.uid, settings, driver, self._sessions, self._traffic)
         control = OperatorControl(driver, self._publication, settings, self._log)
@@ -104,7 +104,7 @@ class ProgramServer:
 
         return await Ports.open(options, job, len(job.spec.silos), lambda _: service, control, exposition)
 
-    async def _run(self, driver: InquiryDriver) -> None:
+    async def _run(self, driver: QuestionDriver) -> None:
         work = (self._program.run(driver), self._keep_time(driver), driver.ended.wait())
         tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(it) for it in work]
         try:
@@ -119,7 +119,7 @@ class ProgramServer:
             with contextlib.suppress(OSError):
                 self._folder.save(self._saved)
 
-    async def _keep_time(self, driver: InquiryDriver) -> None:
+    async def _keep_time(self, driver: QuestionDriver) -> None:
         published = time.monotonic()
         while True:
             await asyncio.sleep(TICK_SECONDS)
@@ -129,7 +129,7 @@ class ProgramServer:
                 self._publication.flush(0)
                 self._folder.save(self._saved)
 
-    async def _finish(self, driver: InquiryDriver) -> None:
+    async def _finish(self, driver: QuestionDriver) -> None:
         saved = self._saved
         self._folder.close(saved)
         self._publication.flush(0)
@@ -145,7 +145,7 @@ class ProgramServer:
             except model_uri.ModelUriError as error:
                 self._publication.output_failed(str(error))
 
-    async def _linger(self, engine: Inquiry) -> None:
+    async def _linger(self, engine: QuestionEngine) -> None:
         """Waits until the operator or observer has read the outcome, and the silos have been told."""
         if self._options.operator or self._options.observer:
             with contextlib.suppress(TimeoutError):

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 import xxhash
 
-from umbel.core.programs.answering import MAX_ANSWER, QUESTIONS, Answer
+from umbel.core.questions.answering import MAX_ANSWER, QUESTIONS, Answer
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.sdk import questions
@@ -18,7 +18,7 @@ from umbel.server import messages
 from umbel.server.handlers.member_check import MemberCheck
 from umbel.server.handlers.member_session import HELLO_SECONDS
 from umbel.server.handlers.sessions import Channel, Sessions
-from umbel.server.programs.driver import InquiryDriver
+from umbel.server.programs.driver import QuestionDriver
 from umbel.server.telemetry.traffic import Traffic
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast, Bytes, Refusal
@@ -44,7 +44,7 @@ class QuestionService:
         job: FederatedJob,
         uid: str,
         settings: Settings,
-        driver: InquiryDriver,
+        driver: QuestionDriver,
         sessions: Sessions,
         traffic: Traffic,
     ) -> None:

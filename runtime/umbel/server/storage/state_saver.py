@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from umbel.core.global_model import GlobalModel
-from umbel.core.host import Saved
+from umbel.core.host import SavedState
 from umbel.core.round_record import RoundRecord
 from umbel.server.served_model import ServedModel
 from umbel.server.storage.best_model import BestModel
@@ -36,13 +36,13 @@ class StateSaver:
     worker: WorkerThread
     _ended: deque[Traffic] = field(default_factory=deque)  # that of each round that waits for `publish`
 
-    async def write_checkpoint(self, round: int, state: Saved) -> None:
+    async def write_checkpoint(self, round: int, state: SavedState) -> None:
         """Raises CheckpointError. Then the earlier checkpoints are as they were."""
         model = self.model
         arguments = (round, model.model, model.query.down, model.arrays(), self.publication.state(state))
         self.publication.checkpointed(await self.worker.run(self.store.save, *arguments))
 
-    async def checkpoint(self, round: int, state: Saved) -> bool:
+    async def checkpoint(self, round: int, state: SavedState) -> bool:
         # The frames are made while the checkpoint is written. No silo asks for this version before it is committed.
         publishing = asyncio.ensure_future(self.served.publish(round))
         stored = True
@@ -61,10 +61,10 @@ class StateSaver:
         if self.served.version != loaded.info.round or not self.served.digest:
             await self.served.publish(loaded.info.round)
 
-    async def save(self, state: Saved) -> None:
+    async def save(self, state: SavedState) -> None:
         await self._saved(state)
 
-    async def _saved(self, state: Saved) -> bool:
+    async def _saved(self, state: SavedState) -> bool:
         """Returns False if all tries have failed, as on a full disk."""
         state = self.publication.state(state)
         for pause in SAVE_PAUSES:
@@ -90,7 +90,7 @@ class StateSaver:
         """Traffic from here on belongs to the next round."""
         self._ended.append(self.traffic.take())
 
-    async def publish(self, record: RoundRecord, state: Saved) -> None:
+    async def publish(self, record: RoundRecord, state: SavedState) -> None:
         """Saves the state first. After a crash in between, the server must know which values it has released."""
         traffic = self._ended.popleft()
         self.publication.add(record, traffic)

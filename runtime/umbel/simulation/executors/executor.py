@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from umbel.client.loader import LoadError, load
-from umbel.core.work import Bytes, JoinedJob, Work
+from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
 from umbel.simulation.batched import BatchedClients
@@ -56,7 +56,7 @@ class Executor:
         self._clients = clients_of(app, setup.plan, setup.job)
         self._model: Bytes = SAME
 
-    def execute(self, method: str, work: Work) -> Any:
+    def execute(self, method: str, work: TaskBatch) -> Any:
         """``method``: `KEEP`, dry_run, count, train or evaluate. Raises ClientError."""
         if method == "dry_run":
             return dry_run(self._clients, work)

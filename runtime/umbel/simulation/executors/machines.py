@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from umbel.core.work import JoinedJob
+from umbel.core.task_batch import JoinedJob
 from umbel.sdk.api import Client
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import WorkerSetup, clients_of

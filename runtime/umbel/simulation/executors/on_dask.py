@@ -20,7 +20,7 @@ from typing import Any
 
 import distributed
 
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.dask_worker import SharedSetup, perform
 from umbel.simulation.executors.executor import KEEP, SAME, WorkerSetup
@@ -33,7 +33,7 @@ CONNECT_SECONDS = 10
 LARGEST_SOURCE = 10 << 20  # bytes of all modules beside the client's
 SMALL = 100_000  # bytes of a model that each piece of work brings along
 
-Given = deque[tuple[Work, Any]]
+Given = deque[tuple[TaskBatch, Any]]
 
 
 class OnDask(RemoteClients):
@@ -65,7 +65,7 @@ class OnDask(RemoteClients):
     def close(self) -> None:
         self._cluster.close()
 
-    def each(self, method: str, works: Iterable[Work]) -> Generator[tuple[Work, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
         coming = iter(works)
         given: Given = deque()
         try:
@@ -80,7 +80,7 @@ class OnDask(RemoteClients):
             if given:  # the round was closed early
                 self._cluster.cancel([future for _, future in given])
 
-    def _give(self, method: str, works: Sequence[Work]) -> list[tuple[Work, Any]]:
+    def _give(self, method: str, works: Sequence[TaskBatch]) -> list[tuple[TaskBatch, Any]]:
         models = [None if method == "count" else self._model_of(work) for work in works]
         requests = [
             pickle.dumps((method, work if model is None else replace(work, model=SAME)))
@@ -96,12 +96,12 @@ class OnDask(RemoteClients):
     def _map(self, requests: Sequence[bytes], models: Sequence[Any], **where: Any) -> Any:
         return self._cluster.map(perform, requests, models, common=self._common, pure=False, **where)
 
-    def _model_of(self, work: Work) -> Any:
+    def _model_of(self, work: TaskBatch) -> Any:
         """Returns the model as the workers have it; None if the work brings it along."""
         if work.model.ndim > 1 or work.model.nbytes <= SMALL:
             return None
         if work.version != self._version:
-            request = pickle.dumps((KEEP, Work(work.model, work.version, work.round, ())))
+            request = pickle.dumps((KEEP, TaskBatch(work.model, work.version, work.round, ())))
             self._version, self._model = work.version, self._shared((work.version, request))
         return self._model
 

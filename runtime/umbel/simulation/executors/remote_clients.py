@@ -8,7 +8,7 @@ from collections.abc import Generator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.simulation.clients import Answers, Clients, Results
 from umbel.simulation.executors.executor import SAME, WorkerSetup
 
@@ -40,20 +40,20 @@ class RemoteClients(Clients):
         self.batch = division.size(setup.plan.job.spec.rounds.updates or 1, pieces)
         self._counted = 1 if division.by_silo else max(self.batch, COUNTED)
 
-    def dry_run(self, work: Work) -> list[str]:
+    def dry_run(self, work: TaskBatch) -> list[str]:
         return [digest for _, digests in self.each("dry_run", [work]) for digest in digests]
 
     def count(self, silos: Sequence[str]) -> list[int]:
-        works = [Work(SAME, 0, 0, silos[n : n + self._counted]) for n in range(0, len(silos), self._counted)]
+        works = [TaskBatch(SAME, 0, 0, silos[n : n + self._counted]) for n in range(0, len(silos), self._counted)]
         return [count for _, counts in self.each("count", works) for count in counts]
 
-    def train_each(self, works: Iterable[Work]) -> Results:
+    def train_each(self, works: Iterable[TaskBatch]) -> Results:
         return self.each("train", works)
 
-    def evaluate_each(self, works: Iterable[Work]) -> Answers:
+    def evaluate_each(self, works: Iterable[TaskBatch]) -> Answers:
         return self.each("evaluate", works)
 
     @abstractmethod
-    def each(self, method: str, works: Iterable[Work]) -> Generator[tuple[Work, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
         """Yields work and answers in the order of ``works``, while the processes do what comes next. ``method``: see
         `Executor.execute`."""

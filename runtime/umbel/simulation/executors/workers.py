@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from umbel.common import lifeline
-from umbel.core.work import Work
+from umbel.core.task_batch import TaskBatch
 from umbel.sdk.device import WORKER
 from umbel.simulation.clients import ClientError
 from umbel.simulation.executors.executor import SAME, WorkerSetup
@@ -49,14 +49,14 @@ class WorkerProcess:
         self.answers: deque[Any] = deque()
         self._send("begin", setup)
 
-    def give(self, method: str, work: Work) -> None:
+    def give(self, method: str, work: TaskBatch) -> None:
         if method != "count" and work.model.ndim == 1:
             if work.version == self._version:
                 work = replace(work, model=SAME)
             self._version = work.version
         self._send(method, work)
 
-    def _send(self, method: str, what: WorkerSetup | Work) -> None:
+    def _send(self, method: str, what: WorkerSetup | TaskBatch) -> None:
         self.busy = True
         try:
             self._connection.send((method, what))
@@ -124,9 +124,9 @@ class Workers(RemoteClients):
         for worker in self._workers:
             worker.close()
 
-    def each(self, method: str, works: Iterable[Work]) -> Generator[tuple[Work, Any], None, None]:
+    def each(self, method: str, works: Iterable[TaskBatch]) -> Generator[tuple[TaskBatch, Any], None, None]:
         self._forget()  # a round that was abandoned may have left work
-        given: deque[tuple[Work, WorkerProcess]] = deque()
+        given: deque[tuple[TaskBatch, WorkerProcess]] = deque()
         most = WAITING * len(self._workers)
         coming = iter(works)
         work = next(coming, None)
@@ -145,7 +145,7 @@ class Workers(RemoteClients):
             self._forget()
             raise
 
-    def _free_worker(self, work: Work) -> WorkerProcess | None:
+    def _free_worker(self, work: TaskBatch) -> WorkerProcess | None:
         """Returns a process that can begin with this work now; None if all are busy."""
         workers = [self._workers[self._owners.get(work.silos[0], 0)]] if self._owners else self._workers
         return next((worker for worker in workers if worker.is_free()), None)

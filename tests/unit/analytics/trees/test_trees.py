@@ -18,7 +18,7 @@ from sklearn.metrics import log_loss, roc_auc_score
 from umbel.analytics import stock
 from umbel.analytics.trees import growing, learner
 from umbel.analytics.trees.silo import TreeQuestions
-from umbel.core.programs.in_process import run_in_process
+from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal
 

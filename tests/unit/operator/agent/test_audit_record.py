@@ -20,7 +20,7 @@ from unit.operator.agent.test_privacy import Silo, noisy, policy
 
 from umbel.client import sent_rounds
 from umbel.client.protection import Protection
-from umbel.client.work import RunningTask
+from umbel.client.running_task import RunningTask
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.wire import umbel_pb2 as pb
@@ -87,7 +87,7 @@ async def test_the_rounds_of_a_job_that_is_deleted_early_are_recorded(tmp_path: 
     for round_ in (1, 2):  # with a restart between them
         protection = Protection(state=tmp_path, notes_rounds=True, pod_messages=[tmp_path / "termination-log"])
         protection.join(UID)
-        await protection.seal(RunningTask(pb.Task(phase=pb.TRAIN, round=round_), 0.0), Mock(decline=None), Mock())
+        await protection.seal(RunningTask(pb.Task(phase=pb.TRAIN, round=round_), 0.0), pb.UpdateHeader(), Mock())
     world.objects["Secret", NAME] = {"metadata": {"name": NAME}}
     world.pods = [pod(state={"terminated": ended(137, (tmp_path / "termination-log").read_text())})]
     async with at_work(hub, working.Silo(world), tmp_path, record=AuditRecord(RecordFolder(tmp_path))):

@@ -13,8 +13,8 @@ from typing import Any
 
 from umbel.client import notices
 from umbel.client.usercode.process import CodeFault, DiskFault
-from umbel.client.usercode.requests import Setup
-from umbel.core.programs.answering import MAX_QUESTIONS, Answer
+from umbel.client.usercode.requests import ClientSetup
+from umbel.core.questions.answering import MAX_QUESTIONS, Answer
 from umbel.sdk.questions import Refusal
 from umbel.wire.child import Child
 
@@ -52,7 +52,7 @@ class QuestionLog:
 class AnsweringCode:
     """``context``: the fields of `QuestionContext` that the job decides; set it before the first question."""
 
-    def __init__(self, setup: Setup) -> None:
+    def __init__(self, setup: ClientSetup) -> None:
         self.context: Mapping[str, Any] = {}
         self._setup = setup
         self._log = QuestionLog(Path(setup.state))

@@ -69,7 +69,7 @@ class JoinedJob:
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class TaskBatch:
     """``model``: the server's broadcast of ``version``, or one model for each client. ``shares``: the part of its
     training for which a virtual client has time, up to 1. ``parameters``: those of the strategy. ``states``: empty if
     no client keeps anything. ``training_loss``: measure the received model first. ``buffer_values``: see `Difference`.
@@ -101,14 +101,14 @@ class Work:
 
 
 @dataclass
-class Trained:
+class TrainedBatch:
     """``models``: the trained ones. If the job has whole replies, ``replies`` has them in their place.
 
     ``done``, ``planned``: numbers of steps. ``scalars``: the metrics that each client sends with its update.
     ``gradients``: whether its row holds gradients and not a model. ``states``: what each keeps if its update is
     committed. ``failed``: why a client has no update, by its row. ``remarks``: for the person who runs a simulation.
     ``cut_short``: the rows whose training the deadline ended, and whose plan is unknown. ``uncorrected``: by row, the
-    tensors to whose gradients the training has not added `Work.correction`.
+    tensors to whose gradients the training has not added `TaskBatch.correction`.
     """
 
     models: Bytes
@@ -124,9 +124,9 @@ class Trained:
     uncorrected: dict[int, set[str]] = field(default_factory=dict)
 
     @classmethod
-    def before(cls, work: Work, models: Bytes) -> Trained:
-        count = len(work.silos)
-        return cls(models, [0] * count, [0] * count, [{}] * count, [False] * count, [*work.states] or [{}] * count)
+    def before(cls, batch: TaskBatch, models: Bytes) -> TrainedBatch:
+        count = len(batch.silos)
+        return cls(models, [0] * count, [0] * count, [{}] * count, [False] * count, [*batch.states] or [{}] * count)
 
 
 class Measurement(NamedTuple):

@@ -7,11 +7,11 @@ from collections.abc import Iterable
 import numpy as np
 
 from umbel.aggregation.words import Form
-from umbel.core.programs.answering import Answer
+from umbel.core.questions.answering import Answer
 from umbel.sdk.questions import ProgramError, Refusal, SilosRefused
 
 
-class Tally:
+class CollectedAnswers:
     """The sum of the answers to the question ``name``. ``missing``: the silos that have not answered or refused."""
 
     def __init__(self, name: str, silos: Iterable[str]) -> None:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.tally import Tally
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.job import Spec
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -21,7 +21,7 @@ MAX_MESSAGE = 1000  # characters
 
 
 @dataclass
-class Saved:
+class ProgramProgress:
     """What outlives the server's process. ``answered``: the number of sums. ``active``: seconds without suspension."""
 
     answered: int = 0
@@ -36,14 +36,14 @@ class OpenQuestion:
     """``deadline``: None until the attempt opens. ``told``: the silos whose present session has got it."""
 
     number: int
-    tally: Tally
+    answers: CollectedAnswers
     attempt: int = 1
     failures: int = 0
     deadline: float | None = None
     told: set[str] = field(default_factory=set)
 
 
-class Inquiry:
+class QuestionEngine:
     """``listed``: the manifest's silos are members. Otherwise they are once the operator says so.
 
     Call `advance` after every other change, and as time passes.
@@ -51,7 +51,7 @@ class Inquiry:
 
     least_quorum = 1  # whatever the operator sets, a sum needs every silo
 
-    def __init__(self, spec: Spec, saved: Saved, now: float, *, listed: bool) -> None:
+    def __init__(self, spec: Spec, saved: ProgramProgress, now: float, *, listed: bool) -> None:
         self.silos = frozenset(silo.name for silo in spec.silos)
         self.saved = saved
         self.masked = spec.privacy.secure_aggregation is not None
@@ -99,7 +99,10 @@ class Inquiry:
 
     def ask(self, name: str, now: float) -> None:
         if not self.saved.outcome:
-            self.question, self._waiting_since = OpenQuestion(self.saved.answered + 1, Tally(name, self.silos)), now
+            self.question, self._waiting_since = (
+                OpenQuestion(self.saved.answered + 1, CollectedAnswers(name, self.silos)),
+                now,
+            )
 
     def computes(self, now: float) -> None:
         """Notes that the program is alive, and has no open question."""
@@ -109,18 +112,20 @@ class Inquiry:
         it = self.question
         if it is None or it.deadline is None:
             return False
-        return (it.number, it.attempt) == (number, attempt) and silo in it.tally.missing and self.is_member(silo)
+        return (it.number, it.attempt) == (number, attempt) and silo in it.answers.missing and self.is_member(silo)
 
-    def take(self, silo: str, number: int, attempt: int, answer: Answer | Refusal, now: float) -> Tally | None:
-        """Returns the question's tally if this was the last answer. A masked sum stays open until `settle`."""
+    def take(
+        self, silo: str, number: int, attempt: int, answer: Answer | Refusal, now: float
+    ) -> CollectedAnswers | None:
+        """Returns the question's answers if this was the last answer. A masked sum stays open until `settle`."""
         if self.question is None or not self.awaits(silo, number, attempt):
             return None
-        tally = self.question.tally
-        tally.add(silo, answer)
-        if tally.missing or (self.masked and tally.has_sum):
+        answers = self.question.answers
+        answers.add(silo, answer)
+        if answers.missing or (self.masked and answers.has_sum):
             return None
         self.settle(now)
-        return tally
+        return answers
 
     def settle(self, now: float) -> None:
         self.saved.answered += 1
@@ -151,7 +156,7 @@ class Inquiry:
             it.deadline = now + self._rounds.timeout_seconds
         if it is None or it.deadline is None:
             return ()
-        due = (self._connected & it.tally.missing) - it.told
+        due = (self._connected & it.answers.missing) - it.told
         it.told |= due
         return sorted(due)
 
@@ -169,12 +174,14 @@ class Inquiry:
             message = f"the program neither asked nor ended within {timeout}; look for an endless loop, or raise it"
             self.end("Failed", reasons.PROGRAM_FAILED, message)
         elif it is not None and it.deadline is not None and now >= it.deadline:
-            who = f"{len(it.tally.missing) or 'some'} of {len(self.silos)} silos"
-            self.fail_attempt(f"{who} did not answer {it.tally.name} within {timeout}")
+            who = f"{len(it.answers.missing) or 'some'} of {len(self.silos)} silos"
+            self.fail_attempt(f"{who} did not answer {it.answers.name} within {timeout}")
 
     def _abandon(self) -> None:
         if (it := self.question) is not None and it.deadline is not None:
-            self.question = OpenQuestion(it.number, Tally(it.tally.name, self.silos), it.attempt + 1, it.failures)
+            self.question = OpenQuestion(
+                it.number, CollectedAnswers(it.answers.name, self.silos), it.attempt + 1, it.failures
+            )
             self._waiting_since = self._now
 
     def view(self, now: float) -> View:

@@ -11,9 +11,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.client.link import Link
-from umbel.client.programs.code import AnsweringCode
 from umbel.common.backoff import Backoff
-from umbel.core.programs.answering import MAX_PAYLOAD, Answer
+from umbel.core.questions.answering import MAX_PAYLOAD, Answer
+from umbel.programs.answering_code import AnsweringCode
 from umbel.sdk.questions import QUESTION_NAME, Refusal
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Bytes, TransportError

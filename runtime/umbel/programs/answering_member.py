@@ -9,15 +9,15 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from umbel.client.eligibility.guard import Guard
+from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare, hello
-from umbel.client.programs.code import AnsweringCode
-from umbel.client.programs.replies import Replies
 from umbel.client.protection import Protection
 from umbel.client.session import Refused, Timing, raise_refusal
-from umbel.core.programs.answering import QUESTIONS
+from umbel.core.questions.answering import QUESTIONS
 from umbel.privacy.terms import SECURE_AGGREGATION, PrivacyFile
+from umbel.programs.answering_code import AnsweringCode
+from umbel.programs.replies import Replies
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Connection, TransportError
 
@@ -68,7 +68,7 @@ class AnsweringMember:
         code: AnsweringCode,
         approved: PrivacyFile,
         connect: Callable[[], Awaitable[Connection]],
-        guard: Guard | None = None,
+        guard: EligibilityGuard | None = None,
         protection: Protection | None = None,
     ) -> None:
         self._protection = protection or Protection()

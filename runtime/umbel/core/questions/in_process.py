@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from umbel.core.programs.answering import Answer, Respondent
-from umbel.core.programs.asking import AskedSilos, packed_for, result_of
-from umbel.core.programs.packing import unpack
-from umbel.core.programs.tally import Tally
+from umbel.core.questions.answering import Answer, Respondent
+from umbel.core.questions.asking import AskedSilos, packed_for, result_of
+from umbel.core.questions.collected_answers import CollectedAnswers
+from umbel.core.questions.packing import unpack
 from umbel.sdk.questions import Program, ProgramContext, QuestionContext, Refusal, SilosRefused
 
 
@@ -72,15 +72,15 @@ def run_in_process(
 
     def ask(name: str, payload: bytes) -> Answer:
         outcome.questions.append(name)
-        tally, refusals = Tally(name, respondents), []
+        answers, refusals = CollectedAnswers(name, respondents), []
         for silo, respondent in respondents.items():
             try:
-                tally.add(silo, respondent.answer(name, payload))
+                answers.add(silo, respondent.answer(name, payload))
             except Refusal as refusal:
                 refusals.append(refusal)
-                tally.add(silo, refusal)
+                answers.add(silo, refusal)
         try:
-            return tally.total()
+            return answers.total()
         except SilosRefused as error:
             raise error from refusals[0]
 

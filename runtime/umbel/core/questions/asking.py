@@ -11,8 +11,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.words import decode
-from umbel.core.programs.answering import MAX_PAYLOAD, MAX_QUESTIONS, Answer
-from umbel.core.programs.packing import pack
+from umbel.core.questions.answering import MAX_PAYLOAD, MAX_QUESTIONS, Answer
+from umbel.core.questions.packing import pack
 from umbel.errors import described, place_of
 from umbel.rounds import reasons
 from umbel.sdk.questions import QUESTION_NAME, Program, ProgramContext, ProgramError, SilosRefused

@@ -4,27 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from umbel.wire import umbel_pb2 as pb
 
-
-class Key(NamedTuple):
-    """Identifies a task. Two tasks with the same key are the same task."""
-
-    phase: int
-    epoch: int
-    round: int
-    attempt: int
-
-
-@dataclass(frozen=True, slots=True)
-class Reply:
-    """The message that tells the server the result. Exactly one of the three is set."""
-
-    update: pb.UpdateHeader | None = None
-    evaluation: pb.Evaluation | None = None
-    decline: pb.Decline | None = None
+Reply = pb.UpdateHeader | pb.Evaluation | pb.Decline  # the message that tells the server the result of a task
 
 
 @dataclass(eq=False)
@@ -50,18 +33,17 @@ class RunningTask:
         if self.stopping:
             tell()
 
-    @property
-    def key(self) -> Key:
-        return Key(self.task.phase, self.task.epoch, self.task.round, self.task.attempt)
+    def is_same(self, task: pb.Task) -> bool:
+        """Whether the server has sent this task again, as it does in a new session."""
+        return task.epoch == self.task.epoch and self.is_for(task.phase, task.round, task.attempt)
 
     @property
     def not_eligible(self) -> bool:
         """Whether the task was declined by the silo's own eligibility rules."""
-        decline = self.reply.decline if self.reply else None
-        return decline is not None and decline.reason == pb.DECLINE_NOT_ELIGIBLE
+        return isinstance(self.reply, pb.Decline) and self.reply.reason == pb.DECLINE_NOT_ELIGIBLE
 
     def is_for(self, phase: int, round_: int, attempt: int) -> bool:
-        return self.key == (phase, self.task.epoch, round_, attempt)
+        return (self.task.phase, self.task.round, self.task.attempt) == (phase, round_, attempt)
 
     def wrap_up(self) -> None:
         """Stops the training early, so that its partial result is sent. Does nothing if the job takes no partial
@@ -81,6 +63,6 @@ class RunningTask:
         self.dropped = True
         self.stop()
 
-    def declined(self, reason: pb.DeclineReason) -> Reply:
+    def declined(self, reason: pb.DeclineReason) -> pb.Decline:
         task = self.task
-        return Reply(decline=pb.Decline(round=task.round, attempt=task.attempt, phase=task.phase, reason=reason))
+        return pb.Decline(round=task.round, attempt=task.attempt, phase=task.phase, reason=reason)

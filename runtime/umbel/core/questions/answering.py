@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from umbel.aggregation.words import MAX_WORDS, Form, Unencodable, Words, encode
-from umbel.core.programs.packing import unpack
+from umbel.core.questions.packing import unpack
 from umbel.errors import described, place_of
 from umbel.sdk.questions import QuestionContext, Refusal, questions_of
 

@@ -10,19 +10,19 @@ from typing import Any
 from unit.manifest.test_programs import OWN, manifest
 
 from umbel.aggregation.words import decode, encode
-from umbel.client.programs.replies import Replies
-from umbel.core.programs.answering import Answer
-from umbel.core.programs.inquiry import Inquiry, Saved
+from umbel.core.questions.answering import Answer
+from umbel.core.questions.engine import ProgramProgress, QuestionEngine
 from umbel.job import parse, resolve
+from umbel.programs.replies import Replies
 from umbel.rounds import events as ev
 from umbel.server.handlers.sessions import Sessions
-from umbel.server.programs.driver import InquiryDriver
+from umbel.server.programs.driver import QuestionDriver
 from umbel.server.telemetry.traffic import Traffic
 
 
-def asking(connected: str = "abc", active: float = 0, **spec: Any) -> Inquiry:
+def asking(connected: str = "abc", active: float = 0, **spec: Any) -> QuestionEngine:
     job = resolve(parse(manifest("abc", app=OWN, rounds={"timeoutSeconds": 10}, **spec)))
-    inquiry = Inquiry(job.spec, Saved(active=active), 0, listed=True)
+    inquiry = QuestionEngine(job.spec, ProgramProgress(active=active), 0, listed=True)
     for silo in connected:
         inquiry.joined(silo)
     inquiry.ask("count", 0)
@@ -99,8 +99,8 @@ def test_a_program_that_neither_asks_nor_ends_fails() -> None:
 async def test_a_small_question_takes_one_message_each_way() -> None:
     """The link has no connection, so a transfer of payload or answer would raise."""
     job = resolve(parse(manifest("abc", app=OWN)))
-    sessions, inquiry, sent = Sessions(), Inquiry(job.spec, Saved(), time.monotonic(), listed=True), []
-    driver = InquiryDriver(inquiry, 1, sessions, Traffic(), lambda: None)
+    sessions, inquiry, sent = Sessions(), QuestionEngine(job.spec, ProgramProgress(), time.monotonic(), listed=True), []
+    driver = QuestionDriver(inquiry, 1, sessions, Traffic(), lambda: None)
     channels = [sessions.open(silo) for silo in "abc"]
     for channel in channels:
         driver.join(channel)
