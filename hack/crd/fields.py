@@ -50,7 +50,7 @@ def _node(field: Node, path: str, rules: dict[str, list[Node]]) -> Node:
         return dict(UNTYPED)
     (one,) = options
     found = SCHEMA["$defs"].get(one.get("$ref", "").rpartition("/")[2], {}) | one | field
-    node = _keywords(found)
+    node = keywords(found)
     if path in rules:
         node[RULES] = list(rules.pop(path))
     if "properties" in found:
@@ -67,7 +67,7 @@ def _node(field: Node, path: str, rules: dict[str, list[Node]]) -> Node:
     return node
 
 
-def _keywords(found: Node) -> Node:
+def keywords(found: Node) -> Node:
     node = {key: found[key] for key in (*COPIED, *SIZES, "default") if found.get(key) is not None}
     if "const" in found:
         node["enum"] = [found["const"]]

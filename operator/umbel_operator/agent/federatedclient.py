@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any
 
-from umbel_operator import names
-from umbel_operator.agent import client_schema
-from umbel_operator.agent.client_schema import Desired
+from umbel_operator import client_schema, names
+from umbel_operator.client_schema import Desired
 from umbel_operator.conditions import find
 
 JOB = names.JOB
@@ -30,7 +29,7 @@ class JobReference:
 
 @dataclass(frozen=True, slots=True)
 class ServerAddress:
-    """``name``: the DNS name in the server's certificate, which does not depend on the address in ``url``."""
+    """The address of a job's server, and the DNS name in its certificate, which does not depend on that address."""
 
     url: str
     name: str
@@ -38,7 +37,10 @@ class ServerAddress:
 
 @dataclass(frozen=True, slots=True)
 class FederatedClient:
-    """``status``: what this agent has reported last, as the hub has stored it."""
+    """A checked FederatedClient, flattened to the values that the agent works with. `client_schema` defines the fields.
+
+    ``status`` is the agent's last report, as the hub has stored it.
+    """
 
     name: str
     namespace: str

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from umbel.common.backoff import Backoff
-from umbel_operator import kube, logs
+from umbel_operator import client_schema, kube, logs
 from umbel_operator.access import AccessError
-from umbel_operator.agent import client_schema, federatedclient, identity
+from umbel_operator.agent import federatedclient, identity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.backends.base import Backend, BackendError

@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
 from umbel.manifest.rules import SINGLE_UPDATES
 from umbel.wire.pki import server_name
 from umbel_operator import names
+from umbel_operator.client_schema import (
+    SUBMITTER_CHARACTERS,
+    AppModel,
+    EarlierJobModel,
+    JobModel,
+    PrivacyModel,
+    ResourcesModel,
+    ServerModel,
+    SpecModel,
+)
 from umbel_operator.hub.manifests.common import JobIdentity, Object
 from umbel_operator.hub.settings import HubSettings
-
-LONGEST_SUBMITTER = 512  # characters, as in the CustomResourceDefinition
 
 
 def federated_client(
@@ -29,34 +38,34 @@ def federated_client(
     continues: Mapping[str, str] | None = None,
     submitter: str = "",
 ) -> Object:
-    spec: Object = {
-        "job": {"name": job.name, "namespace": job.namespace, "uid": job.uid},
-        "silo": participant.name,
-        "desiredState": desired,
-        "trustDomain": settings.trust_domain,
-        "app": {"image": manifest.spec.app.image, "client": manifest.spec.app.client},
-        "dataset": participant.dataset,
-        "resources": participant.resources.model_dump(mode="json"),
-        "privacy": {
+    # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
+    app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
+    algorithm = strategy if ":" in strategy else ""
+    server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None
+    earlier = EarlierJobModel.model_construct(**continues) if continues else None
+    spec = SpecModel.model_construct(
+        job=JobModel.model_construct(name=job.name, namespace=job.namespace, uid=job.uid),
+        silo=participant.name,
+        desired_state=desired,
+        trust_domain=settings.trust_domain,
+        app=AppModel.model_construct(image=app.image, client=app.client, **_given(algorithm=algorithm)),
+        dataset=participant.dataset,
+        resources=ResourcesModel.model_construct(**participant.resources.model_dump(mode="json")),
+        privacy=PrivacyModel.model_construct(
             # These strategies may publish the update of one silo, which a silo's policy can refuse.
-            "minCohort": 1 if manifest.spec.strategy.name in SINGLE_UPDATES else manifest.spec.privacy.min_cohort,
-            "minExamples": manifest.spec.privacy.min_examples,
-        },
-        "activeDeadlineSeconds": manifest.spec.active_deadline_seconds,
-        "authorities": bundle,
-    }
-    if ":" in manifest.spec.strategy.name:
-        spec["app"]["algorithm"] = manifest.spec.strategy.name
-    if terms:
-        spec["terms"] = terms
-    if continues:
-        spec["continues"] = dict(continues)
-    if submitter and settings.submitters_checked:
-        spec["submitter"] = submitter[:LONGEST_SUBMITTER]
-    if url:
-        spec["server"] = {"url": url, "name": server_name(job.name, job.namespace)}
-    if certificate:
-        spec["certificate"] = certificate
+            min_cohort=1 if strategy in SINGLE_UPDATES else privacy.min_cohort,
+            min_examples=privacy.min_examples,
+        ),
+        active_deadline_seconds=manifest.spec.active_deadline_seconds,
+        authorities=bundle,
+        **_given(
+            terms=terms,
+            continues=earlier,
+            submitter=submitter[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
+            server=server,
+            certificate=certificate,
+        ),
+    )
     return {
         "apiVersion": "umbel.dev/v1alpha1",
         "kind": "FederatedClient",
@@ -65,5 +74,10 @@ def federated_client(
             "namespace": names.silo_namespace(participant.name),
             "labels": {**job.labels, names.SILO: participant.name},
         },
-        "spec": spec,
+        "spec": spec.model_dump(mode="json", by_alias=True, exclude_unset=True),
     }
+
+
+def _given(**fields: Any) -> dict[str, Any]:
+    """Returns the optional fields that have a value. The others are left out of the object."""
+    return {name: value for name, value in fields.items() if value}

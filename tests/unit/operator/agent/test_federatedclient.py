@@ -6,6 +6,8 @@ import copy
 import json
 import re
 import shlex
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -18,7 +20,7 @@ from unit.operator.agent.silo import federated_client, site_file
 from unit.test_crds import crd_nodes, schema
 
 from umbel.manifest.fields.scalars import LABEL_VALUE, SUBDOMAIN
-from umbel_operator.agent import client_schema
+from umbel_operator import client_schema
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.audit import Audit
 from umbel_operator.agent.backends.kubernetes import manifests
@@ -246,10 +248,18 @@ def test_the_schema_equals_the_custom_resource_definition() -> None:
     for path, node in DEFINED.items():
         said = {key: node[key] for key in KEYWORDS if key in node}
         if path == "spec.server.url":
-            assert said.pop("pattern") == client_schema.SERVER
+            assert said["pattern"] == client_schema.SERVER
         if "x-kubernetes-int-or-string" in node:
             said.pop("minimum")
         assert expected[path] == said, path
+
+
+@pytest.mark.pinned
+def test_the_custom_resource_definition_is_generated_from_the_schema() -> None:
+    checkout = Path(__file__).resolve().parents[4]
+    command = [sys.executable, str(checkout / "hack/crdgen.py"), "federatedclients"]
+    generated = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert (checkout / "crds/federatedclients.yaml").read_text("utf-8") == generated, "run hack/crdgen.py --write"
 
 
 def test_all_paths_are_inside_the_state_directory() -> None:

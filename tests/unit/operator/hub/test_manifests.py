@@ -10,7 +10,7 @@ import pytest
 from unit.operator.hub.world import SETTINGS, UID, federated_job
 
 from umbel.job import FederatedJob, parse, resolve
-from umbel_operator import names
+from umbel_operator import client_schema, names
 from umbel_operator.digest import stamped, unless_made_earlier
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import JobIdentity, resolved_manifest
@@ -324,6 +324,18 @@ def test_a_silo_is_told_that_one_update_may_be_published() -> None:
     assert client_of(job())["spec"]["privacy"]["minCohort"] == 3
     median = job(strategy={"name": "Median"}, privacy={"allowIndividualRelease": True})
     assert client_of(median)["spec"]["privacy"]["minCohort"] == 1
+
+
+def test_the_agent_reads_every_field_that_the_hub_writes() -> None:
+    manifest, earlier = job(), {"name": "earlier", "uid": "1-2"}
+    optional = {"certificate": "pem", "terms": "{}", "continues": earlier, "submitter": "ada"}
+    settings = replace(SETTINGS, submitters_checked=True)
+    found = client.federated_client(
+        JOB, manifest, manifest.spec.silos[0], settings, desired="Running", url="grpcs://a:1", bundle="", **optional
+    )
+    assert {name: found["spec"][name] for name in optional} == optional
+    assert found["spec"]["authorities"] == ""
+    assert client_schema.checked(found).spec.model_dump(mode="json", by_alias=True, exclude_unset=True) == found["spec"]
 
 
 def test_a_silo_is_told_nothing_about_others() -> None:

@@ -1,0 +1,273 @@
+"""The schema of a FederatedClient: the object through which the hub and a silo's agent talk about one job.
+
+The hub writes the spec, and the agent writes the status. The models below are the only definition of these fields:
+the hub builds the spec from them, the agent checks it with them, and `hack/crdgen.py` generates the
+CustomResourceDefinition from them, including its descriptions.
+
+The hub's API server checks objects against that definition, but a silo cannot rely on it, because the hub controls the
+API server. So the agent checks every field again before it becomes a path, a name, an argument or a line of a script in
+the silo. Unknown fields are ignored, because a later hub may have added them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, ConfigDict, Field, ValidationError
+from pydantic_core import PydanticCustomError
+
+from umbel.manifest.errors import shown
+from umbel.manifest.fields.scalars import (
+    IMAGE,
+    LABEL,
+    LABEL_KEY,
+    DnsLabel,
+    DnsName,
+    Integer,
+    LabelKey,
+    LabelValue,
+    Part,
+    Quantity,
+    SiloName,
+)
+from umbel.manifest.rules import OBJECT
+from umbel.manifest.translate import faults_of
+from umbel_operator.conditions import MESSAGE_CHARACTERS, Status
+
+Desired = Literal["Running", "Suspended", "Finished"]
+
+NAME_CHARACTERS = 63  # as in DnsLabel, because the client's name is a label of everything that is made for it
+TERMS_CHARACTERS = 262_144
+SUBMITTER_CHARACTERS = 512
+REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
+SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"
+
+
+def _server(url: str) -> str:
+    """Accepts only a host and a port. Kubernetes would replace $(NAME) in a pod's arguments by one of the silo's
+    variables."""
+    found = re.fullmatch(SERVER, url)
+    if found is None or (found[3] is not None and not 0 < int(found[3][1:]) < 65536):
+        raise _error(f"{shown(url)} is not a server's address", "it is like grpcs://host:port or https://host:port")
+    return url
+
+
+def _image(name: str) -> str:
+    """Accepts only plain image references, because the site file's patterns are compared with them as text."""
+    if not all(part[:1].isalnum() for part in name.split("/")):
+        raise _error(f"{shown(name)} is not an image reference", "each of its parts begins with a letter or digit")
+    return name
+
+
+def _error(fault: str, remedy: str) -> PydanticCustomError:
+    return PydanticCustomError("umbel", "{fault}; {remedy}", {"fault": fault, "remedy": remedy})
+
+
+def _immutable(owner: str) -> dict[str, Any]:
+    """Returns the rule with which the API server refuses to change a field."""
+    message = f"cannot change; a FederatedClient belongs to one {owner} for good"
+    rule = {"rule": "self == oldSelf", "message": message, "reason": "FieldValueForbidden"}
+    return {"x-kubernetes-validations": [rule]}
+
+
+Pem = Annotated[str, Field(strict=True, max_length=65536)]
+JobName = Annotated[str, Field(strict=True, max_length=40, pattern=LABEL)]
+ObjectPath = Annotated[str, Field(strict=True, max_length=253, pattern=OBJECT)]
+Amounts = Annotated[Mapping[LabelKey, Quantity], Field(max_length=16)]
+
+
+class HubModel(Part):
+    """The base class of all parts of a FederatedClient. It ignores unknown fields."""
+
+    model_config = ConfigDict(extra="ignore")
+
+
+class MetadataModel(HubModel):
+    name: DnsLabel = Field(description="Name of the FederatedClient.")
+    namespace: DnsLabel = Field(description="Namespace of the silo at the hub.")
+    generation: Integer = Field(default=1, ge=0, description="Generation of the spec.")
+
+
+class JobModel(HubModel):
+    name: JobName = Field(description="Name of the job.")
+    namespace: DnsLabel = Field(description="Namespace of the job at the hub.")
+    uid: DnsLabel = Field(description="UID of the job.")
+
+
+class EarlierJobModel(HubModel):
+    name: JobName = Field(description="Name of the earlier job.")
+    uid: DnsLabel = Field(description="UID of the earlier job.")
+
+
+class AppModel(HubModel):
+    image: Annotated[str, AfterValidator(_image)] = Field(
+        strict=True, max_length=512, pattern=IMAGE, description="Image of the client."
+    )
+    client: ObjectPath = Field(description="The umbel.Client, as module:object.")
+    algorithm: ObjectPath = Field(
+        default="",
+        description="The job's custom algorithm, as module:Class. Its client-side logic runs only if the silo's policy "
+        "allows it.",
+    )
+
+
+class ResourcesModel(HubModel):
+    requests: Amounts = Field(default_factory=dict, description="What must be free on a node, by resource.")
+    limits: Amounts = Field(default_factory=dict, description="What may be used at most, by resource.")
+
+
+class PrivacyModel(HubModel):
+    min_cohort: Integer = Field(ge=1, le=1000, description="Minimum number of silos behind a released value.")
+    min_examples: Integer = Field(
+        ge=1, le=1_000_000_000_000, description="Minimum number of examples behind a released value."
+    )
+
+
+class ServerModel(HubModel):
+    url: Annotated[str, AfterValidator(_server)] = Field(
+        strict=True,
+        max_length=512,
+        json_schema_extra={"pattern": SERVER},  # `_server` checks it with a better message
+        description="Address to connect to, as grpcs://host:port or https://host:port.",
+    )
+    name: DnsName = Field(description="The DNS name in the server's certificate. It does not depend on the address.")
+
+
+class SpecModel(HubModel):
+    """What the hub asks the silo to do."""
+
+    job: JobModel = Field(json_schema_extra=_immutable("job"), description="The FederatedJob that it belongs to.")
+    silo: SiloName = Field(json_schema_extra=_immutable("silo"), description="Name of the silo.")
+    desired_state: Desired = Field(
+        description="Running: the silo takes part. Suspended: nothing runs, and the silo keeps its state. Finished: "
+        "the job is over."
+    )
+    trust_domain: DnsName = Field(description="Trust domain of the federation, as in the names of its certificates.")
+    app: AppModel = Field(description="The user's code.")
+    dataset: LabelValue = Field(description="Name of the dataset; the silo's site file maps it to a volume.")
+    resources: ResourcesModel = Field(
+        default_factory=ResourcesModel, description="Resources that the job requests for the client."
+    )
+    privacy: PrivacyModel = Field(description="The job's privacy thresholds. The silo's policy may demand higher ones.")
+    terms: str = Field(
+        default="",
+        strict=True,
+        max_length=TERMS_CHARACTERS,
+        description="The settings of secure aggregation, differential privacy or an analysis that the silo approves, "
+        "in JSON. The client follows them, whatever the server says.",
+    )
+    submitter: str = Field(
+        default="",
+        strict=True,
+        max_length=SUBMITTER_CHARACTERS,
+        description="The user who submitted the job. Set only if an admission policy of the hub verifies it.",
+    )
+    continues: EarlierJobModel | None = Field(
+        default=None, description="An earlier job in the same namespace. The client starts with that job's state."
+    )
+    active_deadline_seconds: Integer = Field(
+        ge=1, le=100_000_000, description="How long the job may be active. The silo's policy may demand less."
+    )
+    server: ServerModel | None = Field(
+        default=None, description="Where the job's server is. Absent until it can be reached."
+    )
+    authorities: Pem = Field(default="", description="The certificates that the silo has to trust, in PEM.")
+    certificate: Pem = Field(
+        default="", description="The silo's certificate and its chain in PEM, signed from status.certificateRequest."
+    )
+
+
+class ConditionModel(HubModel):
+    """One aspect of the client's state."""
+
+    type: str = Field(max_length=316, pattern=LABEL_KEY, description="Name of the condition.")
+    status: Status = Field(description="Whether it holds.")
+    reason: str = Field(min_length=1, max_length=1024, pattern=REASON, description="Why, in one word for programs.")
+    message: str = Field(max_length=MESSAGE_CHARACTERS, description="Why, for people.")
+    last_transition_time: str = Field(
+        json_schema_extra={"format": "date-time"}, description="When the status last changed."
+    )
+    observed_generation: Integer | None = Field(
+        default=None, ge=0, description="Generation of the FederatedClient that the condition is about."
+    )
+
+
+class FinalModel(HubModel):
+    round: Integer = Field(ge=0, description="The round that produced it.")
+
+
+class StatusModel(HubModel):
+    """What the silo's agent reports."""
+
+    observed_generation: Integer | None = Field(
+        default=None, ge=0, description="Generation of the FederatedClient that this status is about."
+    )
+    certificate_request: str = Field(
+        default="",
+        max_length=16384,
+        description="A PKCS #10 request in PEM. Its key never leaves the silo. The hub ignores the names in it, "
+        "because it knows whose request it is.",
+    )
+    conditions: tuple[ConditionModel, ...] = Field(
+        default=(),
+        max_length=32,
+        json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]},
+        description="Accepted: the silo's policy allows the job. Ready: the client runs. Finished: it has ended. "
+        "PeersPinned: only for a job with secure aggregation.",
+    )
+    final_model: FinalModel | None = Field(default=None, description="The final model in the silo's state volume.")
+
+
+class ClientModel(HubModel):
+    """The part of a FederatedClient that the hub writes. `status_of` reads the rest."""
+
+    metadata: MetadataModel = Field(description="Metadata of the FederatedClient.")
+    spec: SpecModel = Field(description="What the silo is to do.")
+
+
+def checked(obj: Mapping[str, Any]) -> ClientModel:
+    """Raises ValueError with every fault in one line."""
+    try:
+        return ClientModel.model_validate(obj)
+    except ValidationError as error:
+        raise ValueError(
+            "; ".join(f"{fault.field}: {fault.fault}" for fault in faults_of(error, ClientModel))
+        ) from None
+
+
+def is_name(name: str) -> bool:
+    """Whether something may have been made in the silo for a FederatedClient with this name."""
+    return len(name) <= NAME_CHARACTERS and re.fullmatch(LABEL, name) is not None
+
+
+def status_of(obj: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the status that the agent has reported. A field of the wrong type is dropped and not refused, so that a
+    damaged status cannot keep the agent from writing a new one."""
+    found = obj.get("status")
+    if not isinstance(found, Mapping):
+        return {}
+    status: dict[str, Any] = {}
+    conditions, final = found.get("conditions"), found.get("finalModel")
+    if isinstance(conditions, list):
+        status["conditions"] = [entry for entry in conditions if _is_condition(entry)]
+    if isinstance(final, Mapping) and _is_whole(final.get("round")):
+        status["finalModel"] = {"round": final["round"]}
+    if isinstance(found.get("certificateRequest"), str):
+        status["certificateRequest"] = found["certificateRequest"]
+    if _is_whole(found.get("observedGeneration")):
+        status["observedGeneration"] = found["observedGeneration"]
+    return status
+
+
+def _is_condition(entry: object) -> bool:
+    if not isinstance(entry, Mapping):
+        return False
+    texts = [entry.get(key) for key in ("type", "status", "reason")]
+    texts += [entry.get(key, "") for key in ("message", "lastTransitionTime")]
+    return all(isinstance(text, str) for text in texts)
+
+
+def _is_whole(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool) and value >= 0
