@@ -181,9 +181,12 @@ def test_a_scaler_that_is_fitted_in_one_round_only_ends_with_the_pooled_scale(sc
     assert not notices
 
 
-def test_a_range_that_is_not_reached_by_the_last_round_gets_a_notice():
-    (notice,) = fedavg(make_pipeline(MinMaxScaler(), SGDClassifier(max_iter=2)), WARDS, 2)[1]
+def test_a_range_that_is_not_reached_gets_a_notice_in_the_last_round_and_a_warning_at_loading(tmp_path):
+    model = make_pipeline(MinMaxScaler(), SGDClassifier(max_iter=2))
+    arrays, (notice,) = fedavg(model, WARDS, 2)
     assert "has not reached the range" in notice
+    with pytest.warns(UserWarning, match="MinMaxScaler had not reached the range of the pooled data"):
+        assert loaded(model, arrays, tmp_path)[0].scale_ != pytest.approx(MinMaxScaler().fit(X).scale_)
 
 
 CLIENT = """

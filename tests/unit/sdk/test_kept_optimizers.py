@@ -93,6 +93,31 @@ def test_numbered_clients_each_have_their_own_state_of_such_an_optimizer(make):
     assert [trained(silo) for _ in range(3) for silo in silos] == [1, 1, 2.5, 2.5, 4.25, 4.25]
 
 
+def test_numbered_clients_keep_the_optimizers_that_the_script_holds_for_each_of_them():
+    optimizers = {}
+
+    def train(model, batches, ctx):
+        if (name := ctx.config["name"]) not in optimizers:
+            optimizers[name] = torch.optim.SGD(model.parameters(), lr=1, momentum=0.5)
+        descend(model, batches, optimizers[name])
+
+    silos = numbered(federated(train), 3)
+    for number, silo in enumerate(silos):
+        silo.settings["config"] = {"name": number}
+    assert [[trained(silo) for silo in silos] for _ in range(3)] == [[1] * 3, [2.5] * 3, [4.25] * 3]
+    assert silos[-1].notices == ["optimizer in process"]
+
+
+def test_a_parameter_outside_the_module_gets_a_notice_if_train_makes_the_optimizer():
+    temperature = torch.nn.Parameter(torch.ones(1))
+
+    def train(model, batches):
+        descend(model, batches, torch.optim.SGD([*model.parameters(), temperature], lr=1))
+
+    silo = Silo(federated(train), state={})
+    assert (trained(silo), silo.notices) == (1, ["parameter outside"])
+
+
 def test_a_simulation_refuses_an_optimizer_that_would_train_another_silos_module():
     app = script(lazy=True)
     first, second = (Silo(copy.deepcopy(app), state={}) for _ in range(2))

@@ -24,12 +24,14 @@ from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from umbel.sdk.adapters.lasting import optimizer_state as saving
+from umbel.sdk.adapters.lasting.beside_optimizer import NOT_FEDERATED, OutsideParameters
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
 PREFIX = "made-in-train/"  # of the names in the silo's state
 REUSED = "made-in-train"  # is in the state once a later training has used these objects again
 ROUND = f"{REUSED}-round"  # the round in which they were stored
+TWIN = "+"  # is appended to a name that another survivor has already
 FALSE_ALARMS = 2  # after so many objects that were not kept after all, only their use in a later training counts
 WHERE = "make it at the top of the file or in the module's __init__"
 SHARED = (
@@ -88,6 +90,8 @@ class MadeInTrain:
         self._first_groups: weakref.WeakKeyDictionary[Optimizer, saving.Groups] = weakref.WeakKeyDictionary()
         self._stepped: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # in this training
         self._stepped_again: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # and also in an earlier one
+        # What an optimizer held before it was cleared for a new client, in case that client turns out not to use it.
+        self._set_aside: weakref.WeakKeyDictionary[Optimizer, Any] = weakref.WeakKeyDictionary()
         self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
         self._false_alarms, self._trained, self._scheduled = 0, False, 0
 
@@ -123,6 +127,7 @@ class MadeInTrain:
                 raise Unsupported(NOT_MADE_AGAIN.format(name.split("/")[1]))
             ctx._progress.remarks += (saving.IN_PROCESS,)
         self._stale = []
+        self._set_aside.clear()
         for name, it in alive.items():
             survivor, saved = self._survivors[name], state.get(name)
             if saved is not None and survivor.holds != hashlib.sha256(saved.data).digest():
@@ -132,6 +137,7 @@ class MadeInTrain:
             elif isinstance(it, LRScheduler) and saving.position(it) != survivor.position:
                 ctx._progress.remarks += (saving.STEPPED_OUTSIDE,)
             elif saved is None and it in self._first_groups and not rehearsed:
+                self._set_aside[it] = dict(it.state), saving.groups_of(it)
                 it.state.clear()
                 saving.set_groups(it, self._first_groups[it])
             survivor.holds, survivor.position = None, saving.position(it)
@@ -139,7 +145,7 @@ class MadeInTrain:
         self._stepped_again.clear()
         self._scheduled = self._scheduled_groups()
 
-    def before_step(self, optimizer: Optimizer) -> None:
+    def before_step(self, optimizer: Optimizer, ctx: Context) -> None:
         """Notes a step of an optimizer that is none of the earlier ones. Raises Unsupported if it is another silo's."""
         if optimizer in self._stepped:
             return
@@ -149,6 +155,8 @@ class MadeInTrain:
                 raise Unsupported(SHARED.format("an optimizer"))
             return
         _owners[optimizer] = self._identity
+        if OutsideParameters(optimizer, self._module).parameters:
+            ctx._progress.remarks += (NOT_FEDERATED,)
         if optimizer in self._first_groups:
             self._stepped_again.add(optimizer)
         else:
@@ -164,6 +172,8 @@ class MadeInTrain:
             ctx._progress.remarks += (saving.IN_PROCESS,)
         self._forget_replaced()
         self._discover(by_trainer=ctx._progress.delegated)
+        if shared and any(name.endswith(TWIN) and isinstance(it, Optimizer) for name, it in self._alive().items()):
+            ctx._progress.remarks += (saving.IN_PROCESS,)  # one for each client: a new process cannot tell them apart
         for name in [name for name in state if name.startswith(REUSED)]:
             del state[name]
         for name, it in self._alive().items():
@@ -198,6 +208,10 @@ class MadeInTrain:
             else:
                 lasts = it is not None and it.optimizer in self._optimizers()
             if not lasts:
+                if isinstance(it, Optimizer) and it in self._set_aside:
+                    state, groups = self._set_aside.pop(it)
+                    it.state.update(state)
+                    saving.set_groups(it, groups)
                 del self._survivors[name]
                 self._false_alarms += 0 if survivor.reused else FALSE_ALARMS
             survivor.reused = lasts
@@ -205,12 +219,15 @@ class MadeInTrain:
     def _discover(self, by_trainer: bool) -> None:
         """Looks for new survivors if there is a sign of one, because the search goes through all live objects.
 
-        A framework's trainer always outlives the call, with its optimizer. It puts its schedulers in place itself.
+        A framework's trainer always outlives the call, with its optimizer, so that is a sign only if the script holds
+        the optimizer too. A trainer puts its schedulers in place itself.
         """
         known = set(map(id, self._optimizers()))
         reused = any(id(it) not in known for it in self._stepped_again)
-        expects = not by_trainer and self._false_alarms < FALSE_ALARMS
-        left = expects and any(it in self._first_groups and id(it) not in known for it in self._stepped)
+        left = self._false_alarms < FALSE_ALARMS and any(
+            it in self._first_groups and id(it) not in known and (not by_trainer or self._is_held_by_script(it))
+            for it in self._stepped
+        )
         new_scheduler = self._scheduled_groups() > self._scheduled or bool(self._earlier and not self._trained)
         if not (reused or left or (new_scheduler and not by_trainer)):
             return
@@ -220,6 +237,15 @@ class MadeInTrain:
         before = len(self._survivors)
         self._note([it for it in self._search(not by_trainer) if it in stepped or isinstance(it, LRScheduler)])
         self._false_alarms += left and len(self._survivors) == before
+
+    def _is_held_by_script(self, optimizer: Optimizer) -> bool:
+        """Whether an optimizer that has state is an attribute of the module or a global variable. That is looked up
+        only in the first training of a process; later, its second use shows that it is kept."""
+        if self._trained or not optimizer.state:
+            return False
+        attributes = {id(vars(part)) for part in self._module.modules()}
+        holders = (holder for holder in gc.get_referrers(optimizer) if isinstance(holder, dict))
+        return any(id(holder) in attributes or "__builtins__" in holder for holder in holders)
 
     def _search(self, schedulers: bool) -> list[Any]:
         optimizers, found = saving.find(self._module)
@@ -235,6 +261,6 @@ class MadeInTrain:
             if optimizer is it or optimizer in self._optimizers():
                 name = f"{PREFIX}{type(it).__name__}/{saving.sort_key(optimizer, self._module)[0][0]}"
                 while name in self._survivors:
-                    name += "+"
+                    name += TWIN
                 if only is None or name in only:
                     self._survivors[name] = Survivor(weakref.ref(it), reused=it in self._stepped_again)

@@ -156,7 +156,7 @@ class KeptOptimizers:
             elif optimizer in earlier:
                 pass
             elif later is not None:
-                later.before_step(optimizer)
+                later.before_step(optimizer, ctx)
             elif self._first_round.setdefault(optimizer, ctx.round) != ctx.round and optimizer.state:
                 self._first_round[optimizer] = ctx.round
                 ctx._progress.remarks += (IN_PROCESS,)

@@ -6,6 +6,7 @@ From the second on, it uses those that the silos have sent, which are the same e
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -36,11 +37,18 @@ def load(model: Any, parameters: Mapping[str, Any]) -> None:
     """Corrects the scalers of a model that was loaded for predictions.
 
     From the second round on, their arrays are those with which the weights were trained. After the first, they are only
-    the means of the silos' own.
+    the means of the silos' own. Warns if the job ended, for example by `stopWhen`, while a range was still growing.
     """
     for prefix, step, statistics in _poolable(model):
-        if prefix + BUFFER in parameters and _rounds(parameters[prefix + BUFFER]) == 1:
-            _set_scale(step, statistics, parameters[prefix + BUFFER][1:])
+        buffer = parameters.get(prefix + BUFFER)
+        if buffer is not None and _rounds(buffer) == 1:
+            _set_scale(step, statistics, buffer[1:])
+        if buffer is not None and isinstance(statistics, Extremes) and statistics.has_grown(buffer[1:]):
+            warnings.warn(
+                f"{type(step).__name__} had not reached the range of the pooled data when this model was trained; "
+                "let the job run for more rounds",
+                stacklevel=3,
+            )
 
 
 def check(model: Any, ctx: Context) -> None:

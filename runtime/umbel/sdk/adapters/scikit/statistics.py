@@ -100,6 +100,11 @@ class Extremes(Statistics):
         agreed = self._agreed(rows)
         return bool((own > agreed + ROUNDING * abs(agreed)).any())
 
+    def has_grown(self, rows: Floats) -> bool:
+        """Whether a silo had a value outside the range that was agreed before the round that gave these rows."""
+        before = np.split(rows, 3)[0]
+        return bool((self._agreed(rows) > before + ROUNDING * abs(before)).any())
+
     def contribution(self, own: Floats, rows: Floats, rounds: int, factor: float = 1.0) -> Floats:
         agreed = self._agreed(rows)
         exceeds = own > agreed if rounds else ~np.isnan(own)
