@@ -36,7 +36,9 @@ class OutsideParameters:
 
     def __init__(self, optimizer: Optimizer, module: torch.nn.Module) -> None:
         own = set(module.parameters())
-        self.parameters = [it for it in saving.held(optimizer) if it not in own and it.requires_grad]
+        self.parameters = [
+            parameter for parameter in saving.held(optimizer) if parameter not in own and parameter.requires_grad
+        ]
 
     def state_dict(self) -> list[torch.Tensor]:
         return [parameter.detach().to("cpu", copy=True) for parameter in self.parameters]
@@ -56,9 +58,15 @@ class Wrappers:
     def __init__(self, optimizer: Optimizer) -> None:
         objects = gc.get_objects()
         kinds = {kind for kind in set(map(type, objects)) if _may_wrap(kind)}
-        found = [it for it in objects if type(it) in kinds and any(held is optimizer for held in vars(it).values())]
-        found.sort(key=lambda it: (type(it).__name__, repr(_numbers(it))))  # the same order in every process
-        self._references = [weakref.ref(it) for it in found]
+        found = [
+            candidate
+            for candidate in objects
+            if type(candidate) in kinds and any(held is optimizer for held in vars(candidate).values())
+        ]
+        found.sort(
+            key=lambda wrapper: (type(wrapper).__name__, repr(_numbers(wrapper)))
+        )  # the same order in every process
+        self._references = [weakref.ref(wrapper) for wrapper in found]
 
     def state_dict(self) -> list[dict[str, Any]]:
         return [_numbers(reference()) for reference in self._references]
@@ -76,7 +84,7 @@ def _may_wrap(kind: type) -> bool:
 
 
 def _numbers(wrapper: object) -> dict[str, Any]:
-    return {name: it for name, it in getattr(wrapper, "__dict__", {}).items() if isinstance(it, Real)}
+    return {name: value for name, value in getattr(wrapper, "__dict__", {}).items() if isinstance(value, Real)}
 
 
 @contextlib.contextmanager
@@ -91,7 +99,7 @@ def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ct
 
     def after_step(optimizer: Optimizer, *_: object) -> None:
         if optimizer in optimizers:
-            for parameter in (it for group in optimizer.param_groups for it in reversed(group["params"])):
+            for parameter in (tensor for group in optimizer.param_groups for tensor in reversed(group["params"])):
                 if (gradient := parameter.grad) is not None:
                     applied[optimizer] = parameter, gradient, gradient._version
                     return
@@ -106,7 +114,7 @@ def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ct
             parameter, gradient, version = applied[optimizer]
             if parameter.grad is gradient and gradient._version == version:
                 continue
-        left |= {(number, place): it for place, it in _gradients(optimizer)}
+        left |= {(number, place): unapplied for place, unapplied in _gradients(optimizer)}
     if left:
         state[GRADIENTS] = np.frombuffer(saving.to_bytes(left), np.uint8)
 

@@ -14,27 +14,29 @@ from umbel.sdk.adapters.lasting.optimizer_state import from_bytes, to_bytes
 from umbel.sdk.context import Context
 
 
-class Entry(NamedTuple):
-    """The ``settings`` of an optimizer and its schedulers after the evaluation in a ``round``. ``base``: the digest of
-    the state that the last committed training has left."""
+class EvaluationRecord(NamedTuple):
+    """A record of the learning rates and scheduler positions after one round's evaluation.
+
+    ``base`` is the digest of the state that the last committed training left. The record applies only on top of it.
+    """
 
     round: int
     base: bytes
     settings: Any
 
 
-def latest(name: str, ctx: Context) -> Entry | None:
+def latest(name: str, ctx: Context) -> EvaluationRecord | None:
     """Returns what the last evaluation before this round has left for the optimizer of this name, if anything."""
     if ctx.state_dir is None or not (path := ctx.state_dir / _file_name(name)).exists():
         return None
-    entries = [Entry(*fields) for fields in from_bytes(path.read_bytes())]
+    entries = [EvaluationRecord(*fields) for fields in from_bytes(path.read_bytes())]
     return next((entry for entry in reversed(entries) if entry.round < ctx.round), None)
 
 
-def record(name: str, ctx: Context, entry: Entry) -> None:
+def record(name: str, ctx: Context, entry: EvaluationRecord) -> None:
     """Writes an entry. The one before it stays, because this round may be evaluated again."""
     assert ctx.state_dir is not None
-    entries = [tuple(it) for it in (latest(name, ctx), entry) if it is not None]
+    entries = [tuple(recorded) for recorded in (latest(name, ctx), entry) if recorded is not None]
     files.replace(ctx.state_dir / _file_name(name), to_bytes(entries), mode=0o600, durable=True)
 
 

@@ -81,12 +81,14 @@ def _continued_fit(model: Any, state: dict[str, Any], ctx: Context, knows_round:
         callbacks = call.arguments.get("callbacks") or ()
         callbacks = getattr(callbacks, "callbacks", callbacks)  # a CallbackList
         callbacks = keras.tree.flatten(callbacks)
-        ctx._progress.remarks += tuple(trainers.begins_again(it) for it in callbacks if isinstance(it, WITHIN_A_ROUND))
+        ctx._progress.remarks += tuple(
+            trainers.begins_again(callback) for callback in callbacks if isinstance(callback, WITHIN_A_ROUND)
+        )
         optimizer = getattr(model, "optimizer", None)
         if getattr(_inner(optimizer), "use_ema", False):
             ctx._progress.remarks += (AVERAGE_ENDS,)
-        scheduled = any(isinstance(it, keras.callbacks.LearningRateScheduler) for it in callbacks)
-        own = [it for it in callbacks if _is_own(it)]
+        scheduled = any(isinstance(callback, keras.callbacks.LearningRateScheduler) for callback in callbacks)
+        own = [callback for callback in callbacks if _is_own(callback)]
         if not (scheduled or own):
             return original(*arguments, **named)
         if "initial_epoch" not in call.arguments and (scheduled or any(map(_sees_epochs, own))):
@@ -98,7 +100,7 @@ def _continued_fit(model: Any, state: dict[str, Any], ctx: Context, knows_round:
                 ctx._progress.remarks += (CONTINUED,)
             state[EPOCHS] = first + call.arguments.get("epochs", 1)
             call.arguments.update(initial_epoch=first, epochs=state[EPOCHS])
-        on_plateau = any(isinstance(it, keras.callbacks.ReduceLROnPlateau) for it in callbacks)
+        on_plateau = any(isinstance(callback, keras.callbacks.ReduceLROnPlateau) for callback in callbacks)
         if not scheduled and (on_plateau or not _has_plain_rate(optimizer)):
             return original(*call.args, **call.kwargs)
         goes_on = bool(call.arguments.get("initial_epoch", not knows_round))
@@ -126,7 +128,10 @@ def _is_own(callback: Any) -> bool:
 def _sees_epochs(callback: Any) -> bool:
     """Whether a callback has one of the two methods that get the epoch's number."""
     methods = {name: getattr(callback, name, None) for name in ("on_epoch_begin", "on_epoch_end")}
-    return any(getattr(it, "__func__", it) is not vars(keras.callbacks.Callback)[name] for name, it in methods.items())
+    return any(
+        getattr(method, "__func__", method) is not vars(keras.callbacks.Callback)[name]
+        for name, method in methods.items()
+    )
 
 
 def _has_plain_rate(optimizer: Any) -> bool:

@@ -29,7 +29,7 @@ RATE_LOST = Remark(
 )
 
 
-class Wrapped(functools.partial[None]):
+class WrappedHook(functools.partial[None]):
     """A wrapper with the module's hook as its first argument. A copy of the module gets the hook
     alone, because the wrapper refers to the trainer, which cannot be copied."""
 
@@ -38,8 +38,11 @@ class Wrapped(functools.partial[None]):
 
 
 class HookChanges:
-    """One round's training. Make it before the earlier epochs are replayed. ``state``: the adapter's part of the
-    silo's state."""
+    """The changes that a script's hooks make to the module and its optimizers, carried from round to round.
+
+    Create one for each round, before the earlier epochs are replayed. ``state`` is the adapter's part of the silo's
+    state.
+    """
 
     def __init__(self, trainer: Any, module: Any, ctx: Context, state: dict[str, Any]) -> None:
         self._trainer, self._module, self._ctx, self._state = trainer, module, ctx, state
@@ -62,7 +65,7 @@ class HookChanges:
         }
         own = {name: vars(self._module)[name] for name in hooks if name in vars(self._module)}
         for name, hook in hooks.items():
-            setattr(self._module, name, Wrapped(hook, getattr(self._module, name)))
+            setattr(self._module, name, WrappedHook(hook, getattr(self._module, name)))
         try:
             yield
         finally:
@@ -110,7 +113,7 @@ class HookChanges:
 
     def _store(self) -> None:
         stored: dict[str, Any] = {}
-        if modes := {name: it for name, it in self._modes().items() if it != self._first_modes.get(name, it)}:
+        if modes := {name: mode for name, mode in self._modes().items() if mode != self._first_modes.get(name, mode)}:
             stored["modes"] = modes
         if not self._schedule_begins_again() and (self._by_hook or self._settings() != self._expected):
             next_round = None if self._ctx._progress.cut else self._ctx.round + 1
@@ -123,8 +126,15 @@ class HookChanges:
         """Whether there is a scheduler that is not replayed. One that Lightning does not know has marked the groups."""
         configs = self._trainer.lr_scheduler_configs
         known = [config.scheduler.optimizer for config in configs]
-        groups = [group for it in self._trainer.optimizers if it not in known for group in it.param_groups]
-        return any("initial_lr" in it for it in groups) or not all(is_replayed(it, self._module) for it in configs)
+        groups = [
+            group
+            for optimizer in self._trainer.optimizers
+            if optimizer not in known
+            for group in optimizer.param_groups
+        ]
+        return any("initial_lr" in entry for entry in groups) or not all(
+            is_replayed(entry, self._module) for entry in configs
+        )
 
     def _modes(self) -> dict[str, bool]:
         return {name: layer.training for name, layer in self._module.named_modules()}

@@ -45,8 +45,10 @@ class Epochs:
     def __init__(self, trainer: Any, package: Any) -> None:
         self._trainer, self._batches = trainer, trainer.num_training_batches
         kinds = package.callbacks
-        self._accumulation = [it for it in trainer.callbacks if isinstance(it, kinds.GradientAccumulationScheduler)]
-        self.finetuning = [it for it in trainer.callbacks if isinstance(it, kinds.BaseFinetuning)]
+        self._accumulation = [
+            callback for callback in trainer.callbacks if isinstance(callback, kinds.GradientAccumulationScheduler)
+        ]
+        self.finetuning = [callback for callback in trainer.callbacks if isinstance(callback, kinds.BaseFinetuning)]
 
     def _accumulated(self, epoch: int) -> int:
         if self._accumulation:
@@ -83,7 +85,9 @@ class Epochs:
         """Takes a round's schedule out of the optimizers again. One that the module keeps would otherwise begin the
         next round's replay with a learning rate that has already decayed. Raises Unsupported."""
         groups = {}
-        for scheduler in (it.scheduler for it in self._trainer.lr_scheduler_configs if is_replayed(it, module)):
+        for scheduler in (
+            config.scheduler for config in self._trainer.lr_scheduler_configs if is_replayed(config, module)
+        ):
             optimizer = scheduler.optimizer
             if stored := stored_schedulers(optimizer):
                 if id(scheduler) not in stored:
@@ -98,15 +102,19 @@ class Epochs:
             yield
         finally:
             for optimizer, first in groups.items():
-                optimizer_state.set_groups(optimizer, [it | {"lr": it.get("initial_lr", it["lr"])} for it in first])
+                optimizer_state.set_groups(
+                    optimizer, [group | {"lr": group.get("initial_lr", group["lr"])} for group in first]
+                )
 
     def replay(self, past: Position, module: Any) -> None:
         """Leaves the trainer's epoch at ``past``. The weights stay as they were received, even if a callback
         initializes a layer when it unfreezes it."""
         tensors = [*module.parameters(), *module.buffers()] if self.finetuning and past.epochs else []
         received = [tensor.detach().to("cpu", copy=True) for tensor in tensors]
-        configs = [it for it in self._trainer.lr_scheduler_configs if is_replayed(it, module)]
-        ahead = {id(it): max(0, getattr(it.scheduler, "last_epoch", 0)) for it in configs}  # as a kept scheduler is
+        configs = [config for config in self._trainer.lr_scheduler_configs if is_replayed(config, module)]
+        ahead = {
+            id(config): max(0, getattr(config.scheduler, "last_epoch", 0)) for config in configs
+        }  # as a kept scheduler is
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)  # that the optimizer has not made a step yet
             for epoch in range(past.epochs + 1):
@@ -127,20 +135,22 @@ class Epochs:
 
     def _due(self, configs: list[Any], epoch: int, steps: int | None) -> Iterator[Any]:
         """Yields a scheduler's configuration each time that it is stepped in an epoch, or in its first ``steps``."""
-        by_step, accumulated = [it for it in configs if it.interval == "step"], self._accumulated(epoch)
+        by_step, accumulated = [config for config in configs if config.interval == "step"], self._accumulated(epoch)
         count = self.steps_of(epoch) if steps is None else steps
         for step in range(int(count) if by_step and math.isfinite(count) else 0):
             batch = min((step + 1) * accumulated, self._batches)  # a frequency counts the batches of an epoch
-            yield from (it for it in by_step if batch % it.frequency == 0)
+            yield from (config for config in by_step if batch % config.frequency == 0)
         if steps is None:
-            yield from (it for it in configs if it.interval == "epoch" and (epoch + 1) % it.frequency == 0)
+            yield from (
+                config for config in configs if config.interval == "epoch" and (epoch + 1) % config.frequency == 0
+            )
 
 
 def _copied(state: Any) -> Any:
     """Copies the containers of a scheduler's state, but no other object: one may refer to the whole module."""
     if type(state) is dict:
-        return {name: _copied(it) for name, it in state.items()}
-    return [_copied(it) for it in state] if type(state) is list else state
+        return {name: _copied(value) for name, value in state.items()}
+    return [_copied(value) for value in state] if type(state) is list else state
 
 
 def is_replayed(config: Any, module: Any) -> bool:

@@ -58,7 +58,7 @@ class Survivor:
 
 
 class _FirstStep(BaseException):
-    """Ends a rehearsal. It is no Exception, so that the script's handlers let it pass."""
+    """The signal that ends a rehearsal. It is not an Exception, so that the script's handlers let it pass."""
 
 
 @contextlib.contextmanager
@@ -81,8 +81,10 @@ def until_first_step() -> Iterator[None]:
 
 
 class MadeInTrain:
-    """The survivors of one module's trainings. ``earlier``: the optimizers and schedulers that existed before the
-    first training, which are carried elsewhere."""
+    """The optimizers and schedulers that `train` has made for one module and still holds, called survivors.
+
+    ``earlier`` lists those that existed before the first training. `KeptOptimizers` carries them.
+    """
 
     def __init__(self, module: torch.nn.Module, earlier: list[Any]) -> None:
         self._module, self._earlier, self._identity = module, earlier, object()
@@ -105,7 +107,7 @@ class MadeInTrain:
         wanted = {name for name in state if name.startswith(PREFIX)} | self._survivors.keys()
         if wanted <= alive.keys() or (self._trained and not shared):
             return False
-        if self._false_alarms >= FALSE_ALARMS and not any(it.reused for it in self._survivors.values()):
+        if self._false_alarms >= FALSE_ALARMS and not any(survivor.reused for survivor in self._survivors.values()):
             return False
         if self._earlier and not state:
             # A new client has nothing to restore. If `train` made a scheduler twice, the rate would change twice.
@@ -128,19 +130,19 @@ class MadeInTrain:
             ctx._progress.remarks += (saving.IN_PROCESS,)
         self._stale = []
         self._set_aside.clear()
-        for name, it in alive.items():
+        for name, kept in alive.items():
             survivor, saved = self._survivors[name], state.get(name)
             if saved is not None and survivor.holds != hashlib.sha256(saved.data).digest():
-                saving.load(it, saved.data, self._module)
-            elif isinstance(it, LRScheduler) and saved is None:
+                saving.load(kept, saved.data, self._module)
+            elif isinstance(kept, LRScheduler) and saved is None:
                 self._stale += [] if rehearsed else [survivor]
-            elif isinstance(it, LRScheduler) and saving.position(it) != survivor.position:
+            elif isinstance(kept, LRScheduler) and saving.position(kept) != survivor.position:
                 ctx._progress.remarks += (saving.STEPPED_OUTSIDE,)
-            elif saved is None and it in self._first_groups and not rehearsed:
-                self._set_aside[it] = dict(it.state), saving.groups_of(it)
-                it.state.clear()
-                saving.set_groups(it, self._first_groups[it])
-            survivor.holds, survivor.position = None, saving.position(it)
+            elif saved is None and kept in self._first_groups and not rehearsed:
+                self._set_aside[kept] = dict(kept.state), saving.groups_of(kept)
+                kept.state.clear()
+                saving.set_groups(kept, self._first_groups[kept])
+            survivor.holds, survivor.position = None, saving.position(kept)
         self._stepped.clear()
         self._stepped_again.clear()
         self._scheduled = self._scheduled_groups()
@@ -166,35 +168,35 @@ class MadeInTrain:
 
     def store(self, state: dict[str, Any], ctx: Context, shared: bool) -> None:
         """Puts the state of all that has outlived this training into the silo's ``state``."""
-        if any((it := stale.reference()) and saving.position(it) != stale.position for stale in self._stale):
+        if any((kept := stale.reference()) and saving.position(kept) != stale.position for stale in self._stale):
             if shared:
                 raise Unsupported(SHARED.format("a scheduler"))
             ctx._progress.remarks += (saving.IN_PROCESS,)
         self._forget_replaced()
         self._discover(by_trainer=ctx._progress.delegated)
-        if shared and any(name.endswith(TWIN) and isinstance(it, Optimizer) for name, it in self._alive().items()):
+        if shared and any(name.endswith(TWIN) and isinstance(kept, Optimizer) for name, kept in self._alive().items()):
             ctx._progress.remarks += (saving.IN_PROCESS,)  # one for each client: a new process cannot tell them apart
         for name in [name for name in state if name.startswith(REUSED)]:
             del state[name]
-        for name, it in self._alive().items():
+        for name, kept in self._alive().items():
             survivor = self._survivors[name]
             try:
-                data = saving.serialized(it, self._module)
+                data = saving.serialized(kept, self._module)
             except saving.UNSTORABLE:
                 ctx._progress.remarks += (saving.IN_PROCESS,)
                 del self._survivors[name]
                 continue
             state[name], state[ROUND] = np.frombuffer(data, np.uint8), np.array(ctx.round, np.int64)
-            survivor.holds, survivor.position = hashlib.sha256(data).digest(), saving.position(it)
+            survivor.holds, survivor.position = hashlib.sha256(data).digest(), saving.position(kept)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)
         self._trained = True
 
     def _alive(self) -> dict[str, Any]:
-        return {name: it for name, survivor in self._survivors.items() if (it := survivor.reference()) is not None}
+        return {name: kept for name, survivor in self._survivors.items() if (kept := survivor.reference()) is not None}
 
     def _optimizers(self) -> list[Optimizer]:
-        return [it for it in (*self._earlier, *self._alive().values()) if isinstance(it, Optimizer)]
+        return [kept for kept in (*self._earlier, *self._alive().values()) if isinstance(kept, Optimizer)]
 
     def _scheduled_groups(self) -> int:
         """A scheduler marks the groups of its optimizer when it is made."""
@@ -202,16 +204,16 @@ class MadeInTrain:
 
     def _forget_replaced(self) -> None:
         for name, survivor in list(self._survivors.items()):  # the optimizers come before their schedulers
-            it = survivor.reference()
-            if isinstance(it, Optimizer):
-                lasts = survivor.reused or it in self._stepped
+            kept = survivor.reference()
+            if isinstance(kept, Optimizer):
+                lasts = survivor.reused or kept in self._stepped
             else:
-                lasts = it is not None and it.optimizer in self._optimizers()
+                lasts = kept is not None and kept.optimizer in self._optimizers()
             if not lasts:
-                if isinstance(it, Optimizer) and it in self._set_aside:
-                    state, groups = self._set_aside.pop(it)
-                    it.state.update(state)
-                    saving.set_groups(it, groups)
+                if isinstance(kept, Optimizer) and kept in self._set_aside:
+                    state, groups = self._set_aside.pop(kept)
+                    kept.state.update(state)
+                    saving.set_groups(kept, groups)
                 del self._survivors[name]
                 self._false_alarms += 0 if survivor.reused else FALSE_ALARMS
             survivor.reused = lasts
@@ -223,10 +225,12 @@ class MadeInTrain:
         the optimizer too. A trainer puts its schedulers in place itself.
         """
         known = set(map(id, self._optimizers()))
-        reused = any(id(it) not in known for it in self._stepped_again)
+        reused = any(id(optimizer) not in known for optimizer in self._stepped_again)
         left = self._false_alarms < FALSE_ALARMS and any(
-            it in self._first_groups and id(it) not in known and (not by_trainer or self._is_held_by_script(it))
-            for it in self._stepped
+            optimizer in self._first_groups
+            and id(optimizer) not in known
+            and (not by_trainer or self._is_held_by_script(optimizer))
+            for optimizer in self._stepped
         )
         new_scheduler = self._scheduled_groups() > self._scheduled or bool(self._earlier and not self._trained)
         if not (reused or left or (new_scheduler and not by_trainer)):
@@ -235,7 +239,7 @@ class MadeInTrain:
             gc.collect()  # a reference cycle is no sign that the script keeps the optimizer
         stepped = {*self._stepped_again, *(self._stepped if left else ())}
         before = len(self._survivors)
-        self._note([it for it in self._search(not by_trainer) if it in stepped or isinstance(it, LRScheduler)])
+        self._note([kept for kept in self._search(not by_trainer) if kept in stepped or isinstance(kept, LRScheduler)])
         self._false_alarms += left and len(self._survivors) == before
 
     def _is_held_by_script(self, optimizer: Optimizer) -> bool:
@@ -249,18 +253,23 @@ class MadeInTrain:
 
     def _search(self, schedulers: bool) -> list[Any]:
         optimizers, found = saving.find(self._module)
-        parts = {id(part) for it in found for part in getattr(it, "_schedulers", ())}  # their parent stores them
-        found = [it for it in found if schedulers and id(it) not in parts]
-        return [*sorted(optimizers, key=lambda it: saving.sort_key(it, self._module)), *saving.in_order(found)]
+        parts = {
+            id(part) for scheduler in found for part in getattr(scheduler, "_schedulers", ())
+        }  # their parent stores them
+        found = [scheduler for scheduler in found if schedulers and id(scheduler) not in parts]
+        return [
+            *sorted(optimizers, key=lambda optimizer: saving.sort_key(optimizer, self._module)),
+            *saving.in_order(found),
+        ]
 
     def _note(self, found: list[Any], only: set[str] | None = None) -> None:
         """Names new survivors by their type and by the first parameter that they train, as each process would."""
-        known = {id(it) for it in (*self._earlier, *self._alive().values())}
-        for it in (it for it in found if id(it) not in known):
-            optimizer = it if isinstance(it, Optimizer) else getattr(it, "optimizer", None)
-            if optimizer is it or optimizer in self._optimizers():
-                name = f"{PREFIX}{type(it).__name__}/{saving.sort_key(optimizer, self._module)[0][0]}"
+        known = {id(kept) for kept in (*self._earlier, *self._alive().values())}
+        for kept in (kept for kept in found if id(kept) not in known):
+            optimizer = kept if isinstance(kept, Optimizer) else getattr(kept, "optimizer", None)
+            if optimizer is kept or optimizer in self._optimizers():
+                name = f"{PREFIX}{type(kept).__name__}/{saving.sort_key(optimizer, self._module)[0][0]}"
                 while name in self._survivors:
                     name += TWIN
                 if only is None or name in only:
-                    self._survivors[name] = Survivor(weakref.ref(it), reused=it in self._stepped_again)
+                    self._survivors[name] = Survivor(weakref.ref(kept), reused=kept in self._stepped_again)

@@ -36,16 +36,16 @@ UNSTORABLE = (pickle.PicklingError, AttributeError, TypeError, KeyError)  # KeyE
 def find(module: torch.nn.Module) -> tuple[list[Optimizer], list[LRScheduler]]:
     """Returns the live optimizers that hold a parameter of the module, and all live schedulers."""
     kinds = {*_with_subclasses(Optimizer), *_with_subclasses(LRScheduler)}
-    found = [it for it in gc.get_objects() if type(it) in kinds]
+    found = [live for live in gc.get_objects() if type(live) in kinds]
     own = set(module.parameters())
-    optimizers = [it for it in found if isinstance(it, Optimizer) and not own.isdisjoint(held(it))]
-    return optimizers, [it for it in found if isinstance(it, LRScheduler)]
+    optimizers = [live for live in found if isinstance(live, Optimizer) and not own.isdisjoint(held(live))]
+    return optimizers, [live for live in found if isinstance(live, LRScheduler)]
 
 
 def gradient_scalers() -> list[Any]:
     """Returns the live GradScalers of mixed precision."""
     kinds = set(_with_subclasses(torch.amp.GradScaler))
-    return [it for it in gc.get_objects() if type(it) in kinds]
+    return [live for live in gc.get_objects() if type(live) in kinds]
 
 
 def held(optimizer: Optimizer) -> list[torch.Tensor]:
@@ -66,7 +66,7 @@ def sort_key(optimizer: Optimizer, module: torch.nn.Module) -> tuple[Any, ...]:
 
 def in_order(schedulers: Iterable[LRScheduler]) -> list[LRScheduler]:
     """Puts schedulers into the same order in every process."""
-    return sorted(schedulers, key=lambda it: (type(it).__name__, _numbers(vars(it))))
+    return sorted(schedulers, key=lambda scheduler: (type(scheduler).__name__, _numbers(vars(scheduler))))
 
 
 def position(scheduler: object) -> int:
@@ -75,7 +75,9 @@ def position(scheduler: object) -> int:
 
 def groups_of(optimizer: Optimizer) -> Groups:
     """Returns a copy of the groups' settings, such as the learning rate, without their parameters."""
-    return [{name: _own(it) for name, it in group.items() if name != "params"} for group in optimizer.param_groups]
+    return [
+        {name: _own(setting) for name, setting in group.items() if name != "params"} for group in optimizer.param_groups
+    ]
 
 
 def set_groups(optimizer: Optimizer, groups: Groups) -> None:
@@ -84,29 +86,29 @@ def set_groups(optimizer: Optimizer, groups: Groups) -> None:
     own = optimizer.param_groups
     own[:] = [*own, *({} for _ in groups)][: len(groups)]
     for group, saved in zip(own, groups, strict=True):
-        group.update({name: _own(it) for name, it in saved.items()})
+        group.update({name: _own(setting) for name, setting in saved.items()})
 
 
-def serialized(it: Optimizer | LRScheduler, module: torch.nn.Module) -> bytes:
+def serialized(kept: Optimizer | LRScheduler, module: torch.nn.Module) -> bytes:
     """Returns the state of an optimizer or a scheduler. Raises one of UNSTORABLE."""
-    if isinstance(it, Optimizer):
-        return serialized_with(it, [], known_parameters(it, module))
-    return to_bytes(it.state_dict())
+    if isinstance(kept, Optimizer):
+        return serialized_with(kept, [], known_parameters(kept, module))
+    return to_bytes(kept.state_dict())
 
 
-def load(it: Optimizer | LRScheduler, data: Any, module: torch.nn.Module) -> None:
+def load(kept: Optimizer | LRScheduler, data: Any, module: torch.nn.Module) -> None:
     """Sets the state to a result of `serialized`."""
-    if isinstance(it, Optimizer):
-        load_with(it, [], known_parameters(it, module), data)
+    if isinstance(kept, Optimizer):
+        load_with(kept, [], known_parameters(kept, module), data)
     else:
-        it.load_state_dict(from_bytes(data))
+        kept.load_state_dict(from_bytes(data))
 
 
 def serialized_with(optimizer: Optimizer, schedulers: Sequence[LRScheduler], parameters: list[torch.Tensor]) -> bytes:
     """Returns the state of an optimizer and its schedulers. A parameter is stored as its place in ``parameters``."""
     places = {parameter: place for place, parameter in enumerate(parameters)}
     groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
-    state = {places[key] if isinstance(key, torch.Tensor) else key: it for key, it in optimizer.state.items()}
+    state = {places[key] if isinstance(key, torch.Tensor) else key: value for key, value in optimizer.state.items()}
     return to_bytes((groups, _moved(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers]))
 
 
@@ -117,7 +119,7 @@ def load_with(
     groups, state, schedules = from_bytes(data)
     set_groups(optimizer, [group | {"params": [parameters[place] for place in group["params"]]} for group in groups])
     optimizer.state.clear()
-    optimizer.state.update({parameters[key] if isinstance(key, int) else key: it for key, it in state.items()})
+    optimizer.state.update({parameters[key] if isinstance(key, int) else key: value for key, value in state.items()})
     for scheduler, saved in zip(schedulers, schedules, strict=False):
         scheduler.load_state_dict(saved)
 

@@ -41,12 +41,15 @@ NO_FOLDER = (
 )
 
 # Several silos of a simulation may use one optimizer. The first one to find it sees its initial state.
-_records: WeakKeyDictionary[Optimizer, Record] = WeakKeyDictionary()
+_records: WeakKeyDictionary[Optimizer, OptimizerRecord] = WeakKeyDictionary()
 
 
-class Record:
-    """What is known of one optimizer. ``initial``: its state before any round. ``holds``: a digest of the state that it
-    has now, or None if that is unknown. ``schedulers``: the ids of those that are stored with it."""
+class OptimizerRecord:
+    """The facts about one optimizer that all silos in a process share.
+
+    ``initial`` is its state before any round. ``holds`` is a digest of its present state, or None if that is unknown.
+    ``schedulers`` are the ids of the schedulers that are stored with it.
+    """
 
     def __init__(self, initial: bytes, schedulers: set[int], wrappers: Wrappers) -> None:
         self.initial, self.schedulers, self.wrappers = initial, schedulers, wrappers
@@ -64,7 +67,7 @@ class KeptOptimizer:
         wrappers = _records[optimizer].wrappers if optimizer in _records else Wrappers(optimizer)
         self._parts: list[Any] = [*self.schedulers, self.outside, wrappers]  # each has a state_dict
         if optimizer not in _records:
-            _records[optimizer] = Record(self._serialized(), set(map(id, schedulers)), wrappers)
+            _records[optimizer] = OptimizerRecord(self._serialized(), set(map(id, schedulers)), wrappers)
         self._record = _records[optimizer]
         self.is_stored = True  # False once that has failed: then the state stays in the process
 
@@ -90,7 +93,7 @@ class KeptOptimizer:
 
     def settings(self) -> Any:
         """Returns all that a scheduler's step changes. It is small: the state of the parameters is no part of it."""
-        return saving.groups_of(self.optimizer), [deepcopy(it.state_dict()) for it in self.schedulers]
+        return saving.groups_of(self.optimizer), [deepcopy(scheduler.state_dict()) for scheduler in self.schedulers]
 
     def apply(self, settings: Any) -> None:
         saving.set_groups(self.optimizer, settings[0])
@@ -109,18 +112,21 @@ class KeptOptimizer:
 
 
 class KeptOptimizers:
-    """All optimizers that hold parameters of a module before its first training. ``search``: there may be some."""
+    """The optimizers that hold parameters of a module before its first training.
+
+    ``search`` is False if the script is known to have none, which saves the search through all live objects.
+    """
 
     def __init__(self, module: torch.nn.Module, search: bool) -> None:
         optimizers, schedulers = saving.find(module) if search else ([], [])
         self._kept: list[KeptOptimizer] = []
-        for optimizer in sorted(optimizers, key=lambda it: saving.sort_key(it, module)):
+        for optimizer in sorted(optimizers, key=lambda found: saving.sort_key(found, module)):
             own = [scheduler for scheduler in schedulers if getattr(scheduler, "optimizer", None) is optimizer]
             if optimizer in _records:  # another silo's `train` may have added one
                 own = [scheduler for scheduler in own if id(scheduler) in _records[optimizer].schedulers]
             with contextlib.suppress(*UNSTORABLE):
                 self._kept.append(KeptOptimizer(optimizer, own, module))
-        self._later = MadeInTrain(module, [it for kept in self._kept for it in (kept.optimizer, *kept.schedulers)])
+        self._later = MadeInTrain(module, [part for kept in self._kept for part in (kept.optimizer, *kept.schedulers)])
         self._first_round: WeakKeyDictionary[Optimizer, int] = WeakKeyDictionary()  # of the other optimizers
         self._lost_steps = False  # an evaluation had no folder in which to keep a scheduler's steps
 
@@ -129,7 +135,7 @@ class KeptOptimizers:
 
     def _named(self, ctx: Context) -> dict[str, KeptOptimizer]:
         """Each of several ranks may have a state of its own, of which the silo would store one. So theirs is left."""
-        return {f"optimizer/{n}": it for n, it in enumerate(self._kept) if it.is_stored and ctx.world_size == 1}
+        return {f"optimizer/{n}": kept for n, kept in enumerate(self._kept) if kept.is_stored and ctx.world_size == 1}
 
     @contextlib.contextmanager
     def carried(
@@ -188,15 +194,17 @@ class KeptOptimizers:
                 base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
                 if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
                     kept.apply(entry.settings)
-                before[name] = kept, base, committed, [saving.position(it) for it in kept.schedulers]
+                before[name] = kept, base, committed, [saving.position(scheduler) for scheduler in kept.schedulers]
         try:
             yield
             for name, (kept, base, _, positions) in before.items():
-                if counts and positions != [saving.position(it) for it in kept.schedulers]:
+                if counts and positions != [saving.position(scheduler) for scheduler in kept.schedulers]:
                     if ctx.state_dir is None:
                         self._lost_steps = True
                     else:
-                        evaluation_steps.record(name, ctx, evaluation_steps.Entry(ctx.round, base, kept.settings()))
+                        evaluation_steps.record(
+                            name, ctx, evaluation_steps.EvaluationRecord(ctx.round, base, kept.settings())
+                        )
         finally:
             for kept, _, committed, _ in before.values():
                 kept.apply(committed)

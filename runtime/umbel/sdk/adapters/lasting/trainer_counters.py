@@ -64,7 +64,9 @@ def continued(trainer: Any, ctx: Context, knows_round: bool) -> Iterator[None]:
         state, limits = trainer.state, (arguments.max_steps, arguments.num_train_epochs)
         trainer.state = StateView(state, functools.partial(counter, state))
         if not knows_round:
-            arguments.max_steps, arguments.num_train_epochs = (it * rounds if it > 0 else it for it in limits)
+            arguments.max_steps, arguments.num_train_epochs = (
+                limit * rounds if limit > 0 else limit for limit in limits
+            )
         try:
             return original(*given, **named)
         finally:

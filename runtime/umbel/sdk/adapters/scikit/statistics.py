@@ -63,7 +63,9 @@ class Moments(Statistics):
         self._variances = variances  # an imputer needs none, so they stay in the silo
 
     def observed(self) -> Floats:
-        mean, variance = (np.nan_to_num(it).astype(np.float64) for it in (self._measuring.mean_, self._measuring.var_))
+        mean, variance = (
+            np.nan_to_num(moment).astype(np.float64) for moment in (self._measuring.mean_, self._measuring.var_)
+        )
         share = self._measuring.n_samples_seen_ / self.examples
         own: Floats = np.array([np.ones_like(mean), mean, mean**2 * self._variances, variance * self._variances])
         own *= share
