@@ -41,6 +41,7 @@ nav:
       - Train:
           - frameworks.md
           - writing-a-client.md
+          - choosing.md
           - flower.md
           - metrics.md
           - medical-images.md
