@@ -25,54 +25,38 @@ COLUMNS = {
     "Int8": equals("compression.updates", "Int8"),
     "TopK": compatibility.TOPK,
     "private parameters": compatibility.PRIVATE_PARAMETERS,
-    "own weights": compatibility.WEIGHTS,
+    "custom weights": compatibility.WEIGHTS,
     "device pool": compatibility.POOL,
-    "sums only": compatibility.SUMS_ONLY,
+    "no individual release": compatibility.SUMS_ONLY,
 }
 # The settings that hold in a job with each kind of protection.
 PROTECTIONS = {
-    "masks: `Quorum`": (protection.MASKS,),
-    "masks: `Everyone`": (protection.MASKS, protection.EVERYONE),
-    "noise: `Example`": (protection.NOISE,),
-    "noise: `Member`": (protection.NOISE, protection.MEMBER),
+    "secure aggregation: `Quorum`": (protection.MASKS,),
+    "secure aggregation: `Everyone`": (protection.MASKS, protection.EVERYONE),
+    "differential privacy: `Example`": (protection.NOISE,),
+    "differential privacy: `Member`": (protection.NOISE, protection.MEMBER),
 }
 
 PAGE = """\
 # Algorithms
 
-`spec.strategy.name` selects the algorithm, under `umbel simulate`, `umbel run` and `kubectl apply` alike.
-[The FederatedJob](job.md#built-in-strategies) lists the parameters. This page is made from the code by
-`hack/algorithmdoc.py`.
+This page lists the built-in strategies and the settings that each one supports. A *strategy* is the rule by which the
+server turns the silos' updates into the next model. Set it with `spec.strategy.name`.
+[Choosing](choosing.md#which-strategy) says which one to use, and [The FederatedJob](job.md#built-in-strategies) lists
+their parameters. `hack/algorithmdoc.py` generates this page from the code.
 
 ## Built-in strategies
 
 {strategies}
 
-Some published algorithms are settings that you combine with a strategy:
+Some published algorithms have no name of their own here, because they are FedAvg with certain settings:
 
 {recipes}
 
-## Departures from the papers
-
-Each round in `history.jsonl` counts under `departures` where Umbel has not followed the paper. The console and the
-server's log explain each kind once.
-
-| kind | counts | when |
-|---|---|---|
-| `stepCap` | updates | FedNova would multiply an update with very few steps by more than `cap`. |
-| `lossCap` | updates | Under q-FedAvg a loss exceeds 16 times the previous round's mean, which is 1 in round 1. |
-| `rescaleCap` | updates | A partial update would need a larger factor than `rounds.rescaleCap`. |
-| `bufferClip` | values | Krum or MultiKrum has selected a buffer value among the `faulty` largest or smallest. |
-| `rounding` | 1 | The weighted updates are so small that the exact sum's rounding may exceed 1 % of them. |
-
-Above q = 4, q-FedAvg's cap is 2^(16/q) in place of 16. Under secure aggregation the server cannot count the three caps,
-and under differential privacy it releases no counts.
-
-If no update has changed the model in any round, the job is still Complete, and its message says so.
-
 ## Compatibility
 
-A combination that cannot work is refused before round 1. "Simulation" means that only `umbel simulate` accepts it.
+Umbel refuses a combination that cannot work before round 1, and Kubernetes refuses it when you apply the manifest. In
+this table, "simulation" means that only `umbel simulate` accepts the combination.
 
 {matrix}
 
@@ -80,25 +64,57 @@ The columns stand for these settings:
 
 {columns}
 
-TrimmedMean goes with TopK only where its rounds are too small to trim anything, which makes it a plain mean.
+TrimmedMean accepts TopK only if its rounds are too small to trim anything, which makes it a plain mean. With real
+silos, FedAsync also needs `rounds.updates: 1`. Some strategies [fix further settings](job.md#built-in-strategies), such
+as equal weights.
 
 ## With secure aggregation or differential privacy
 
-Masks are [`privacy.secureAggregation`](secure-aggregation.md). Noise is
-[`privacy.differentialPrivacy`](differential-privacy.md), by its `unit`.
+The first two columns are the levels of [`privacy.secureAggregation`](secure-aggregation.md). The last two are values of
+`unit` in [`privacy.differentialPrivacy`](differential-privacy.md).
 
 {protected}
 
-Each of them also excludes some settings. These are the messages:
+These privacy settings also restrict other fields of `spec`:
 
-{exclusions}
+{restrictions}
 
-## Refusals
+## Departures from the papers
 
-The runtime and the CRD refuse a combination in the same words. Each message is shown for its first strategy.
+In a few cases Umbel deviates from the published algorithm. Each round's record in `history.jsonl` counts these cases
+under `departures`. The terminal and the server's log explain each kind once.
 
-{refusals}
-"""
+| kind | what is counted | when |
+|---|---|---|
+| `stepCap` | updates | FedNova would multiply an update with very few steps by more than `cap`. |
+| `lossCap` | updates | Under q-FedAvg, a loss exceeds 16 times the previous round's mean. In round 1, that mean is taken to be 1. For q above 4, the factor is 2^(16/q) instead of 16. |
+| `rescaleCap` | updates | A partial update would need a larger factor than `rounds.rescaleCap`. |
+| `bufferClip` | values | Krum or MultiKrum has selected a buffer value that is among the `faulty` largest or smallest. |
+| `rounding` | the round, once | The weighted updates are so small that rounding them for the exact sum may change them by more than 1 %. |
+
+With secure aggregation, the server cannot count the three caps. With differential privacy, it publishes no counts.
+
+If no update has changed the model in any round, the job is still Complete, and its message says so.
+"""  # noqa: E501
+
+# Explains `protection.EXCLUSIONS`. `_restrictions` checks that no field is missing.
+RESTRICTIONS = """\
+| with | restriction | reason |
+|---|---|---|
+| secure aggregation | `rounds.mode` must be `Synchronous`. | The masks that hide the updates belong to one round. |
+| | `compression.updates` is not available. | Masked values cannot be compressed. |
+| | `silos` must list {fewest} to {most} silos. | Each silo agrees on a mask with every other one. |
+| | `siloSelector` is not available. | Every silo approves its peers. |
+| | `pool` is not available. | The devices of a pool share one key. |
+| | `rounds.quorum` and `rounds.updates` must be at least {fewest}, and more than half of the silos. | A sum needs that many updates. |
+| the level `Everyone`, in addition | `rounds.quorum` and `rounds.updates` must equal the number of silos. | Every sum needs every silo. |
+| | `rounds.partialUpdates` must not allow partial updates. | A server could cut short the work of all silos but one. |
+| | `strategy.weights` is not available. | A large weight magnifies one update. |
+| differential privacy | `rounds.stopWhen.metric` and `model.keep.metric` must have `min` and `max` in `spec.metrics`. | No other metric is published. |
+| | `continueFrom` is not available. | The budget is planned for one job. |
+| `unit: Example` or `Person`, in addition | In `metrics`, only accuracy, precision, recall and auc may have a range, and it must be 0 to 1. Other metrics stay in the silos. | Only these have a known per-example sensitivity. |
+| `unit: Member`, in addition | `strategy.weights` is not available, and `strategy.weighting` must be `Uniform`. | All updates must have the same weight. |
+| | `privacy.secureAggregation` is not available. | The server has to clip each update. |"""  # noqa: E501
 
 
 def _strategy(name: str, rule: rules.Profile) -> str:
@@ -132,13 +148,12 @@ def _protected() -> Iterator[str]:
         yield f"| {name} | {' | '.join(cells)} |"
 
 
-def _exclusions() -> Iterator[str]:
-    others = [it for it in protection.EXCLUSIONS if it.field != "strategy.name"]
-    for title in dict.fromkeys(it.protection.title for it in others):
-        yield item(f"`{title}`")
-        for it in others:
-            if it.protection.title == title:
-                yield item(f'"{it.refusal()}"', "  ")
+def _restrictions() -> str:
+    """Returns the table of what each privacy setting rules out, apart from strategies."""
+    fields = {exclusion.field for exclusion in protection.EXCLUSIONS} - {"strategy.name"}
+    if missing := sorted(field for field in fields if f"`{field}`" not in RESTRICTIONS):
+        raise SystemExit(f"RESTRICTIONS in hack/algorithmdoc.py does not explain {', '.join(missing)}; add a row")
+    return RESTRICTIONS.format(fewest=rules.LEAST_THRESHOLD, most=protection.MOST_MASKED)
 
 
 def page() -> str:
@@ -148,8 +163,7 @@ def page() -> str:
         "matrix": list(_matrix()),
         "columns": [item(f"{title}: `{setting.title}`") for title, setting in COLUMNS.items()],
         "protected": list(_protected()),
-        "exclusions": list(_exclusions()),
-        "refusals": [item(f'{", ".join(it.strategies)}: "{it.refusal(it.strategies[0])}"') for it in CONFLICTS],
+        "restrictions": [_restrictions()],
     }
     return PAGE.format_map({name: "\n".join(lines) for name, lines in parts.items()})
 
