@@ -56,7 +56,7 @@ nav:
           - dp-sgd.md
           - audit.md
           - data-protection.md
-      - Analyse:
+      - Analyze:
           - analytics.md
           - tables.md
           - trees.md
