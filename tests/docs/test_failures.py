@@ -120,7 +120,7 @@ TIMES = {
         s(job_stage.SILENT_SECONDS),
     ],
     "The hub's operator: It stays down.": [h(pki.CERTIFICATE_HOURS), h(RENEWED_LEFT), h(RENEWED_LEFT)],
-    "The hub's operator: It does not hear what it watches.": [
+    "The hub's operator: Its watches stop delivering events.": [
         s(health.BEAT_SECONDS),
         s(health.DEAF_SECONDS),
         minutes(health.DEAF_SECONDS + CHART_PROBE),
@@ -134,7 +134,7 @@ TIMES = {
         *map(s, kube.PAUSE_SECONDS),
         s(timing.RETRY_SECONDS[1]),
     ],
-    "The hub's operator: The API server answers 401 once, or a watch brings an error.": [
+    "The hub's operator: The API server answers 401 once, or a watch returns an error.": [
         s(backoff.FIRST_SECONDS),
         s(backoff.LONGEST_SECONDS),
     ],
@@ -154,7 +154,7 @@ TIMES = {
         s(kube.PAUSE_SECONDS[1]),
         s(kube.PAUSE_SECONDS[1]),
     ],
-    "A silo's agent: The agent does not hear that a client is no longer wanted.": [
+    "A silo's agent: The agent misses the event that a client is no longer wanted.": [
         s(agent.SWEEP_SECONDS),
         minutes(agent.SWEEP_SECONDS),
     ],
@@ -162,7 +162,7 @@ TIMES = {
         h(TOKEN / HOUR),
         h(TOKEN / HOUR * (1 - credentials.RENEW_AFTER)),
     ],
-    "The hub's operator: A job is gone, but FederatedClients of it are left.": [
+    "The hub's operator: A job is gone, but its FederatedClients remain.": [
         s(orphans.SWEEP_SECONDS),
         minutes(orphans.SWEEP_SECONDS),
     ],
