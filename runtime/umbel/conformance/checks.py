@@ -124,7 +124,7 @@ async def hurries(stage: Scenario) -> None:
 
 
 async def returns(stage: Scenario) -> None:
-    """dials again when the session breaks, also to a server that was started anew"""
+    """reconnects when the session breaks, even if the server has restarted"""
     (await stage.join()).end()
     session = await stage.join(epoch=2)
     stage.give(session, 1, epoch=2)
