@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 import os
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from umbel.masking.identity import Identity, Objection
 from umbel.masking.journal import UnmaskingJournal
 from umbel.masking.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
 from umbel.masking.update_words import UnfitUpdate
+from umbel.privacy.terms import CARRIES, OLD_ENCODING, SECURE_AGGREGATION
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError
@@ -37,7 +39,13 @@ log = logging.getLogger("umbel.client")
 
 
 class MaskedTasks:
-    """``file``: that of ``--privacy``. ``declared``: this silo's latest numbers of examples. Raises CliError."""
+    """The `SiloAggregation` of a job with secure aggregation. Every result is masked before it leaves the silo.
+
+    ``file``: that of ``--privacy``. ``declared``: this silo's latest numbers of examples. Raises CliError.
+    """
+
+    features: Sequence[str] = (SECURE_AGGREGATION, CARRIES)
+    needs_buffer_values = True
 
     def __init__(
         self, file: Path, silo: str, state: Path, credentials: Credentials | None, *, old_encoding: bool
@@ -61,6 +69,13 @@ class MaskedTasks:
     def silo(self) -> MaskingSilo:
         assert self._silo is not None, "set by join"
         return self._silo
+
+    def outdated(self, welcome: pb.Welcome) -> str:
+        return "" if CARRIES in welcome.features or self._old_encoding else f"the server: {OLD_ENCODING}"
+
+    def declares(self, examples: int) -> None:
+        if examples not in self.declared:
+            self.declared.append(examples)
 
     def join(self, job_uid: str) -> None:
         path = self._state / "sums.jsonl"  # for every job's uid, since that is the server's word
@@ -122,6 +137,9 @@ class MaskedTasks:
         elif steps := self.silo.steps_before(held):
             running.repeat(steps[0] if steps[0] != steps[1] else 0)
 
+    async def received(self, transfer: Transfer, model: memoryview) -> None:
+        transfer.sha256 = (await asyncio.to_thread(hashlib.sha256, model)).digest()
+
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns the reply with everything of the data masked. ``running.masked`` then yields an update's bytes."""
         try:
@@ -153,7 +171,8 @@ class MaskedTasks:
         running.masked = partial(as_frames, blocks)
         return masked
 
-    subject_of = staticmethod(answers.subject_of)
+    def subject_of(self, name: str, payload: bytes) -> bytes:
+        return answers.subject_of(name, payload)
 
     async def answer(self, link: Link, question: pb.Question, subject: bytes, plain: Answer) -> Answer | None:
         """Returns the masked answer, the same one for each try; None if this silo is out of the sum."""

@@ -7,20 +7,17 @@ import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from umbel.client import messages, notices, privacy_file, sent_rounds
+from umbel.client.aggregation import PlainAggregation, SiloAggregation
 from umbel.client.budget import StoredBudget
 from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.privacy.noise import Noise
-from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
-
-if TYPE_CHECKING:
-    from umbel.client.masked_tasks import MaskedTasks
 
 log = logging.getLogger("umbel.client")
 
@@ -45,12 +42,11 @@ class Protection:
         self._terms = terms = approved.terms if approved else None
         self.silo = silo
         self._state = state
-        self._old_encoding = old_encoding
         self._notes_rounds, self._pod_messages = notes_rounds, pod_messages
         self._sent: sent_rounds.SentRounds | None = None
         self._budget: StoredBudget | None = None
         self.noise: Noise | None = None
-        self.masks: MaskedTasks | None = None
+        self.aggregation: SiloAggregation = PlainAggregation()
         if approved and terms and terms.noise and terms.noise.in_silos:
             self.noise = Noise(
                 terms.noise,
@@ -61,8 +57,8 @@ class Protection:
         if file and terms and terms.secure_aggregation:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
-            self.masks = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding)
-        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *[SECURE_AGGREGATION, CARRIES] * bool(self.masks)]
+            self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding)
+        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *self.aggregation.features]
 
     def disagreement(self, welcome: pb.Welcome) -> str:
         """Returns the first field in which the server's job is not the approved one; empty if there is none."""
@@ -71,8 +67,7 @@ class Protection:
 
     def outdated(self, welcome: pb.Welcome) -> str:
         """Returns why this silo does not accept the server's secure aggregation; empty if it does."""
-        accepted = self.masks is None or CARRIES in welcome.features or self._old_encoding
-        return "" if accepted else f"the server: {OLD_ENCODING}"
+        return self.aggregation.outdated(welcome)
 
     def join(self, job_uid: str) -> None:
         """Raises CodeFault."""
@@ -80,21 +75,17 @@ class Protection:
             self._sent = sent_rounds.SentRounds(self._state, job_uid, self._pod_messages)
         if self.noise is not None:
             self._budget = StoredBudget(self._state, self.noise.terms.plan)
-        if self.masks is not None:
-            self.masks.join(job_uid)
+        self.aggregation.join(job_uid)
 
     def declares(self, examples: int) -> None:
-        if self.masks is not None and examples not in self.masks.declared:
-            self.masks.declared.append(examples)
+        self.aggregation.declares(examples)
 
     async def take(self, link: Link, step: pb.SumStep) -> None:
-        if self.masks is not None:
-            await self.masks.take(link, step)
+        await self.aggregation.take(link, step)
 
     async def admits(self, running: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
-        if self.masks is not None:
-            await self.masks.prepare(running)
+        await self.aggregation.prepare(running)
         if running.reply is None and self._budget is not None:
             running.reply = self._charge(running, self._budget)
         return running.reply is None
@@ -116,8 +107,8 @@ class Protection:
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
-        if not isinstance(reply, pb.Decline) and self.masks is not None:
-            reply = await self.masks.seal(running, reply, transfer)
+        if not isinstance(reply, pb.Decline):
+            reply = await self.aggregation.seal(running, reply, transfer)
         if self._sent is not None and not isinstance(reply, pb.Decline) and running.task.phase == pb.TRAIN:
             self._sent.add(running.task.round)
         return reply

@@ -210,7 +210,7 @@ class Member:
             await self._join(welcome)
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
-        self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.masks is not None
+        self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
         self._protection.declares(self._code.examples)
         await link.send(declare(self._code.examples, self._code.receipt))
         link.features = frozenset(welcome.features)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
@@ -79,8 +78,7 @@ class TaskRunner:
             self._running.wrap_up()
 
     def cancel(self, message: pb.Cancel) -> None:
-        if self._protection.masks is not None:
-            self._protection.masks.cancel(message)
+        self._protection.aggregation.cancel(message)
         if self._running is not None and self._running.is_for(message.phase, message.round, message.attempt):
             self._report_if_late(self._running)
             self.drop()
@@ -104,8 +102,8 @@ class TaskRunner:
             self._running.wrap_up()
         if self._working is not None:
             await asyncio.wait([self._working])
-        if self._running is not None and self._protection.masks is not None:
-            await self._protection.masks.settled(self._running)
+        if self._running is not None:
+            await self._protection.aggregation.settled(self._running)
 
     def check_epoch(self, epoch: int) -> None:
         """Drops the current task if the server has been started again since it gave that task."""
@@ -148,8 +146,7 @@ class TaskRunner:
         received = await link.connection.get_model(request, into)
         if received.hex() != digest:
             raise TransportError("the received model is not the announced one", retry=True)
-        if self._protection.masks is not None:
-            transfer.sha256 = (await asyncio.to_thread(hashlib.sha256, into.data)).digest()
+        await self._protection.aggregation.received(transfer, into.data)
         if codec:
             codecs.decode(codec, transfer.broadcast, transfer.model)
         transfer.held = digest

@@ -76,7 +76,7 @@ class AnsweringMember:
         self._code, self._approved, self._connect, self._guard = code, approved, connect, guard
         self._timing = Timing()
         self._backoff = self._timing.backoff()
-        self._replies = Replies(code, self._timing.backoff, self._protection.masks)
+        self._replies = Replies(code, self._timing.backoff, self._protection.aggregation)
 
     async def run(self) -> str:
         """Returns the job's outcome. Raises Refused, CodeFault, and TransportError if a retry cannot help."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.client.aggregation import PlainAggregation, SiloAggregation
 from umbel.client.link import Link
 from umbel.common.backoff import Backoff
 from umbel.core.questions.answering import MAX_PAYLOAD, Answer
@@ -17,9 +17,6 @@ from umbel.programs.answering_code import AnsweringCode
 from umbel.sdk.questions import QUESTION_NAME, Refusal
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Bytes, TransportError
-
-if TYPE_CHECKING:
-    from umbel.client.masked_tasks import MaskedTasks
 
 log = logging.getLogger("umbel.client")
 
@@ -29,8 +26,10 @@ INLINE_ANSWER = 48 * 1024  # bytes; a message of a session has at most 64 KiB
 class Replies:
     """The work on a question goes on without a session, and serves every attempt of that question."""
 
-    def __init__(self, code: AnsweringCode, backoff: Callable[[], Backoff], masks: MaskedTasks | None = None) -> None:
-        self._masks = masks
+    def __init__(
+        self, code: AnsweringCode, backoff: Callable[[], Backoff], aggregation: SiloAggregation | None = None
+    ) -> None:
+        self._aggregation = aggregation or PlainAggregation()
         self._subject = b""  # under masks: the digest of the question
         self._code, self._backoff = code, backoff
         self._question = (0, 0)  # epoch and number
@@ -58,17 +57,17 @@ class Replies:
         if self._answer is None or self._question != (question.epoch, question.number):
             payload = await self._payload(link, job, question)
             self._question = question.epoch, question.number
-            self._subject = self._masks.subject_of(question.name, payload) if self._masks else b""
+            self._subject = self._aggregation.subject_of(question.name, payload)
             self._answer = asyncio.ensure_future(self._code.answer(job, question.name, payload))
         return await asyncio.shield(self._answer)
 
     async def _send(self, link: Link, job: str, question: pb.Question, answer: Answer | Refusal) -> bool:
         """Returns False if it has to be sent again."""
         message = pb.Answer(epoch=question.epoch, number=question.number, attempt=question.attempt)
-        if self._masks is not None and isinstance(answer, Answer):
-            if (masked := await self._masks.answer(link, question, self._subject, answer)) is None:
+        if isinstance(answer, Answer):
+            if (sealed := await self._aggregation.answer(link, question, self._subject, answer)) is None:
                 return True
-            answer = masked
+            answer = sealed
         if isinstance(answer, Refusal):
             message.reason, message.detail = answer.reason, answer.detail
         elif len(body := answer.to_bytes()) > INLINE_ANSWER:

@@ -220,7 +220,7 @@ def test_no_update_leaves_for_a_task_that_differs_from_the_signed_one(lie: str, 
             if lie == "parameters":
                 task.strategy_parameters["mu"] = 100.0
             else:
-                self.protections[action.silo].masks.declared.clear()
+                self.protections[action.silo].aggregation.declared.clear()
             return super().perform(action, task, cut)
 
     (played := Lying(Case(masks="Quorum"), tmp_path)).run()
