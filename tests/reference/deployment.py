@@ -29,9 +29,10 @@ from umbel.client.transfer import Transfer
 from umbel.client.usercode.memory import Buffers
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
-from umbel.core.global_model import Arrival, GlobalModel
+from umbel.core.global_model import Arrival
 from umbel.core.host import complete
 from umbel.job import parse, resolve
+from umbel.masking.server_side import aggregation_of
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds import actions as do
@@ -146,7 +147,9 @@ class Deployment:
         self.epoch += 1
         self.store = CheckpointStore(self.folder / "server/checkpoints", self.uid, self.epoch)
         loaded, seeded = self.store.load(), self.case.noise == "Member"
-        self.model = GlobalModel(self.job, loaded.layout, loaded.model, loaded.strategy_state, simulated=seeded)
+        self.model = aggregation_of(self.job).model(
+            loaded.layout, loaded.model, loaded.strategy_state, simulated=seeded
+        )
         self.broadcasts[loaded.info.round] = self.model.broadcast.copy()
         self.board = ReleasedRounds.from_json(loaded.state.get("board", {}))
         self.steps, self.tasks, self.accepted = deque(), {}, []

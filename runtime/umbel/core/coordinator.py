@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from umbel.aggregation.round import AdmittedUpdate, RoundResult
-from umbel.aggregation.strategy import Admission, RoundStart, StrategyError, UpdateFacts, weighted
+from umbel.aggregation.strategy import RoundStart, StrategyError, UpdateFacts, weighted
 from umbel.core.global_model import Accepted, Arrival, GlobalModel
 from umbel.core.host import Host, SavedState, Storage
 from umbel.core.receipts import Receipts
@@ -49,7 +49,12 @@ class Coordinator:
     ) -> None:
         saved = saved or {}
         self.engine = Engine(
-            job, epoch=epoch, snapshot=saved.get("engine"), members=members, now=host.clock(), masked=model.masked
+            job,
+            epoch=epoch,
+            snapshot=saved.get("engine"),
+            members=members,
+            now=host.clock(),
+            masked=model.needs_unmasking,
         )
         self.model = model
         self.receipts = Receipts(saved.get("receipts", ()))
@@ -109,12 +114,10 @@ class Coordinator:
 
     def _admit(self, event: ev.UpdateArrived) -> AdmittedUpdate | None:
         examples = self._cohort.get(event.silo, 1)
-        if self.model.masked:  # the silo has asked the strategy
-            return AdmittedUpdate(examples, 1.0, Admission(1.0))
         weight = self._weights.get(event.silo, 1)
         facts = UpdateFacts(weight, event.steps_done, event.steps_planned, event.norm, event.scalars)
         try:
-            return None if self._failure else self.model.aggregation.admit(facts, self.engine.scale_of(event), examples)
+            return None if self._failure else self.model.admit(facts, self.engine.scale_of(event), examples)
         except StrategyError:
             return None
         except (Exception, SystemExit) as error:

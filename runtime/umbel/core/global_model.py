@@ -16,8 +16,7 @@ from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
 from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
-from umbel.aggregation.strategy import RoundStart, weighted
-from umbel.aggregation.words import Words
+from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import query_of, strategy_of
 from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
 from umbel.algorithms.fedasync import FedAsync
@@ -49,12 +48,16 @@ Accepted = tuple[Arrival, AdmittedUpdate]
 
 
 class GlobalModel:
-    """``broadcast``: what silos get. ``model``: its part with the layout ``down``. Both change in place. ``arrays``:
-    what `arrays` has returned in an earlier process. ``simulated``: the model needs no masks to have the same bits, and
-    its noise follows the seed. ``words``: if ``masked``, the sum of the open attempt's replies.
+    """The server's model, with the strategy and the sums from which the next model is made.
+
+    ``broadcast``: what silos get. ``model``: its part with the layout ``down``. Both change in place. ``arrays``: what
+    `arrays` has returned in an earlier process. ``simulated``: the noise follows the seed. ``may_refine``: see
+    `RoundAggregation`. Servers and simulations create it by `umbel.masking.server_side.aggregation_of`.
 
     One thread at a time may change it. Raises StrategyError.
     """
+
+    needs_unmasking = False  # whether the round engine has to wait for that before a sum can be used
 
     def __init__(
         self,
@@ -64,14 +67,12 @@ class GlobalModel:
         arrays: Mapping[str, Array] | None = None,
         *,
         simulated: bool = False,
+        may_refine: bool = True,
     ) -> None:
         self.strategy, self.simulated = strategy_of(job), simulated
         protection.check(job, self.strategy, down)
         self.weights = job.spec.strategy.weights
-        self.masked = job.spec.privacy.secure_aggregation is not None and not simulated
         self.noise = Noise(terms, job.spec.seed if simulated else None) if (terms := noise_of(job)) else None
-        self.words: Words = np.zeros(0, np.uint64)
-        self._summed = 0  # replies in ``words``
         self.query: Query = query_of(self.strategy, down)
         self.broadcast = self.query.broadcast.empty() if self.query.broadcasts else model
         self.model = self.query.model_in(self.broadcast)
@@ -86,7 +87,7 @@ class GlobalModel:
             largest_rescale=rescale,
             noise=self.noise if terms and terms.unit == "Member" else None,
             divisor=rounds.updates or 0,
-            may_refine=job.spec.privacy.secure_aggregation is None,
+            may_refine=may_refine,
         )
         self._algorithm = self.strategy if isinstance(self.strategy, Algorithm) else None
         self.reply_bound = self._algorithm.reply_bound(self._max_abs) if self._algorithm else 0.0
@@ -150,17 +151,19 @@ class GlobalModel:
         return [other if other.fault and not it.fault else it for it, other in zip(found, vectors, strict=True)]
 
     def open(self, start: RoundStart) -> None:
-        self._round, self._summed = start.round, 0
+        self._round = start.round
         self.aggregation.open(start)
         self._scalar_sums = dict.fromkeys(self._algorithm.scalar_replies if self._algorithm else (), Fraction())
         if self._replies is not None:
             bound = self.strategy.weight_bound()
             self._replies.reset(weight_bound=bound, trained_bound=self.reply_bound, fine=start.unequal)
 
+    def admit(self, facts: UpdateFacts, rescale: float, examples: int) -> AdmittedUpdate:
+        """Asks the strategy how an update enters the sum; see `RoundAggregation.admit`."""
+        return self.aggregation.admit(facts, rescale, examples)
+
     def add(self, accepted: Sequence[Accepted]) -> None:
         """Adds replies to the sums. A single one is overwritten."""
-        if self.masked:
-            return self._add_masked([arrival.reply for arrival, _ in accepted])
         for name in self._scalar_sums:
             for arrival, admitted in accepted:
                 number = Fraction(arrival.event.scalars[SCALAR + name])
@@ -188,24 +191,6 @@ class GlobalModel:
             rows[place] = arrival.reply
         return rows
 
-    def _add_masked(self, replies: Sequence[Bytes]) -> None:
-        for words in (reply.view(np.uint64) for reply in replies):
-            if len(words) != len(self.words):
-                self.words = np.empty_like(words)
-            if self._summed:
-                self.words += words
-            else:
-                self.words[:] = words
-            words[:] = 0
-            self._summed += 1
-
-    def take_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
-        """Takes the unmasked sum of the silos with these numbers of examples. False: it is out of range."""
-        seen = weighted(cohort, self.weights).values()
-        weights = np.array([1.0 if self.strategy.uniform else float(it) for it in seen])
-        used = self._replies.load(words, weights) if self._replies else 0
-        return used is not None and self.aggregation.load(words[used:], weights, sum(cohort.values()), sums)
-
     def _rebase(self, arrival: Arrival, admitted: AdmittedUpdate) -> AdmittedUpdate:
         """Makes floating-point buffers values, and integers differences to the newest model."""
         event, update = arrival.event, self.query.update_in(arrival.reply)
@@ -228,7 +213,6 @@ class GlobalModel:
     def discard(self) -> None:
         """Deletes the sums of an abandoned attempt, which may consist of a single update."""
         self.aggregation.discard()
-        self.words[:] = 0
         self._scalar_sums = {}
         if self._replies is not None:
             self._replies.clear()

@@ -15,7 +15,9 @@ from umbel.core.host import Host
 from umbel.job import FederatedJob
 from umbel.masking import update_words
 from umbel.masking.metric_sum import MetricSum
+from umbel.masking.model import MaskedModel
 from umbel.masking.server_sum import STEP_SECONDS, ServerSum, SumStage
+from umbel.masking.training import MASKED
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -26,9 +28,9 @@ ENDED = (SumStage.DONE, SumStage.FAILED)
 
 
 class MaskedRounds:
-    """``send``: delivers a step to a connected silo. ``subject``: returns the SHA-256 of a task's model as it is sent.
+    """The `RoundExchange` of a job with secure aggregation. It runs the secure sums of each attempt.
 
-    The host passes on every action, and calls `tick` after every event and at `wake_at`.
+    ``send``: delivers a step to a connected silo. ``subject``: returns the SHA-256 of a task's model as it is sent.
     """
 
     def __init__(
@@ -40,10 +42,12 @@ class MaskedRounds:
         send: Callable[[str, pb.SumStep], None],
         subject: Callable[[do.SendTask], bytes],
     ) -> None:
+        assert isinstance(coordinator.model, MaskedModel), "the same ServerAggregation makes both"
         self.length = 0  # the bytes of a masked update in the open attempt
         self._job = job
         self._uid = uid
         self._core = coordinator
+        self._global_model = coordinator.model
         self._host = host
         self._send = send
         self._subject = subject
@@ -74,7 +78,7 @@ class MaskedRounds:
         return pb.SumContext(kind=kind, **named, cohort=cohort, subject=self._model)  # type: ignore[arg-type]
 
     def _begin_updates(self, opened: do.OpenRound) -> None:
-        model, spec = self._core.model, self._job.spec
+        model, spec = self._global_model, self._job.spec
         strategy = model.strategy
         context = self._context(pb.SumContext.UPDATES, opened.round, opened.attempt, opened.cohort)
         algorithm = spec.strategy.name if isinstance(strategy, Algorithm) else ""
@@ -109,17 +113,20 @@ class MaskedRounds:
 
     # ---- what the silos do
 
-    def take(self, silo: str, step: pb.SumStep) -> None:
+    def take(self, silo: str, step: pb.SumStep) -> bool:
         for each in self._sums():
             if each.id == step.id:
                 each.take(silo, step, self._host.clock())
+        return True
 
     def joined(self, silo: str) -> None:
         for each in self._sums():
             each.repeat(silo)
 
-    def collects_from(self, silo: str) -> bool:
-        return self._updates is not None and self._updates.collects_from(silo)
+    def header_fault(self, silo: str, header: pb.UpdateHeader) -> str | None:
+        if header.codec != MASKED or self._updates is None or not self._updates.collects_from(silo):
+            return "MALFORMED"
+        return None if header.length == self.length else "WRONG_LENGTH"
 
     # ---- what follows from that
 
@@ -174,7 +181,7 @@ class MaskedRounds:
             self._core.handle(unmasked or ev.UnmaskFailed(reasons.BAD_SUM))
 
     def _unmask_updates(self, updates: ServerSum) -> ev.Unmasked | None:
-        model = self._core.model
+        model = self._global_model
         cohort = {silo: updates.context.cohort[silo] for silo in updates.survivors}
         fine = update_words.start_of(updates.context, model.weights).unequal
         long = update_words.long_numbers(model.query, model.strategy, fine=fine)

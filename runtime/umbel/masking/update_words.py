@@ -34,7 +34,7 @@ from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
 if TYPE_CHECKING:
-    from umbel.core.global_model import GlobalModel
+    from umbel.masking.model import MaskedModel
 
 COUNTS = 3
 MOST_STEPS = 2**48
@@ -87,7 +87,7 @@ def long_numbers(query: Query, strategy: Strategy, *, fine: bool) -> list[LongNu
     return [*runs, exact.run_of(start + COUNTS, len(strategy.summed))]
 
 
-def take_total(model: GlobalModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
+def take_total(model: MaskedModel, total: Words, cohort: Mapping[str, int]) -> ev.Unmasked | None:
     """Gives the unmasked sum to the model. ``cohort``: the survivors with their examples. Returns None if honest silos
     cannot have sent it."""
     signed, names = total[:-1].view(np.int64), model.strategy.summed

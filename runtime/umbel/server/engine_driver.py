@@ -13,7 +13,7 @@ from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import Host, Step
 from umbel.job import FederatedJob
-from umbel.masking.rounds import MaskedRounds
+from umbel.masking.server_side import aggregation_of
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
@@ -70,9 +70,7 @@ class EngineDriver:
         self._counted: Callable[[], None] = lambda: None  # belongs to the update that is being handled
         uploads.seconds_left = lambda: self.view().seconds_left or 0.0
         model.earlier_in_use = self.engine.earlier_models
-        self.masks: MaskedRounds | None = None
-        if self.coordinator.model.masked:
-            self.masks = MaskedRounds(job, uid, self.coordinator, self, self._send_step, self._subject)
+        self.exchange = aggregation_of(job).rounds(uid, self.coordinator, self, self._send_step, self._subject)
 
     def view(self) -> View:
         """Returns the engine's view. It shows the end of the job only after its last round is released and saved."""
@@ -98,12 +96,11 @@ class EngineDriver:
         self._after_event()
 
     def _after_event(self) -> None:
-        if self.masks is not None:
-            self.masks.tick()
+        self.exchange.tick()
         if self._timer:
             self._timer.cancel()
         wake = self.engine.wake_at
-        if self.masks is not None and (due := self.masks.wake_at) is not None:
+        if (due := self.exchange.wake_at) is not None:
             wake = due if wake is None else min(wake, due)
         self._timer = self._loop.call_at(wake, self.feed, ev.Tick()) if wake is not None else None
         self._handled.set()
@@ -114,14 +111,14 @@ class EngineDriver:
         self.coordinator.receipts.claim(channel.silo, receipt)
         if self.finished.is_set():
             self._sessions.finish_one(channel, self.farewell(channel.silo))
-        if self.masks is not None:
-            self.masks.joined(channel.silo)
+        self.exchange.joined(channel.silo)
         self.feed(ev.Joined(channel.silo, channel.number, examples))
 
-    def take_step(self, silo: str, step: pb.SumStep) -> None:
-        assert self.masks is not None
-        self.masks.take(silo, step)
-        self._after_event()
+    def take_step(self, silo: str, step: pb.SumStep) -> bool:
+        """Returns False if the job has no secure sums."""
+        if taken := self.exchange.take(silo, step):
+            self._after_event()
+        return taken
 
     def _send_step(self, silo: str, step: pb.SumStep) -> None:
         self._sessions.send_to(silo, pb.ServerMessage(sum=step))
@@ -167,9 +164,8 @@ class EngineDriver:
         return time.time()
 
     def act(self, action: do.Action) -> None:
-        if self.masks is not None:
-            self.masks.act(action)
-            self._uploads.resize(self.masks.length)
+        self.exchange.act(action)
+        self._uploads.resize(self.exchange.length)
         match action:
             case do.Fold():
                 self._counted()

@@ -16,6 +16,7 @@ from umbel.algorithms import with_forces
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
 from umbel.job import FederatedJob
+from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.members.pool import PoolMembership
@@ -57,7 +58,8 @@ class JobServer:
         self._log = log
         self._start = start
         state: dict[str, Any] = start.state
-        model = GlobalModel(job, start.down, start.model, start.strategy_state)
+        aggregation = aggregation_of(job)
+        model = aggregation.model(start.down, start.model, start.strategy_state)
         best = BestModel(options.state / "best")
         released = best.located(state.get("board", {}))
         rounds = released.get("rounds", [])
@@ -88,7 +90,7 @@ class JobServer:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
         codec = codecs.named(job.spec.compression.model)
         self._model = ServedModel(model.query.broadcast, model.broadcast, start.round, self._members, codec)
-        self._model.signed = model.masked
+        self._model.needs_sha256 = aggregation.needs_sha256
         self._uploads = Uploads(
             model.query.reply, self._members, forgets=job.spec.pool is not None, memory=job.spec.server.upload_bytes
         )

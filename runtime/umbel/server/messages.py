@@ -11,7 +11,8 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
-from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, SECURE_AGGREGATION, noise_of
+from umbel.masking.server_side import aggregation_of
+from umbel.privacy.terms import EXAMPLE_PRIVACY, noise_of
 from umbel.rounds import actions as do
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
@@ -56,12 +57,12 @@ def features_needed(job: FederatedJob) -> set[str]:
     """Returns the features without which a client would send what the job protects."""
     privacy = job.spec.privacy
     in_silos = privacy.differential_privacy is not None and privacy.differential_privacy.unit != "Member"
-    return {*[SECURE_AGGREGATION] * bool(privacy.secure_aggregation), *[EXAMPLE_PRIVACY] * in_silos}
+    return {*aggregation_of(job).required, *[EXAMPLE_PRIVACY] * in_silos}
 
 
 def masking_features(job: FederatedJob) -> list[str]:
     """Returns what Welcome says about secure aggregation."""
-    return [SECURE_AGGREGATION, CARRIES] if job.spec.privacy.secure_aggregation else []
+    return list(aggregation_of(job).announced)
 
 
 def ack(code: str, reason: str = "") -> pb.Ack:

@@ -37,7 +37,7 @@ class ServedModel:
         self.layout = layout
         self.buffer = buffer
         self.version = version
-        self.signed = False  # `sha256_of` is needed
+        self.needs_sha256 = False  # whether `sha256_of` is called
         self.earlier_in_use: Callable[[], Collection[int]] = tuple
         self._frame_bytes = frames.frame_bytes(members)
         self._broadcasts: dict[str, Broadcast] = {}  # by codec; empty while a version is published
@@ -99,7 +99,7 @@ class ServedModel:
             data = codecs.encoded(codec, self.layout, self.buffer) if codec else self.buffer
             on_demand = not codec and data.nbytes >= LARGE_BYTES
             made[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=on_demand)
-            if self.signed:
+            if self.needs_sha256:
                 made[codec] = replace(made[codec], sha256=hashlib.sha256(data.data).digest())
         return made
 

@@ -14,6 +14,7 @@ from umbel.core import example_privacy
 from umbel.core.global_model import GlobalModel
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
+from umbel.masking.server_side import aggregation_of
 from umbel.sdk.api import Client, Unsupported
 from umbel.server import initial_model
 from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
@@ -70,7 +71,7 @@ def create_simulator(
         models = ClientStore(plan, {MODEL: model}, folder)
         return LocalBaseline(plan, clients(job), model, complain, models)
     plan = replace(plan, job=with_forces(plan.job))
-    server, store = GlobalModel(plan.job, layout, model, simulated=True), ClientStore(plan, private, folder)
+    server, store = aggregation_of(plan.job).model(layout, model, simulated=True), ClientStore(plan, private, folder)
     job = _federated(job, plan, server)
     if job.noise is not None:
         _check_dp_sgd(app, plan, job)

@@ -6,12 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from umbel.aggregation.checks import ValueCheck
-from umbel.aggregation.strategy import RoundStart, weighted
 from umbel.core.global_model import GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch
 from umbel.job import FederatedJob
-from umbel.masking.update_words import length_of
+from umbel.masking.server_side import aggregation_of
 from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 
@@ -38,18 +37,16 @@ class VirtualNetwork:
         self._codec = codecs.named(job.spec.compression.updates)
         self._difference = Difference(model.query.down, model.query.up)
         self.down = codecs.encoded_length(self._model_codec, model.query.broadcast)
-        self.up = codecs.encoded_length(self._codec, model.query.reply)
-        self._masked = job.spec.privacy.secure_aggregation is not None
+        self.up = self._encoded_bytes = codecs.encoded_length(self._codec, model.query.reply)
+        self._aggregation = aggregation_of(job)
         self.open({})
         self.sent = self.accepted = self._fetched = 0
         self._encoded = False
         self._holders: set[str] = set()  # clients that have the newest broadcast
 
     def open(self, cohort: Mapping[str, int]) -> None:
-        """Masks change no bit of the model, so only their bytes are simulated. These depend on the cohort."""
-        if self._masked:
-            fine = RoundStart.of(0, weighted(cohort, self._model.weights), 0.0).unequal
-            self.up = 8 * length_of(self._query, self._model.strategy, fine=fine)
+        """Begins a round. Under secure aggregation the size of an upload depends on the cohort."""
+        self.up = self._aggregation.upload_bytes(self._model, cohort, self._encoded_bytes)
 
     def broadcast(self) -> Bytes:
         """Returns a copy of a new broadcast, as clients get it."""
@@ -79,5 +76,5 @@ class VirtualNetwork:
 
     def charge(self, record: RoundRecord) -> None:
         record.bytes_down, record.bytes_up = self._fetched, self.sent * self.up
-        record.bytes_saved = 0 if self._masked else self.accepted * (self._query.reply.nbytes - self.up)
+        record.bytes_saved = self.accepted * (self._query.reply.nbytes - self._encoded_bytes)
         self.sent = self.accepted = self._fetched = 0

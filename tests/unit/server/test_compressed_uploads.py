@@ -51,11 +51,11 @@ class Server(AcceptingDriver):
     """A receiver with one buffer. This is also its driver, which accepts each update and keeps a copy."""
 
     def __init__(self, executor: ThreadPoolExecutor) -> None:
-        super().__init__(LAYOUT)
         self.compression = SimpleNamespace(updates="Int8")
         self.traffic, self.uploads = Traffic(), Uploads(LAYOUT, 1)
         job = SimpleNamespace(spec=SimpleNamespace(compression=self.compression))
-        self.receiver = UpdateReceiver(job, self, self.uploads, self.traffic, executor, lambda: 0.0)
+        super().__init__(LAYOUT, job)
+        self.receiver = UpdateReceiver(self, self.uploads, self.traffic, executor, lambda: 0.0)
 
     async def put(self, data: bytes, start: int = 0, stop: int | None = None, codec: str = zstd.CODEC) -> pb.Ack:
         async def frames() -> AsyncIterator[bytes | pb.Commit]:

@@ -40,7 +40,7 @@ def service(settings: Settings) -> Iterator[FederationService]:
     engine = Engine(job(), epoch=1, snapshot=None, members=frozenset(SILOS), now=0.0)
     strategy = SimpleNamespace(scalars={"training_loss"})
     driver: Any = SimpleNamespace(engine=engine, feed=lambda event: engine.handle(event, 0.0), strategy=strategy)
-    driver.coordinator, driver.masks = AcceptingDriver(LAYOUT).coordinator, None
+    driver.coordinator = AcceptingDriver(LAYOUT).coordinator
     with ThreadPoolExecutor(1) as executor:
         yield FederationService(
             job=job(),

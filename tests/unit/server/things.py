@@ -14,6 +14,7 @@ from umbel import job as manifest
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
+from umbel.masking.server_side import PlainRounds
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.view import View
 from umbel.server.storage.history import History
@@ -102,10 +103,10 @@ class Stage:
 class AcceptingDriver:
     """Stands in for the driver, with the real checks but without rounds: it accepts each update and keeps a copy."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: Layout, manifest: FederatedJob | None = None) -> None:
         self.engine = SimpleNamespace(check_upload=lambda *_: None, is_member=lambda _: True)
         self.coordinator = SimpleNamespace(model=GlobalModel(job(), layout, layout.empty()))
-        self.masks = None
+        self.exchange = PlainRounds(manifest or job(), self.coordinator.model)
         self.updates: list[bytes] = []
 
     def feed(self, event: object) -> None:

@@ -16,8 +16,7 @@ from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
-from umbel.masking.update_words import has_buffers, length_of
-from umbel.privacy.terms import CARRIES
+from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
@@ -117,8 +116,7 @@ class MemberSession:
         if isinstance(strategy, Algorithm):
             message.welcome.algorithm.CopyFrom(messages.algorithm(self._job.spec.strategy.name, strategy))
             message.welcome.max_upload_bytes = self._driver.coordinator.model.query.reply.nbytes
-        if self._driver.masks is not None:
-            message.welcome.max_upload_bytes = 8 * length_of(self._driver.coordinator.model.query, strategy, fine=True)
+        aggregation_of(self._job).complete_welcome(message.welcome, self._driver.coordinator.model)
         if message.welcome.update_codec in zstd.COMPRESSIBLE:
             message.welcome.features.append(zstd.FEATURE)
         return message
@@ -142,9 +140,8 @@ class MemberSession:
             return "ALGORITHM"
         if not messages.features_needed(self._job).issubset(first.hello.features):
             return "PROTECTION"
-        old_masks = self._driver.masks is not None and CARRIES not in first.hello.features
-        if old_masks and has_buffers(self._driver.coordinator.model.query):
-            return "CARRIES"
+        if refusal := aggregation_of(self._job).refusal(first.hello.features, self._driver.coordinator.model):
+            return refusal
         self._features = tuple(it for it in (codecs.ENCODED_MODELS, codecs.INT8_TENSORS) if it in first.hello.features)
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
 
@@ -191,8 +188,8 @@ class MemberSession:
                 self._driver.feed(ev.Declined(channel.silo, it.round, it.attempt, evaluation, reason))
             case "stored":
                 self._sessions.stored(channel)
-            case "sum" if self._driver.masks is not None:
-                self._driver.take_step(channel.silo, message.sum)
+            case "sum":
+                return None if self._driver.take_step(channel.silo, message.sum) else "PROTOCOL_ERROR"
             case "heartbeat":
                 pass
             case _:

@@ -53,7 +53,7 @@ class FederationService:
         self._sessions = sessions
         self._traffic = traffic
         self._members = MemberCheck(driver.engine, uid, traffic)
-        self._updates = UpdateReceiver(job, driver, uploads, traffic, executor, clock)
+        self._updates = UpdateReceiver(driver, uploads, traffic, executor, clock)
         self._new_session = partial(
             MemberSession,
             job=job,

@@ -13,7 +13,6 @@ from concurrent.futures import Executor
 import numpy as np
 
 from umbel.core.global_model import Arrival
-from umbel.job import FederatedJob
 from umbel.masking.training import MASKED
 from umbel.rounds import events as ev
 from umbel.server import messages
@@ -37,14 +36,12 @@ class UpdateReceiver:
 
     def __init__(
         self,
-        job: FederatedJob,
         driver: EngineDriver,
         uploads: Uploads,
         traffic: Traffic,
         executor: Executor,
         clock: Callable[[], float],
     ) -> None:
-        self._job = job
         self._driver = driver
         self._uploads = uploads
         self._traffic = traffic
@@ -60,7 +57,7 @@ class UpdateReceiver:
             if verdict == ("REJECTED", "NOT_IN_COHORT"):
                 self._traffic.refused["NOT_IN_COHORT"] += 1
             return messages.ack(*verdict)
-        if (fault := self._fault_of_header(silo, header)) is not None:
+        if (fault := self._driver.exchange.header_fault(silo, header)) is not None:
             return self._spoiled(silo, header, fault)
         upload = Upload(silo, token, header.length, header.offset)
         task = asyncio.create_task(self._receive(upload, header, frames))
@@ -79,22 +76,6 @@ class UpdateReceiver:
             self._traffic.refused["MALFORMED"] += 1
         else:  # the silo is told that its update is refused, so that it will not send another one in this round
             self._driver.feed(ev.UpdateSpoiled(silo, view.round, view.attempt, "MALFORMED"))
-
-    def _fault_of_header(self, silo: str, header: pb.UpdateHeader) -> str | None:
-        if (masks := self._driver.masks) is not None:
-            if header.codec != MASKED or not masks.collects_from(silo):
-                return "MALFORMED"
-            return None if header.length == masks.length else "WRONG_LENGTH"
-        compressed = header.codec in zstd.INSIDE
-        codec = zstd.INSIDE.get(header.codec, header.codec)
-        if codec not in codecs.accepted(codecs.named(self._job.spec.compression.updates)):
-            return "MALFORMED"
-        length = codecs.encoded_length(codec, self._layout)
-        if not (0 < header.length < length if compressed else header.length == length):
-            return "WRONG_LENGTH"
-        if header.steps_planned and header.steps_done > header.steps_planned:
-            return "MALFORMED"
-        return self._driver.coordinator.model.missing_scalar(header.scalars)
 
     async def _receive(
         self, upload: Upload, header: pb.UpdateHeader, frames: AsyncIterator[Bytes | pb.Commit]
