@@ -33,6 +33,20 @@ class SingleUpdateStrategy(Strategy):
         """``values``: a block of components, with one row for each selected update."""
 
 
+class RebasingStrategy(SingleUpdateStrategy):
+    """A strategy that moves the model towards each client's own model, however old the version that it started from.
+
+    The server keeps the earlier versions of all weights for it, and calls `rebased` for each stale update.
+    """
+
+    @abstractmethod
+    def rebased(self, update: Floats, behind: Floats | float, staleness: int) -> Floats:
+        """Returns a stale update as a change of the newest model.
+
+        ``update``: the client's model minus the one that it got. ``behind``: that one minus the newest model.
+        """
+
+
 class SingleUpdates:
     """Takes the place of an `Accumulator`. All updates weigh the same.
 

@@ -11,15 +11,14 @@ from __future__ import annotations
 
 import numpy as np
 
-from umbel.aggregation.single_updates import SingleUpdateStrategy
+from umbel.aggregation.single_updates import RebasingStrategy
 from umbel.aggregation.strategy import Floats
 from umbel.algorithms.fedavg import FedAvg
 
 
-class FedAsync(FedAvg, SingleUpdateStrategy):
+class FedAsync(FedAvg, RebasingStrategy):
     def combine(self, values: Floats) -> Floats:
         return np.asarray(values[0])
 
     def rebased(self, update: Floats, behind: Floats | float, staleness: int) -> Floats:
-        """``update``: x_k minus the model that the client got. ``behind``: that model minus x."""
         return (update + behind) * float((1 + staleness) ** -self.parameters["a"])

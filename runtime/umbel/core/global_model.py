@@ -16,10 +16,10 @@ from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
 from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
+from umbel.aggregation.single_updates import RebasingStrategy
 from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import query_of, strategy_of
 from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
-from umbel.algorithms.fedasync import FedAsync
 from umbel.core import protection
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
@@ -93,7 +93,9 @@ class GlobalModel:
         self.reply_bound = self._algorithm.reply_bound(self._max_abs) if self._algorithm else 0.0
         self._replies = Accumulator(self.query.reply_vectors) if self.query.replies else None
         # An update is a difference to the model that its silo got. These parts of that model are needed to read it.
-        self._needed = [it for it in segments(down, up) if not it.trained or isinstance(self.strategy, FedAsync)]
+        self._needed = [
+            it for it in segments(down, up) if not it.trained or isinstance(self.strategy, RebasingStrategy)
+        ]
         self._earlier: dict[int, list[NDArray[Any]]] = {}  # by version
         self._masters: dict[str, NDArray[np.float32]] = {}
         self._scalar_sums: dict[str, Fraction] = {}  # weighted, of the algorithm's scalar replies
@@ -203,7 +205,7 @@ class GlobalModel:
                     _add_finitely(values, received)
             elif staleness and not segment.trained:
                 values += received.astype(np.int64) - newest.astype(np.int64)
-            elif staleness and isinstance(self.strategy, FedAsync):
+            elif staleness and isinstance(self.strategy, RebasingStrategy):
                 whole = values.astype(np.float64) * (rescale * math.sqrt(1 + staleness))  # without FedBuff's weight
                 behind = 0.0 if event.gradients else received.astype(np.float64) - newest.astype(np.float64)
                 values[:] = self.strategy.rebased(whole, behind, staleness)

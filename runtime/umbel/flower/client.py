@@ -15,6 +15,7 @@ from umbel.flower.library import FlowerError, flwr
 from umbel.flower.messages import EVALUATE, GET_PARAMETERS, TRAIN, Arrays, FlowerReply, MessageStyle, numbered
 from umbel.flower.own_aggregation import MetricCaveat, not_averaged
 from umbel.flower.plan import RoundConfigs, ServerAppPlan, plan_of
+from umbel.manifest.rules import DEFAULT_STRATEGY
 from umbel.sdk.api import Client, Evaluation, ReturnError, Update, buffer
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context
@@ -214,7 +215,7 @@ class FlowerClient(Client):
             return
         name, parameters = plan.equivalent
         differs = any(ctx.strategy_parameters.get(key, value) != value for key, value in parameters.items())
-        if differs if ctx.strategy == name else ctx.strategy == "FedAvg":
+        if differs if ctx.strategy == name else ctx.strategy == DEFAULT_STRATEGY:
             own = type(plan.strategy).__name__
             raise FlowerError(f"spec.strategy: is not the {own} of the Flower app; write {plan.equivalent}")
 

@@ -15,8 +15,10 @@ from umbel.flower.library import FlowerError
 from umbel.flower.messages import EVALUATE, TRAIN, FlowerReply
 from umbel.flower.own_aggregation import FUNCTIONS, not_averaged
 from umbel.flower.plan import ServerAppPlan, plan_of
+from umbel.manifest import rules
 from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
 from umbel.manifest.fields.scalars import METRIC
+from umbel.manifest.traits import Trait
 from umbel.sdk.context import Context, Dataset
 
 TIMEOUT_SECONDS = 3600  # Flower's default where it has one
@@ -73,7 +75,7 @@ def _add_privacy(made: Conversion, plan: ServerAppPlan) -> None:
     if cohort < Privacy().min_cohort:
         privacy |= {"minCohort": cohort, "allowSmallCohort": True}
         made.differences.append(f"privacy.allowSmallCohort is set: an average of {cohort} hides no silo's update.")
-    if plan.equivalent.name in ("Median", "TrimmedMean"):
+    if rules.has(plan.equivalent.name, Trait.SINGLE_UPDATES):
         privacy["allowIndividualRelease"] = True
         made.differences.append("privacy.allowIndividualRelease is set, since the strategy looks at single updates.")
 

@@ -60,8 +60,8 @@ def _drops_values(spec: Spec) -> bool:
 
 
 _DROPS_VALUES = (
-    "self.strategy.name != 'TrimmedMean'"
-    f" || ('trim' in self.strategy.parameters ? self.strategy.parameters['trim'] : {rules.TRIM.default})"
+    " && ".join(f"self.strategy.name != '{name}'" for name in rules.OWNERS["trim"])
+    + f" || ('trim' in self.strategy.parameters ? self.strategy.parameters['trim'] : {rules.TRIM.default})"
     f" * double(has(self.rounds.updates) ? self.rounds.updates : size(self.silos) > 0 ? size(self.silos) : {MAX_SILOS})"
     " >= 1.0"
 )

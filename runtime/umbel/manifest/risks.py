@@ -68,11 +68,11 @@ def _model(spec: Spec) -> Iterator[Risk]:
 
 
 def _strategy(spec: Spec) -> Iterator[Risk]:
-    if spec.strategy.name == "APFL":
+    if rules.has(spec.strategy.name, Trait.SETS_WEIGHTS):
         remedy = (
             "code that keeps master weights of its own must read them back before each step, or the result is wrong"
         )
-        yield Risk("spec.strategy.name", f"APFL sets the weights between local steps; {remedy}")
+        yield Risk("spec.strategy.name", f"{spec.strategy.name} {Trait.SETS_WEIGHTS.value}; {remedy}")
     yield from _selection(spec)
     assumed = spec.strategy.parameters.get("clientLearningRate")
     for key, used in spec.app.config.items() if assumed else ():

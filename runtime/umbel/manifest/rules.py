@@ -98,11 +98,11 @@ _FAULTY = Parameter(None, 0, 10**6, integer=True)
 _UNIFORM = {"strategy.weighting": "Uniform"}
 _AS_IS = {"rounds.partialUpdates": "AsIs"}
 TRIM = Parameter(0.1, 0, 0.5, below=True)
-FED_ASYNC = "FedAsync"
+DEFAULT_STRATEGY = "FedAvg"
 
 STRATEGIES: Mapping[str, Profile] = MappingProxyType(
     {
-        "FedAvg": Profile("The weighted mean of the updates (McMahan 2017).", _SERVER),
+        "FedAvg": Profile("The weighted mean of the updates (McMahan 2017).", _SERVER, traits=(Trait.PLAIN_MEAN,)),
         "FedAvgM": Profile("FedAvg with momentum at the server (Hsu 2019).", {**_SERVER, "momentum": _decay(0.9)}),
         "FedAdagrad": Profile(
             "Adagrad as the server's optimizer (Reddi 2020).",
@@ -115,6 +115,7 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             "A proximal term keeps local training near the global model, for non-IID data (Li 2020).",
             {**_SERVER, "mu": Parameter(0.01, 0, 1000)},
             prefers=_AS_IS,
+            traits=(Trait.PLAIN_MEAN,),
         ),
         "FedNova": Profile(
             "Normalized averaging, for silos that take unequal numbers of steps (Wang 2020).",
@@ -158,7 +159,7 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
             _UNIFORM,
             traits=(Trait.SINGLE_UPDATES, Trait.NEIGHBOURS),
         ),
-        FED_ASYNC: Profile(
+        "FedAsync": Profile(
             "Asynchronous training, in which staleness lowers an update's weight (Xie 2019).",
             {"serverLearningRate": _rate(0.6), "a": Parameter(0.5, 0, 10)},
             _UNIFORM,
@@ -178,7 +179,7 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
         "APFL": Profile(
             "Personalization: each silo learns a mixture of its own model and the global one (Deng 2020).",
             {**_SERVER, "alpha": Parameter(0.5, 0, 1)},
-            traits=(Trait.SILO_STATE, Trait.PERSONAL_MODEL, Trait.STEP_COUNTS),
+            traits=(Trait.SILO_STATE, Trait.PERSONAL_MODEL, Trait.STEP_COUNTS, Trait.SETS_WEIGHTS),
         ),
     }
 )

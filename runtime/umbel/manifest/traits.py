@@ -11,6 +11,7 @@ from enum import Enum
 class Trait(Enum):
     """A value continues a sentence that begins with the strategy's name."""
 
+    PLAIN_MEAN = "only averages at the server"
     SINGLE_UPDATES = "looks at single updates"
     DROPS_EXTREMES = "drops the extreme values of each component"
     NEIGHBOURS = "scores each update by its nearest neighbours"
@@ -20,4 +21,5 @@ class Trait(Enum):
     MEMBER_COUNT = "needs the number of all members"
     STEP_COUNTS = "needs the number of local steps"
     PLAIN_SGD = "needs plain SGD in the silos"
+    SETS_WEIGHTS = "sets the weights between local steps"
     TRAINING_LOSS = "needs each silo's loss before training"

@@ -23,6 +23,8 @@ from safetensors.numpy import load_file
 
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
+from umbel.manifest import rules
+from umbel.manifest.traits import Trait
 from umbel.server.storage import model_uri
 from umbel.server.storage.tensors import CODES
 from umbel.tensors.frozen import digest
@@ -31,7 +33,6 @@ from umbel.wire import forks
 from umbel.wire.spawn import Command, spawn
 
 INITIAL_SECONDS = 600
-PLAIN_MEANS = ("FedAvg", "FedProx")
 READABLE = tuple(CODES[name] for name in DTYPES)  # safetensors' names of the types that a model may have
 
 
@@ -90,7 +91,7 @@ def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
         "data and GPU, or name them in the file's metadata `buffers`, as a JSON list"
     )
     strategy = job.spec.strategy
-    if strategy.name not in PLAIN_MEANS or strategy.parameters.get("serverLearningRate", 1) != 1:
+    if not rules.has(strategy.name, Trait.PLAIN_MEAN) or strategy.parameters.get("serverLearningRate", 1) != 1:
         raise InitialModelError(unknown)
     return unknown
 

@@ -24,6 +24,7 @@ from umbel.manifest.fields.config import Settings as Config
 from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, Text, tidy
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import usual_quorum
+from umbel.manifest.traits import Trait
 from umbel.manifest.translate import faults_of
 from umbel.sdk.context import Dataset
 from umbel.simulation.population.trace import Trace, TraceError
@@ -330,7 +331,7 @@ def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -
         quorum = max(usual_quorum(cohort, spec.privacy.min_cohort), needed if needed <= cohort else 0)
     changed: dict[str, Any] = {"updates": cohort, "quorum": quorum}
     privacy = spec.privacy
-    if spec.strategy.name == rules.FED_ASYNC:  # so many clients train at a time, and every update makes a round
+    if rules.has(spec.strategy.name, Trait.EVERY_UPDATE):  # the cohort trains at once, and each update is a round
         changed = {"mode": "Buffered", "updates": 1, "quorum": 1, "over_selection": float(cohort)}
         privacy = privacy.model_copy(update={"min_examples": 1})
     rounds = rounds.model_copy(update=changed)
@@ -346,7 +347,7 @@ def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields the faults of settings that do not fit together or do not fit the job."""
     spec, settings = plan.job.spec, plan.settings
     cohort, least = spec.rounds.updates or 0, spec.privacy.min_cohort
-    if spec.strategy.name == rules.FED_ASYNC:
+    if rules.has(spec.strategy.name, Trait.EVERY_UPDATE):
         cohort = least = int(spec.rounds.over_selection or 1)
     if not plan.population:
         yield Fault("population", "is missing, and the manifest lists no silos", "say how many clients there are")
