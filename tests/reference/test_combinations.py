@@ -20,7 +20,6 @@ from reference.masked import MaskedDeployment
 from safetensors.numpy import load_file
 
 import umbel
-from umbel.aggregation import noised
 from umbel.aggregation.round import RoundAggregation
 from umbel.aggregation.strategy import StrategyError
 from umbel.client.state import ClientFiles
@@ -28,6 +27,7 @@ from umbel.core import residual
 from umbel.core.global_model import GlobalModel
 from umbel.job import JobError
 from umbel.manifest import rules
+from umbel.privacy import server as server_privacy
 
 HERE = Path(__file__).parent
 CASES = draw()
@@ -185,7 +185,7 @@ FAULTS = {
         Case("FedAdam", dtype="bfloat16"),
         (RoundAggregation, "finish", lambda self, model, out, masters: FINISH(self, model, out)),
     ),
-    "a member's update gets too little noise": (Case(noise="Member"), (noised, "ROUNDING", 1.0)),
+    "a member's update gets too little noise": (Case(noise="Member"), (server_privacy, "ROUNDING", 1.0)),
     "a continued job forgets the private parameters": (
         Case(private=True, continued=True),
         (ClientFiles, "_take_over", lambda self, earlier: None),

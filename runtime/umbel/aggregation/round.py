@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
+from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,11 +20,9 @@ from numpy.typing import NDArray
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.departures import BUFFER_CLIP, ROUNDING
 from umbel.aggregation.next_model import MeanSource, next_model
-from umbel.aggregation.noised import NoisedMeans
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, StrategyError, UpdateFacts
 from umbel.common.values import value
-from umbel.privacy.noise import Noise
 from umbel.tensors.layout import Layout
 
 SLACK = 1 + 1e-9  # for rounding errors in the bounds that a strategy computes
@@ -54,12 +53,23 @@ class AdmittedUpdate:
     admission: Admission
 
 
-class RoundAggregation:
-    """Uses the same memory for all rounds. It is not thread-safe.
+class SumNoise(Protocol):
+    """The protection of whole members by differential privacy; see `umbel.privacy.server`."""
 
-    ``largest_rescale``: the largest factor for partial updates, at least 1. ``noise``: for differential privacy of
-    members, whose sum is divided by ``divisor``; 0: by the number of invited members. ``may_refine``: the sum may
-    use finer steps than the cohort alone calls for. Under secure aggregation the protocol fixes the steps.
+    @property
+    def clip(self) -> float:
+        """The largest 2-norm of an update. Longer ones are scaled down."""
+
+    def means(self, sums: Accumulator, start: RoundStart) -> MeanSource:
+        """Returns the mean update with noise."""
+
+
+class RoundAggregation:
+    """The sum of one round's updates, from which the strategy makes the next model.
+
+    It uses the same memory for all rounds, and is not thread-safe. ``largest_rescale``: the largest factor for partial
+    updates, at least 1. ``may_refine``: the sum may use finer steps than the cohort alone calls for. Under secure
+    aggregation the protocol fixes the steps.
     """
 
     def __init__(
@@ -70,15 +80,13 @@ class RoundAggregation:
         *,
         max_abs: float,
         largest_rescale: float = 1.0,
-        noise: Noise | None = None,
-        divisor: int = 0,
+        noise: SumNoise | None = None,
         may_refine: bool = False,
     ) -> None:
         self._may_refine = may_refine
         self._departures: Counter[str] = Counter()
         self._step = 0.0  # at least the size of the sum's steps, if the strategy's scales make them coarse
         self._noise = noise
-        self._divisor = divisor
         self._start = RoundStart(0, 0, 0, 0.0)
         self.strategy = strategy
         self._down = down
@@ -108,8 +116,8 @@ class RoundAggregation:
         Call it before the update is counted. If an update counted without being in the sum, a model could be released
         that comes from fewer silos than ``minCohort``. Raises StrategyError if the strategy refuses the update.
         """
-        if self._noise is not None and facts.norm * rescale > self._noise.terms.clip:
-            rescale = self._noise.terms.clip / facts.norm
+        if self._noise is not None and facts.norm * rescale > self._noise.clip:
+            rescale = self._noise.clip / facts.norm
         return AdmittedUpdate(examples or facts.examples, rescale, self._admission(facts, rescale))
 
     def fold(self, update: NDArray[np.uint8], admitted: AdmittedUpdate) -> None:
@@ -190,7 +198,7 @@ class RoundAggregation:
         means: MeanSource = accumulator
         if self._noise is not None:
             assert isinstance(accumulator, Accumulator), "the manifest refuses the others"
-            means = NoisedMeans(accumulator, self._noise, self._divisor or self._start.members, self._start.round)
+            means = self._noise.means(accumulator, self._start)
         applied = next_model(model, self._down, means, self.strategy, aggregate, out, masters or {})
         self._sums.clear()
         if isinstance(accumulator, SingleUpdates):

@@ -21,12 +21,12 @@ from umbel.client.state import ClientFiles
 from umbel.client.usercode import breakpoints
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
-from umbel.core import example_privacy
 from umbel.core.caller import Unfinished, UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
 from umbel.errors import UmbelError
+from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics, seeding
 from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context, Dataset
@@ -118,7 +118,7 @@ class CheckedClient(UserCodeCaller):
             raise AppError(f"`num_examples` returned {number!r}; it must be an integer, 1 or more")
         if self.job.noise is not None and counted != self._checked_for:
             self._checked_for = counted
-            check = partial(example_privacy.check, self._app, self.job.noise, self.context("", {}))
+            check = partial(silo_privacy.check, self._app, self.job.noise, self.context("", {}))
             log.info("%s", _or_app_error("train", check))
         return counted
 

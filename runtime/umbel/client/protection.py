@@ -10,10 +10,10 @@ from pathlib import Path
 
 from umbel.client import messages, notices, privacy_file, sent_rounds
 from umbel.client.aggregation import PlainAggregation, SiloAggregation
-from umbel.client.budget import StoredBudget
 from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
+from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb

@@ -16,10 +16,11 @@ from typing import Any
 import numpy as np
 
 from umbel.aggregation.query import put_vector, vector_of
-from umbel.core import example_privacy, proximal_notice, silo_state
+from umbel.core import proximal_notice, silo_state
 from umbel.core.silo_state import USER, State
 from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch, row
 from umbel.core.working_copy import WorkingCopy, kept_arrays
+from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics
 from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update
 from umbel.sdk.context import Context
@@ -135,7 +136,7 @@ class UserCodeCaller(ABC):
             raise ReturnError(f"`fit` returned {type(update).__name__}; return umbel.Update(parameters, metrics=…)")
         silo, state = batch.silos[place], batch.state(place)
         if context._dp_sgd is not None and context._dp_sgd.noise_multiplier is None:
-            raise Unsuitable(example_privacy.NOT_ENSURED)
+            raise Unsuitable(silo_privacy.NOT_ENSURED)
         metrics = {} if self.job.noise else self.measured(silo, "fit", update.metrics)
         private = silo_state.private(state) if state else state
         kept = self._copy.take(update, private)
@@ -215,9 +216,11 @@ class UserCodeCaller(ABC):
         if self.job.noise is not None and not batch.central:
             measured, metrics = (
                 metrics,
-                example_privacy.noised(self.job, examples, metrics, batch.round, batch.silos[place]),
+                silo_privacy.noised(
+                    self.job.noise, self.job.ranges, examples, metrics, batch.round, batch.silos[place]
+                ),
             )
-            for name in example_privacy.withheld(measured, metrics):
+            for name in silo_privacy.withheld(measured, metrics):
                 self.remark(batch.silos[place], METRIC, f"`evaluate`: {name} {STAYS}", f"{name} {STAYS}")
         return Measurement(examples, metrics)
 
@@ -239,7 +242,7 @@ class UserCodeCaller(ABC):
             fields["_weight"] = self.job.weights.get(batch.silos[place], self.job.weight)
             fields["_single_updates"] = self.job.single_updates
         if self.job.noise is not None and not batch.central:
-            fields["_dp_sgd"] = example_privacy.dp_sgd(self.job.noise, self.job.ranges)
+            fields["_dp_sgd"] = silo_privacy.dp_sgd(self.job.noise, self.job.ranges)
         parameters = self._copy.parameters(silo_state.private(state) if state else state)
         return parameters, self.context(batch.silos[place], fields)
 

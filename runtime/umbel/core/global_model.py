@@ -23,6 +23,7 @@ from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
 from umbel.core import protection
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
+from umbel.privacy.server import sum_noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds.events import UpdateArrived
 from umbel.tensors.difference import segments
@@ -85,8 +86,7 @@ class GlobalModel:
             self.strategy,
             max_abs=self._max_abs,
             largest_rescale=rescale,
-            noise=self.noise if terms and terms.unit == "Member" else None,
-            divisor=rounds.updates or 0,
+            noise=sum_noise(job, self.noise),
             may_refine=may_refine,
         )
         self._algorithm = self.strategy if isinstance(self.strategy, Algorithm) else None

@@ -7,8 +7,9 @@ from umbel.aggregation.strategy import Strategy, StrategyError
 from umbel.algorithms import BUILT_IN
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.fedavg import FedAvg
-from umbel.core.example_privacy import NOISE, unnoised
 from umbel.job import FederatedJob
+from umbel.privacy.noise import NOISE
+from umbel.privacy.server import unnoised
 from umbel.tensors.layout import Layout
 
 MASKS = "spec.privacy.secureAggregation"

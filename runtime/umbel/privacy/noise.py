@@ -16,6 +16,8 @@ from umbel.privacy import counts
 from umbel.privacy.budget import Allowance
 from umbel.privacy.terms import NoiseTerms, TightNoiseTerms
 
+NOISE = "spec.privacy.differentialPrivacy"  # the field, for messages
+
 Range = tuple[float, float]
 
 

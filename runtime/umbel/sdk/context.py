@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.batches import Batches, epochs_of, unwrapped
 from umbel.sdk.device import device
-from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.loaders import passes_of
 from umbel.sdk.seeding import sequence

@@ -10,12 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from umbel.aggregation.factory import releaser_of
 from umbel.aggregation.release import Reducer
 from umbel.core.best import better
 from umbel.core.round_record import RoundRecord
 from umbel.core.silo_state import State
 from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch, row
+from umbel.privacy.server import releaser_of
 from umbel.rounds import actions as do
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.members.population import panel_of

@@ -15,8 +15,8 @@ from sklearn.metrics import log_loss
 
 import umbel
 from umbel.privacy.budget import Allowance
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.api import Unsupported
-from umbel.sdk.dp_sgd import DpSgd
 
 X = np.ones((21, 1), np.float32)
 FORMS = {

@@ -16,8 +16,8 @@ from torch.utils.data import DataLoader, random_split
 
 import umbel
 from umbel.privacy.budget import Allowance
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.api import Unsupported
-from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.pooled import Pooled
 

@@ -8,13 +8,13 @@ import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from umbel.aggregation.noised import deviation
 from umbel.client.loader import LoadError, imports_from, load
-from umbel.core import example_privacy
 from umbel.errors import CliError, described
 from umbel.job import FederatedJob
 from umbel.privacy import counts
-from umbel.privacy.noise import Noise
+from umbel.privacy import silo as silo_privacy
+from umbel.privacy.noise import NOISE, Noise
+from umbel.privacy.server import deviation
 from umbel.privacy.terms import TightNoiseTerms, noise_of
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, Dataset
@@ -58,7 +58,7 @@ def _in_silos(job: FederatedJob, noise: Noise, folder: Path, data: Mapping[str, 
             context = Context(silo.name, dataset, settings.of(silo.name), job.spec.seed)
             try:
                 app = load(job.spec.app.client, [str(folder)])
-                said = example_privacy.check(app, noise, context)
+                said = silo_privacy.check(app, noise, context)
                 with contextlib.suppress(Exception):  # a job that only evaluates has not needed its data so far
                     sizes[silo.name] = int(app.num_examples(context))
             except (Unsupported, LoadError) as error:
@@ -76,4 +76,4 @@ def _high_delta(delta: float, unit: str, sizes: Mapping[str, int]) -> Iterator[s
     if delta * size >= 1:
         fault = f"{delta:g} allows about {delta * size:,.0f} of the {size:,} {unit.lower()}s of {silo} to be published"
         remedy = f"use a value well below one over their number, such as 1e-{math.ceil(math.log10(size)) + 1}"
-        yield f"  warning: {example_privacy.NOISE}.delta: {fault}; {remedy}"
+        yield f"  warning: {NOISE}.delta: {fault}; {remedy}"

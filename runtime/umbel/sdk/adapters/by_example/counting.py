@@ -22,7 +22,7 @@ from umbel.sdk.adapters.examples import Loader
 from umbel.sdk.adapters.returned import by_name
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.dp_sgd import BoundedCounts
+from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.pooled import Pooled
 from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
 

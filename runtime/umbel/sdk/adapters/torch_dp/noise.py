@@ -13,8 +13,8 @@ from opacus.accountants.analysis.rdp import compute_rdp
 
 from umbel.privacy import randomness
 from umbel.privacy.budget import Allowance
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.context import Context
-from umbel.sdk.dp_sgd import DpSgd
 
 PRECISION = 1e-4  # of the noise multiplier, which is rounded up
 HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accountant overflow

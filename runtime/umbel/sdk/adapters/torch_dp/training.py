@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import torch
 from torch import Tensor, nn
 
+from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import PoissonBatches
 from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
@@ -17,7 +18,6 @@ from umbel.sdk.adapters.torch_dp.noise import RandomSource, needed_noise
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.adapters.torch_dp.tally import GradientCounts
 from umbel.sdk.context import Context
-from umbel.sdk.dp_sgd import DpSgd
 from umbel.sdk.loaders import length_of, passes_of
 
 if TYPE_CHECKING:

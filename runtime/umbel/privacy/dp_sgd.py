@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from umbel.privacy import counts
 from umbel.privacy.budget import Allowance
-from umbel.sdk.pooled import Floats, Pooled
 
 
 @dataclass(slots=True)
@@ -29,16 +27,3 @@ class DpSgd:
     declared_loss: bool = False
     persons: bool = False
     metrics: Sequence[str] = ()
-
-
-class BoundedCounts(Pooled):
-    """A metric that Umbel has counted itself, with a weight of at most 1 for each protected unit. ``shares``: its
-    counts (see `umbel.privacy.counts`), divided by the number of units. It leaves the silo only with noise."""
-
-    shares: Floats
-
-    @classmethod
-    def from_shares(cls, metric: str, shares: Floats) -> BoundedCounts:
-        made = cls(counts.value_of(metric, shares))
-        made.kind, made.cells, made.shares = metric, dict(enumerate(shares.tolist())), shares
-        return made

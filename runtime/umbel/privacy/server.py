@@ -17,16 +17,60 @@ import numpy as np
 from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.checks import ROUNDING
 from umbel.aggregation.release import NOT_FINITE, UNDECLARED, Floors, MetricTotal, Reducer, ReleasedMetrics, Releaser
-from umbel.aggregation.strategy import Floats
+from umbel.aggregation.strategy import Floats, RoundStart
+from umbel.job import FederatedJob
 from umbel.privacy import counts
-from umbel.privacy.noise import Noise, Range
+from umbel.privacy.noise import NOISE, Noise, Range
 from umbel.tensors.layout import Layout
+
+
+def releaser_of(job: FederatedJob, noise: Noise | None = None) -> Releaser:
+    """Returns what decides which metrics of a job are published."""
+    ranges = {metric.name: metric.range for metric in job.spec.metrics}
+    return NoisedReleaser(ranges, floors_of(job), noise) if noise else Releaser(ranges, floors_of(job))
+
+
+def floors_of(job: FederatedJob) -> Floors:
+    return Floors(job.spec.privacy.min_cohort, job.spec.privacy.min_examples)
+
+
+def unnoised(model: Layout) -> str:
+    """Returns why the server cannot add the noise for a model; empty if it can. DP-SGD takes a model with buffers,
+    because the adapter refuses a training that changes one."""
+    for region in (it for it in model.regions if not it.trained):
+        name = next(it.name for it in model.tensors if it.offset == region.start and it.count)
+        remedy = "use GroupNorm in place of BatchNorm, and keep constants out of the model's state"
+        return f"{NOISE}: the model's {name!r} is a buffer, which would leave the silos without noise; {remedy}"
+    return ""
 
 
 def deviation(noise: Noise) -> float:
     """Returns that of the noise on each component of the sum. An update's norm is computed in float32, so that a
     clipped one may be a little longer than the bound."""
     return noise.training()[0].noise_multiplier * noise.terms.clip / math.sqrt(ROUNDING)
+
+
+@dataclass(frozen=True)
+class MemberNoise:
+    """The `SumNoise` of a job that protects whole members.
+
+    ``divisor``: the number by which the sum is divided; 0 for the number of invited members.
+    """
+
+    noise: Noise
+    divisor: int
+
+    @property
+    def clip(self) -> float:
+        return self.noise.terms.clip
+
+    def means(self, sums: Accumulator, start: RoundStart) -> NoisedMeans:
+        return NoisedMeans(sums, self.noise, self.divisor or start.members, start.round)
+
+
+def sum_noise(job: FederatedJob, noise: Noise | None) -> MemberNoise | None:
+    """Returns the noise that the server adds to the sum of updates; None if there is none, or if the silos add it."""
+    return MemberNoise(noise, job.spec.rounds.updates or 0) if noise and not noise.terms.in_silos else None
 
 
 @dataclass(frozen=True)

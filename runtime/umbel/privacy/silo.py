@@ -7,16 +7,14 @@ from collections.abc import Iterable, Mapping
 
 import numpy as np
 
-from umbel.core.task_batch import JoinedJob
 from umbel.privacy import counts
-from umbel.privacy.noise import Noise
+from umbel.privacy.dp_sgd import DpSgd
+from umbel.privacy.noise import NOISE, Noise
 from umbel.sdk.api import Client, Unsupported
+from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.context import Context, changed
-from umbel.sdk.dp_sgd import BoundedCounts, DpSgd
 from umbel.sdk.pooled import Floats, Pooled
-from umbel.tensors.layout import Layout
 
-NOISE = "spec.privacy.differentialPrivacy"
 NOT_ENSURED = (
     f"{NOISE}.unit: Example or Person needs a client from `umbel.torch.federate` or `federate_loss`, which "
     "Umbel can train by DP-SGD; write the client with one, or use unit: Member"
@@ -25,16 +23,6 @@ NOT_COUNTED = (
     f"{NOISE}.unit: Example cannot bound what one example does to the metrics of an `umbel.Client`; write the client "
     "with the `federate` of umbel.torch, umbel.sklearn, umbel.keras or umbel.jax, which evaluates one example at a time"
 )
-
-
-def unnoised(model: Layout) -> str:
-    """Returns why the server cannot add the noise for a model; empty if it can. DP-SGD takes a model with buffers,
-    because the adapter refuses a training that changes one."""
-    for region in (it for it in model.regions if not it.trained):
-        name = next(it.name for it in model.tensors if it.offset == region.start and it.count)
-        remedy = "use GroupNorm in place of BatchNorm, and keep constants out of the model's state"
-        return f"{NOISE}: the model's {name!r} is a buffer, which would leave the silos without noise; {remedy}"
-    return ""
 
 
 def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
@@ -63,14 +51,15 @@ def check(app: Client, noise: Noise, context: Context) -> str:
     return str(method(changed(context, {"_dp_sgd": dp_sgd(noise, {})})))
 
 
-def noised(job: JoinedJob, examples: int, metrics: Mapping[str, float], *place: object) -> dict[str, float]:
+def noised(
+    noise: Noise, ranges: counts.Ranges, examples: int, metrics: Mapping[str, float], *place: object
+) -> dict[str, float]:
     """Returns what may leave the silo: each metric's counts with noise, divided by the number of examples."""
-    assert job.noise is not None
     found: dict[str, float] = {}
-    for name, width in job.noise.metric_widths(job.ranges).items():
+    for name, width in noise.metric_widths(ranges).items():
         if (shares := _shares(name, metrics.get(name))) is not None:
-            noise = width / examples * job.noise.normal(len(shares), name, *place)
-            found |= zip(counts.names_of(name), (shares + noise).tolist(), strict=True)
+            drawn = width / examples * noise.normal(len(shares), name, *place)
+            found |= zip(counts.names_of(name), (shares + drawn).tolist(), strict=True)
     return found
 
 

@@ -1,0 +1,19 @@
+"""The value that an adapter returns for a metric that it has counted under differential privacy."""
+
+from __future__ import annotations
+
+from umbel.privacy import counts
+from umbel.sdk.pooled import Floats, Pooled
+
+
+class BoundedCounts(Pooled):
+    """A metric that Umbel has counted itself, with a weight of at most 1 for each protected unit. ``shares``: its
+    counts (see `umbel.privacy.counts`), divided by the number of units. It leaves the silo only with noise."""
+
+    shares: Floats
+
+    @classmethod
+    def from_shares(cls, metric: str, shares: Floats) -> BoundedCounts:
+        made = cls(counts.value_of(metric, shares))
+        made.kind, made.cells, made.shares = metric, dict(enumerate(shares.tolist())), shares
+        return made
