@@ -40,12 +40,14 @@ class ServerAggregation(Protocol):
     """The server's side of aggregation for one job. It has no state.
 
     ``announced``: the features that Welcome lists. ``required``: the features that a client's Hello must list.
-    ``needs_sha256``: the server has to compute the SHA-256 of each model that it serves.
+    ``needs_sha256``: the server has to compute the SHA-256 of each model that it serves. ``needs_unmasking``: a sum
+    of a program's answers cannot be used as it arrives.
     """
 
     announced: Sequence[str]
     required: Sequence[str]
     needs_sha256: bool
+    needs_unmasking: bool
 
     def model(
         self, down: Layout, values: Bytes, arrays: Mapping[str, Array] | None = None, *, simulated: bool = False
@@ -102,6 +104,7 @@ class PlainServer:
     announced: Sequence[str] = ()
     required: Sequence[str] = ()
     needs_sha256 = False
+    needs_unmasking = False
 
     def __init__(self, job: FederatedJob) -> None:
         self._job = job
@@ -167,6 +170,7 @@ class SecureServer:
     announced: Sequence[str] = (SECURE_AGGREGATION, CARRIES)
     required: Sequence[str] = (SECURE_AGGREGATION,)
     needs_sha256 = True
+    needs_unmasking = True
 
     def __init__(self, job: FederatedJob) -> None:
         self._job = job

@@ -51,10 +51,10 @@ class QuestionEngine:
 
     least_quorum = 1  # whatever the operator sets, a sum needs every silo
 
-    def __init__(self, spec: Spec, saved: ProgramProgress, now: float, *, listed: bool) -> None:
+    def __init__(self, spec: Spec, saved: ProgramProgress, now: float, *, listed: bool, masked: bool = False) -> None:
         self.silos = frozenset(silo.name for silo in spec.silos)
         self.saved = saved
-        self.masked = spec.privacy.secure_aggregation is not None
+        self.masked = masked  # a sum of answers has to be unmasked
         self.timeout = spec.rounds.timeout_seconds
         self.question: OpenQuestion | None = None
         self.progress = ""

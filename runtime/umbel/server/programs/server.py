@@ -12,6 +12,7 @@ from typing import Any
 
 from umbel.core.questions.engine import QuestionEngine
 from umbel.job import FederatedJob
+from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.rounds.view import View
 from umbel.sdk.questions import RESULT_FILE
@@ -80,7 +81,8 @@ class ProgramServer:
             stack.push_async_callback(self._program.stop)
             if not self._ended_before:
                 await self._program.load()
-            engine = QuestionEngine(self._job.spec, self._saved, time.monotonic(), listed=not self._options.operator)
+            listed, masked = not self._options.operator, aggregation_of(self._job).needs_unmasking
+            engine = QuestionEngine(self._job.spec, self._saved, time.monotonic(), listed=listed, masked=masked)
             opened = self._publication.training_opened
             driver = QuestionDriver(engine, self._epoch, self._sessions, self._traffic, opened, self._options.uid)
             ports = await self._listen(driver)

@@ -1,0 +1,86 @@
+"""Decisions that are made in one place stay there: what a strategy needs, and whether a job's updates are masked."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from umbel import algorithms
+from umbel.manifest import rules
+
+ROOT = Path(__file__).parents[2]
+
+MAY_NAME_STRATEGIES = {
+    "manifest/rules.py": "the list of the built-in strategies",
+    "flower/support.py": "the list of their equivalents in Flower",
+    "conformance/stage.py": "plays a server that sends a FedProx task",
+}
+MAY_ASK_FOR_MASKS = {
+    "masking/server_side.py": "decides for the server and the simulation",
+    "client/protection.py": "decides for the silo, and compares the server's job with the approved terms",
+    "client/masked_tasks.py": "the silo's secure implementation",
+    "programs/answering_member.py": "compares the server's program with the approved terms",
+    "core/protection.py": "validates the model and the strategy, which the manifest cannot know",
+    "privacy/terms.py": "copies the setting into the terms",
+    "client/tasks.py": "sends an update's masked bytes in place of the plain ones",
+    "rounds/state.py": "the round engine is told whether a sum has to be unmasked",
+    "rounds/transitions.py": "the round engine waits for the unmasking",
+    "core/questions/engine.py": "the engine of a program is told the same",
+    "server/programs/driver.py": "runs the secure sum for which that engine waits",
+    "runner/advice.py": "describes a job",
+    "runner/planning/estimate.py": "describes a job",
+    "runner/reporting.py": "describes a job",
+    "server/telemetry/publication.py": "describes a job",
+}
+OWN_CLASSES = {kind.__name__ for kind in algorithms.BUILT_IN.values()} - {rules.DEFAULT_STRATEGY}
+
+
+@cache
+def modules() -> dict[str, list[ast.AST]]:
+    """Returns all nodes of each module. The runtime's paths are relative to its package."""
+    found = {}
+    for folder, base in (("runtime/umbel", "runtime/umbel"), ("operator/umbel_operator", "")):
+        for path in (ROOT / folder).rglob("*.py"):
+            found[path.relative_to(ROOT / base).as_posix()] = list(ast.walk(ast.parse(path.read_text("utf-8"))))
+    return found
+
+
+def modules_with(test: Callable[[ast.AST], bool], *, outside: tuple[str, ...]) -> set[str]:
+    return {path for path, nodes in modules().items() if not path.startswith(outside) and any(map(test, nodes))}
+
+
+def names_a_strategy(node: ast.AST) -> bool:
+    """The default strategy may be named as a default, but nothing may be compared with its name."""
+    match node:
+        case ast.Constant(value=str(text)):
+            return text in rules.STRATEGIES and text != rules.DEFAULT_STRATEGY
+        case ast.Compare():
+            return any(getattr(part, "value", None) == rules.DEFAULT_STRATEGY for part in ast.walk(node))
+        case ast.ImportFrom(module=str(module)) if module.startswith("umbel.algorithms"):
+            return any(alias.name in OWN_CLASSES for alias in node.names)
+    return False
+
+
+def asks_for_masks(node: ast.AST) -> bool:
+    return isinstance(node, ast.Attribute) and node.attr.lstrip("_") in ("secure_aggregation", "masked", "masks")
+
+
+def test_code_asks_for_a_strategys_traits_and_not_for_its_name() -> None:
+    assert modules_with(names_a_strategy, outside=("algorithms/",)) == set(MAY_NAME_STRATEGIES)
+
+
+def test_only_a_few_modules_ask_whether_a_job_is_masked() -> None:
+    """The manifest validates the setting, and the control plane shows it and holds it against a site's policy."""
+    asking = modules_with(asks_for_masks, outside=("masking/", "manifest/", "operator/"))
+    assert asking | {"masking/server_side.py"} == set(MAY_ASK_FOR_MASKS)
+
+
+@pytest.mark.parametrize(
+    "code", ['name == "FedAsync"', 'name in ("FedAvg", other)', "from umbel.algorithms.fedasync import FedAsync"]
+)
+def test_the_usual_ways_to_ask_by_name_are_found(code: str) -> None:
+    assert any(map(names_a_strategy, ast.walk(ast.parse(code))))
