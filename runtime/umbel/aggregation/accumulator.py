@@ -1,5 +1,9 @@
 """Computes the weighted sum of updates so that it has the same bits in any order of addition.
 
+Updates arrive in an order that the network decides, and a floating-point sum depends on its order. With such a sum no
+run could be repeated. This module is why the same seed and members give the same model in a simulation, on a cluster
+and under secure aggregation. It keeps no update, so its memory does not grow with the number of silos.
+
 Each product of weight and component is rounded to an integer number of equal steps, and these numbers are added as
 integers. Integer addition does not depend on the order.
 
@@ -46,14 +50,16 @@ def magic(bound: float) -> float:
 
 
 class Accumulator:
-    """Holds one 8-byte sum for each trained component. Its memory is used again in every round."""
+    """A weighted sum of updates that is the same in any order, with 8 bytes for each trained component. Its memory is
+    used again in every round.
+    """
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
         regions = dict(enumerate(layout.regions))
-        self._sums = {index: np.zeros(it.count, np.int64) for index, it in regions.items() if it.trained}
+        self._sums = {index: np.zeros(region.count, np.int64) for index, region in regions.items() if region.trained}
         self._rests: dict[int, NDArray[np.int64]] = {}
-        self._values = {index: ValueSum(it.count) for index, it in regions.items() if not it.trained}
+        self._values = {index: ValueSum(region.count) for index, region in regions.items() if not region.trained}
         self._value_weight = 0
         self._block = np.empty(BLOCK)
         self._rounded = np.empty(BLOCK)

@@ -27,7 +27,10 @@ ROUNDING = 0.99
 
 @value
 class ValueCheck:
-    """``norm``: 2-norm of the trained components. ``fault``: a name of the protocol's RejectReason, or None."""
+    """The result of checking the values of one update.
+
+    ``norm``: 2-norm of the trained components. ``fault``: a name of the protocol's RejectReason, or None.
+    """
 
     norm: float
     fault: str | None

@@ -76,7 +76,7 @@ def _groups(bins: Any, negatives: Floats, positives: Floats, least: int) -> list
 
 def _confusion(sums: Sums, least: int) -> dict[str, Any]:
     """A suppressed cell is None. There is never just one, which the total would give away."""
-    classes = sorted({it for key in sums for it in divmod(key, CLASSES)})
+    classes = sorted({label for key in sums for label in divmod(key, CLASSES)})
     if not 2 <= len(classes) <= MOST_CLASSES:
         return {}
     rows = [[sums.get(label * CLASSES + prediction, 0) for prediction in classes] for label in classes]

@@ -21,8 +21,11 @@ Values = NDArray[Any]
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """``finite``: whether every component of the new model is finite. ``norm``: 2-norm of the mean update's trained
-    part. ``changed``: whether that part is not zero, or a buffer has a new value."""
+    """The outcome of one step of the strategy.
+
+    ``finite``: whether every component of the new model is finite. ``norm``: 2-norm of the mean update's trained part.
+    ``changed``: whether that part is not zero, or a buffer has a new value.
+    """
 
     finite: bool
     norm: float
@@ -30,7 +33,7 @@ class StepResult:
 
 
 class MeanSource(Protocol):
-    """What the updates of a round come to: an `Accumulator`, or what a strategy for single updates has chosen."""
+    """A source of the round's mean update: an `Accumulator`, or what a strategy for single updates has chosen."""
 
     @property
     def layout(self) -> Layout: ...

@@ -25,8 +25,11 @@ BUFFER_VALUES = "buffer-values"  # the feature in Welcome of servers that take b
 
 @dataclass(frozen=True)
 class Query:
-    """``down``: the model's layout. ``broadcasts``, ``replies``: names of vectors. The methods take one flat buffer, or
-    one in each row."""
+    """The layouts of what a round sends to the silos and of what they reply.
+
+    ``down``: the model's layout. ``broadcasts``, ``replies``: names of vectors. The methods take one flat buffer, or
+    one in each row.
+    """
 
     down: Layout
     broadcasts: tuple[str, ...] = ()
@@ -69,7 +72,7 @@ class Query:
     @cached_property
     def dtype(self) -> np.dtype[Any]:
         """The type in which vectors travel, and in which silos keep them."""
-        return np.dtype("float64" if any(it.dtype == "float64" for it in trained(self.down)) else "float32")
+        return np.dtype("float64" if any(region.dtype == "float64" for region in trained(self.down)) else "float32")
 
     def _behind(self, names: tuple[str, ...], layout: Layout) -> Layout:
         count = self.size + self.size % (8 // self.dtype.itemsize)

@@ -121,7 +121,7 @@ class MetricTotal:
 
 @dataclass
 class Reducer:
-    """Sums the metrics of one phase of one round. It keeps no silo's values.
+    """The sums of the metrics of one phase of one round. It keeps no silo's values.
 
     ``ranges``: the (min, max) of each metric that may be released; infinite if the job declares none.
     """
@@ -160,7 +160,7 @@ class Reducer:
 
 
 class Releaser:
-    """Releases the metrics of a job, and remembers what it has released."""
+    """The gate through which a job's metrics are published. It remembers what it has released."""
 
     def __init__(self, ranges: Mapping[str, tuple[float, float]], floors: Floors) -> None:
         self._ranges = ranges
@@ -203,5 +203,7 @@ class Releaser:
                     clipped[name] = sum_.clipped
         self.remember(phase, version, values)
         above = self._floors.fault(reducer.members, reducer.examples) is None
-        shown = {name: it.details(self._floors.min_examples) for name in values if (it := reducer.sums[name]).cells}
+        shown = {
+            name: total.details(self._floors.min_examples) for name in values if (total := reducer.sums[name]).cells
+        }
         return ReleasedMetrics(values, reducer.examples if above else None, withheld, clipped, infinite, shown)

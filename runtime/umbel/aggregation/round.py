@@ -1,8 +1,12 @@
 """Aggregates the updates of one attempt after the other.
 
+Strategies differ in how they weight updates and in what they do with the mean. The sum in between is the same for all
+of them, so it is here, and no strategy has to get it right again. This module checks that a strategy keeps to the
+bounds that it has declared, since the sum is exact only within them.
+
 For each update the strategy says how much it weighs and how it is scaled. The update is then added to an exact sum (see
-`accumulator`) and overwritten. At the end the strategy turns the sum into the next model (see `next_model`).
-The floating-point buffers of an update are values here, and everything else is a difference.
+`accumulator`) and overwritten. At the end the strategy turns the sum into the next model (see `next_model`). The
+floating-point buffers of an update are values here, and everything else is a difference.
 """
 
 from __future__ import annotations
@@ -32,9 +36,12 @@ WIDE_SCALES = 32.0  # if a strategy's scales can be larger, ordinary updates fil
 
 @dataclass(frozen=True, slots=True)
 class RoundResult:
-    """``finite``: whether the new model is finite. ``members``, ``examples``: how many are behind the sum.
+    """The outcome of aggregating one round.
+
+    ``finite``: whether the new model is finite. ``members``, ``examples``: how many are behind the sum.
     ``update_norm``: 2-norm of the mean update's trained part. ``changed``: whether the updates asked for any change.
-    ``departures``: counts by the kinds in `umbel.aggregation.departures`."""
+    ``departures``: counts by the kinds in `umbel.aggregation.departures`.
+    """
 
     finite: bool
     members: int
@@ -137,14 +144,14 @@ class RoundAggregation:
 
     def fold_rows(self, updates: NDArray[np.uint8], admitted: Sequence[AdmittedUpdate]) -> None:
         """Add many small updates, one in each row, without overwriting them. Raises StrategyError like `fold`."""
-        admissions = [it.admission for it in admitted]
+        admissions = [update.admission for update in admitted]
         weights = np.array([admission.weight for admission in admissions])
         if not (weights > 0).all():
             self._check_weight(float(weights.min()))
         self._check_weight(float(weights.sum()))
-        scales = np.array([it.admission.scale * it.rescale for it in admitted])
+        scales = np.array([update.admission.scale * update.rescale for update in admitted])
         self.accumulator.fold_rows(updates, weights, scales)
-        self._examples += sum(it.examples for it in admitted)
+        self._examples += sum(update.examples for update in admitted)
         for admission in admissions:
             if admission.sums or admission.departure:
                 self._count(admission)
@@ -160,7 +167,7 @@ class RoundAggregation:
         assert isinstance(self.accumulator, Accumulator), "the manifest refuses the others"
         self._examples = examples
         self._sums.update(sums)
-        in_range = all(abs(it) <= LARGEST_SUM * len(weights) for it in sums.values())
+        in_range = all(abs(total) <= LARGEST_SUM * len(weights) for total in sums.values())
         return in_range and self.accumulator.load(words, weights) is not None
 
     def _admission(self, facts: UpdateFacts, rescale: float) -> Admission:
@@ -170,7 +177,7 @@ class RoundAggregation:
             raise self._fault(f"scale {admission.scale} is beyond scale_bound")
         if not 0 <= rescale <= self._largest_rescale * SLACK:
             raise self._fault(f"an update is rescaled by {rescale}, beyond spec.rounds.rescaleCap")
-        if admission.sums and not all(abs(it) <= LARGEST_SUM for it in admission.sums.values()):
+        if admission.sums and not all(abs(number) <= LARGEST_SUM for number in admission.sums.values()):
             raise self._fault("a scalar of this update is not a usable number")
         return admission
 

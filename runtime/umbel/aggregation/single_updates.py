@@ -48,7 +48,7 @@ class RebasingStrategy(SingleUpdateStrategy):
 
 
 class SingleUpdates:
-    """Takes the place of an `Accumulator`. All updates weigh the same.
+    """A store of the round's updates, which takes the place of an `Accumulator`. All updates weigh the same.
 
     ``clipped``: how many values of the buffers were clipped because of `SingleUpdateStrategy.outliers`.
     """

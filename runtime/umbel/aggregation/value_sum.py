@@ -69,6 +69,8 @@ def _carry(digits: NDArray[np.int64]) -> None:
 
 
 class ValueSum:
+    """A weighted sum of values of any magnitude, which is the same in any order."""
+
     def __init__(self, count: int) -> None:
         self._top = np.full(count, LOWEST, np.int16)  # the position of each component's first digit
         self._digits = np.zeros((DIGITS, count), np.int64)

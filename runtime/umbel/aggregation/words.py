@@ -29,7 +29,10 @@ MAX_DIMENSIONS = 16
 
 
 class Unencodable(UmbelError, ValueError):
-    """``reason``: a code for the hub. ``name``: the entry of the answer. The text holds no value."""
+    """An answer that cannot be encoded as integers.
+
+    ``reason``: a code for the hub. ``name``: the entry of the answer. The text holds no value.
+    """
 
     def __init__(self, reason: str, name: str, fault: str) -> None:
         super().__init__(f"{name} {fault}")
@@ -38,6 +41,8 @@ class Unencodable(UmbelError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class FormEntry:
+    """The name, type and shape of one array in an answer."""
+
     name: str
     type: str
     shape: tuple[int, ...]
@@ -62,7 +67,7 @@ class Form:
 
     @property
     def text(self) -> str:
-        return json.dumps([[it.name, it.type, it.shape] for it in self.entries], separators=(",", ":"))
+        return json.dumps([[entry.name, entry.type, entry.shape] for entry in self.entries], separators=(",", ":"))
 
     @classmethod
     def from_text(cls, text: str) -> Form:
@@ -77,13 +82,15 @@ class Form:
 
     def difference(self, other: Form) -> tuple[str, str, str]:
         """Returns the first name at which two unequal forms differ, and what each has there."""
-        mine, theirs = ({it.name: str(it) for it in form.entries} for form in (self, other))
-        name = min((it for it in mine | theirs if mine.get(it) != theirs.get(it)), default="")
+        mine, theirs = ({entry.name: str(entry) for entry in form.entries} for form in (self, other))
+        name = min((name for name in mine | theirs if mine.get(name) != theirs.get(name)), default="")
         return name, mine.get(name, "nothing"), theirs.get(name, "nothing")
 
 
 def _is_valid(entry: FormEntry) -> bool:
-    sizes = len(entry.shape) <= MAX_DIMENSIONS and all(type(it) is int and 0 <= it <= MAX_WORDS for it in entry.shape)
+    sizes = len(entry.shape) <= MAX_DIMENSIONS and all(
+        type(size) is int and 0 <= size <= MAX_WORDS for size in entry.shape
+    )
     return isinstance(entry.name, str) and entry.type in (INTEGER, FLOAT) and sizes
 
 
@@ -93,7 +100,10 @@ def encode(answer: object, silos: int) -> tuple[Form, Words]:
         raise Unencodable("InvalidAnswer", "the answer", "is not a dict of numbers and arrays by name")
     arrays = {name: _array(name, answer[name]) for name in sorted(answer)}
     form = Form(
-        tuple(FormEntry(name, FLOAT if it.dtype.kind == "f" else INTEGER, it.shape) for name, it in arrays.items())
+        tuple(
+            FormEntry(name, FLOAT if array.dtype.kind == "f" else INTEGER, array.shape)
+            for name, array in arrays.items()
+        )
     )
     if any(len(name) > MAX_NAME for name in arrays):
         raise Unencodable("InvalidAnswer", "the answer", f"has a name of more than {MAX_NAME} characters")

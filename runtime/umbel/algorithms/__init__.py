@@ -131,7 +131,7 @@ def _known(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], 
 
 def _own(name: str, parameters: Mapping[str, float]) -> tuple[type[Strategy], Mapping[str, float]]:
     found = _imported(name)
-    inherited = {key: it.default for key, it in _profile_of(found).parameters.items()}
+    inherited = {key: parameter.default for key, parameter in _profile_of(found).parameters.items()}
     defaults = {**inherited, **found.defaults}
     for key in parameters:
         if key not in defaults:

@@ -25,7 +25,10 @@ STEPS = "steps"  # the name of their number in the saved state
 
 
 class Adaptive(Stateful):
-    """Keeps two float64 values for each trained component: the first and the second moment."""
+    """Base class of the adaptive server optimizers.
+
+    Keeps two float64 values for each trained component: the first and the second moment.
+    """
 
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)
@@ -72,14 +75,14 @@ class Adaptive(Stateful):
 
 
 class FedAdagrad(Adaptive):
-    """v ← v + Δ²."""
+    """The server optimizer Adagrad: v ← v + Δ²."""
 
     def second_moment(self, second: Floats, square: Floats) -> None:
         second += square
 
 
 class FedYogi(Adaptive):
-    """v ← v − (1 − b2)·Δ²·sign(v − Δ²)."""
+    """The server optimizer Yogi: v ← v − (1 − b2)·Δ²·sign(v − Δ²)."""
 
     def second_moment(self, second: Floats, square: Floats) -> None:
         sign = np.subtract(second, square, out=self.scratch[: len(second)])
@@ -90,7 +93,7 @@ class FedYogi(Adaptive):
 
 
 class FedAdam(Adaptive):
-    """v ← b2·v + (1 − b2)·Δ²."""
+    """The server optimizer Adam: v ← b2·v + (1 − b2)·Δ²."""
 
     def second_moment(self, second: Floats, square: Floats) -> None:
         second *= self.parameters["beta2"]

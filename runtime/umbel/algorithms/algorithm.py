@@ -1,4 +1,9 @@
-"""The interface of algorithms that have two halves: one at the server, and one in each silo.
+"""The interface of algorithms that have client-side logic as well as a step at the server.
+
+Algorithms such as SCAFFOLD change how a silo trains, keep state there, and exchange more than the model. With this base
+class such an algorithm is one file, which works with every framework's adapter, in real silos and in simulations. Umbel
+sends its vectors, sums the replies exactly, and saves its state. What a silo keeps counts only once the server has
+committed the round, so both sides stay consistent after a failure.
 
 An algorithm sees the trained weights of a model as one float64 vector. Buffers are averaged without it. In a silo,
 arrays have one row for each client: a real silo has one row, and a simulation may pass many clients at once.

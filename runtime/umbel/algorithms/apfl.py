@@ -18,7 +18,10 @@ from umbel.algorithms.algorithm import Algorithm, Silo
 
 
 class Apfl(Algorithm):
-    """Until a client has trained, its own model is the newest global one."""
+    """The algorithm APFL.
+
+    Until a client has trained, its own model is the newest global one.
+    """
 
     trainings = 2
     needs_steps = True

@@ -14,7 +14,10 @@ from umbel.algorithms.algorithm import Algorithm, Silo
 
 
 class Ditto(Algorithm):
-    """Until a client has trained, its own model is the newest global one."""
+    """The algorithm Ditto.
+
+    Until a client has trained, its own model is the newest global one.
+    """
 
     trainings = 2
 

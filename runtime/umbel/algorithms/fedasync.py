@@ -17,6 +17,8 @@ from umbel.algorithms.fedavg import FedAvg
 
 
 class FedAsync(FedAvg, RebasingStrategy):
+    """The strategy that applies each update on its own, with less weight the staler it is."""
+
     def combine(self, values: Floats) -> Floats:
         return np.asarray(values[0])
 

@@ -12,7 +12,10 @@ from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart,
 
 
 class FedAvg(Strategy):
-    """With the weighting Examples, p_k = n_k / Σ n. With Uniform, p_k = 1 / m for m updates."""
+    """The strategy that adds the weighted mean of the updates to the model.
+
+    With the weighting Examples, p_k = n_k / Σ n. With Uniform, p_k = 1 / m for m updates.
+    """
 
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)

@@ -20,7 +20,7 @@ from umbel.manifest import rules
 
 
 class FedNova(FedAvg):
-    """Scales each update by 1/‖a_k‖₁, which is at most 1, and multiplies the mean by τ_eff."""
+    """A strategy that scales each update by 1/‖a_k‖₁, which is at most 1, and multiplies the mean by τ_eff."""
 
     forces: ClassVar[Mapping[str, str]] = rules.BUILT_IN["FedNova"].forces
     summed = ("length",)

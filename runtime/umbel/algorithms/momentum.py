@@ -9,7 +9,7 @@ from umbel.algorithms.stateful import Stateful
 
 
 class FedAvgM(Stateful):
-    """Keeps one float64 value for each trained component."""
+    """The strategy FedAvg with momentum at the server. It keeps one float64 value for each trained component."""
 
     def initial(self) -> dict[str, float]:
         return {"momentum": 0.0}

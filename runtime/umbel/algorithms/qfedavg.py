@@ -28,7 +28,7 @@ TRAINING_LOSS = "training_loss"
 
 
 class QFedAvg(Strategy):
-    """Uses the mean loss of the last round as the reference, and 1 in the first round."""
+    """The strategy q-FedAvg. Its reference is the previous round's mean loss, and 1 in the first round."""
 
     scalars: ClassVar[frozenset[str]] = frozenset({TRAINING_LOSS})
     forces: ClassVar[Mapping[str, str]] = rules.BUILT_IN["q-FedAvg"].forces

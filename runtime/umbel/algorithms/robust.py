@@ -10,14 +10,17 @@ from umbel.algorithms.fedavg import FedAvg
 
 
 class Median(FedAvg, SingleUpdateStrategy):
-    """x += η · the median of each component (Yin 2018, arXiv 1803.01498)."""
+    """A strategy that adds η times the median of each component to the model (Yin 2018, arXiv 1803.01498)."""
 
     def combine(self, values: Floats) -> Floats:
         return np.asarray(np.median(values, axis=0))
 
 
 class TrimmedMean(FedAvg, SingleUpdateStrategy):
-    """x += η · the mean of each component without its ``trim`` largest and smallest part (Yin 2018)."""
+    """A strategy that adds η times the trimmed mean of each component to the model (Yin 2018).
+
+    ``trim``: the share of the values that is dropped at each end.
+    """
 
     def combine(self, values: Floats) -> Floats:
         cut = int(self.parameters["trim"] * len(values))
@@ -25,10 +28,11 @@ class TrimmedMean(FedAvg, SingleUpdateStrategy):
 
 
 class Krum(FedAvg, SingleUpdateStrategy):
-    """x += η · the update with the lowest score (Blanchard 2017, arXiv 1703.02757), which is the sum of its
-    n − ``faulty`` − 2 smallest squared distances to the others. MultiKrum takes the mean of the ``kept`` lowest.
+    """A strategy that adds η times the update with the lowest score to the model (Blanchard 2017, arXiv 1703.02757).
 
-    Buffers have other units than weights, so they do not enter the score. They are clipped instead.
+    An update's score is the sum of its n − ``faulty`` − 2 smallest squared distances to the others. MultiKrum takes the
+    mean of the ``kept`` updates with the lowest scores. Buffers have other units than weights, so they do not enter the
+    score. They are clipped instead.
     """
 
     def outliers(self) -> int:

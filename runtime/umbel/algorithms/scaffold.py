@@ -25,6 +25,8 @@ from umbel.algorithms.algorithm import Algorithm, Silo, Total
 
 
 class Scaffold(Algorithm):
+    """The algorithm SCAFFOLD, with a control variate at the server and one in each silo."""
+
     broadcasts = ("control",)
     replies = ("change",)
     needs_steps = True

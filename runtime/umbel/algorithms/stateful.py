@@ -14,7 +14,7 @@ from umbel.algorithms.fedavg import FedAvg
 
 
 class Stateful(FedAvg):
-    """Averages as FedAvg does, and keeps float64 arrays with one value for each trained component."""
+    """A strategy that averages as FedAvg does, and keeps float64 arrays with one value for each trained component."""
 
     def __init__(self, parameters: Mapping[str, float], weighting: str = "Examples") -> None:
         super().__init__(parameters, weighting)

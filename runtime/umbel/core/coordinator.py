@@ -1,5 +1,12 @@
 """Carries out the rounds of a job: it owns the round engine, the global model and each round's record.
 
+A server, a simulation and the fault tests have to run a round in the same way, or a simulation would say nothing about
+a real job. So everything between the engine's decision and the outside world is here, once.
+
+The coordinator promises an order. An update that the engine counts is in the sum. A new model is in a checkpoint before
+any silo can get it. A round's metrics are published only after they have passed the privacy thresholds and the state is
+saved. If the strategy raises an exception, the job fails with a reason.
+
 It does no IO and reads no clock. The server, the simulator and the fault tests each give it a `Host` and a `Storage`.
 `handle` does at once what is quick. What waits for arithmetic or for the disk is queued as a step, together with the
 engine's state at that moment, since the engine may go on before the step's turn comes.
@@ -32,8 +39,11 @@ Snapshot = dict[str, Any]  # the round engine's state
 
 
 class Coordinator:
-    """``saved``: the state of an earlier process, with its released rounds under ``board``. ``population``: the number
-    of all clients, if they are not the engine's members. Faults are names of the protocol's RejectReason."""
+    """The part of a server or a simulation that carries out what the round engine decides.
+
+    ``saved``: the state of an earlier process, with its released rounds under ``board``. ``population``: the number of
+    all clients, if they are not the engine's members. Faults are names of the protocol's RejectReason.
+    """
 
     def __init__(
         self,

@@ -40,7 +40,10 @@ def masked_answer(silo: MaskingSilo, held: OpenSum, subject: bytes, answer: Answ
 
 
 class AnswerSum(ServerSum):
-    """``patience``: the question's timeout, after which its attempt is abandoned anyway."""
+    """The server's secure sum of the answers to one question.
+
+    ``patience``: the question's timeout, after which its attempt is abandoned anyway.
+    """
 
     def __init__(
         self,

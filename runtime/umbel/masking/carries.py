@@ -25,7 +25,7 @@ ALL_BITS = np.uint64(2**64 - 1)
 
 
 class LimbOrder(Enum):
-    """How the limbs of consecutive numbers lie in a vector."""
+    """The order in which the limbs of consecutive numbers lie in a vector."""
 
     LOWEST_FIRST = auto()  # number by number
     HIGHEST_FIRST = auto()  # number by number

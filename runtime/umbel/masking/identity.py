@@ -34,7 +34,10 @@ def verify(key: Any, signature: bytes, statement: bytes) -> bool:
 
 @dataclass(frozen=True)
 class Identity:
-    """``trusted_cas``: the CAs that this silo trusts. ``now``: the time at which certificates have to be valid."""
+    """A silo's signing key, with what it needs to verify the signatures of its peers.
+
+    ``trusted_cas``: the CAs that this silo trusts. ``now``: the time at which certificates have to be valid.
+    """
 
     approved: PrivacyFile
     key: ec.EllipticCurvePrivateKey
@@ -83,7 +86,7 @@ class Identity:
         own = _uris(self.certificate)
         named = bool(own) and _uris(certificate) == [f"{own[0].rpartition('/')[0]}/{peer}"]
         valid = certificate.not_valid_before_utc <= self.now <= certificate.not_valid_after_utc
-        return named and valid and any(pki.issued_by(certificate, it) for it in self.trusted_cas)
+        return named and valid and any(pki.issued_by(certificate, authority) for authority in self.trusted_cas)
 
 
 def _uris(certificate: x509.Certificate) -> list[str]:

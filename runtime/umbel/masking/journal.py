@@ -16,8 +16,11 @@ from umbel.wire import umbel_pb2 as pb
 
 @dataclass(frozen=True, slots=True)
 class JournalEntry:
-    """``survivors``: with their examples. ``numbers``: what the strategy weighs updates by. ``steps``: this silo's done
-    and planned ones."""
+    """The record of one sum that the silo has helped to unmask.
+
+    ``survivors``: the silos in the sum, with their numbers of examples. ``numbers``: what the strategy weights updates
+    by. ``steps``: how many this silo has done, and how many it had planned.
+    """
 
     round: int
     survivors: Mapping[str, int]
@@ -39,8 +42,11 @@ class JournalEntry:
 
 
 class UnmaskingJournal:
-    """``lines``: what ``append`` has stored so far. It returns once a line is on disk. Raises ValueError if a line is
-    damaged."""
+    """A silo's durable list of the sums that it has helped to unmask.
+
+    ``append``: stores a line, and returns once it is on disk. ``lines``: the lines that it has stored so far. Raises
+    ValueError if a line is damaged.
+    """
 
     def __init__(self, lines: Iterable[str], append: Callable[[str], None]) -> None:
         self._append = append

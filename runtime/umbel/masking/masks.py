@@ -44,7 +44,7 @@ def pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll
 
 
 class MaskStreams:
-    """Applies masks to consecutive parts of one vector. ``long``: its long numbers; the caller does the carrying."""
+    """The random streams that mask one vector, part by part. ``long``: its long numbers; the caller carries."""
 
     def __init__(self, masks: Iterable[Signed], long: Sequence[LongNumbers] = ()) -> None:
         self.offset = 0  # of the next word

@@ -15,6 +15,8 @@ from umbel.wire import umbel_pb2 as pb
 
 
 class MetricSum(ServerSum):
+    """The server's secure sum of the metrics of one training or evaluation."""
+
     def __init__(
         self,
         job: FederatedJob,

@@ -30,7 +30,7 @@ Integers = NDArray[np.int64]
 
 def shapes_of(own: Reducer) -> list[pb.MetricShape]:
     """``own``: has the metrics of this silo alone."""
-    found = ((name, kind, it.cells) for name, it in sorted(own.sums.items()) for kind in it.kinds)
+    found = ((name, kind, total.cells) for name, total in sorted(own.sums.items()) for kind in total.kinds)
     return [pb.MetricShape(name=name, kind=kind, size=_size(kind, cells)) for name, kind, cells in found]
 
 
@@ -101,13 +101,18 @@ class MetricWords:
         self._names = sorted(names)
         self._slots: list[MetricSlot] = []
         for name in self._names:
-            shapes = {silo: it for silo, of in keys.items() for it in of.metrics if it.name == name and _is_valid(it)}
-            kinds = {it.kind for it in shapes.values()}
+            shapes = {
+                silo: shape
+                for silo, of in keys.items()
+                for shape in of.metrics
+                if shape.name == name and _is_valid(shape)
+            }
+            kinds = {shape.kind for shape in shapes.values()}
             self.having[name] = frozenset(shapes)
             if len(kinds) > 1:
                 self.withheld[release.INCONSISTENT] += 1
             elif len(shapes) - (len(keys) - threshold) >= min_cohort:
-                self._slots.append(MetricSlot(name, kinds.pop(), max(it.size for it in shapes.values())))
+                self._slots.append(MetricSlot(name, kinds.pop(), max(shape.size for shape in shapes.values())))
             elif shapes:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
         self._head = 1 + len(COUNTED) + len(self._names)
@@ -146,7 +151,7 @@ class MetricWords:
             if not 0 < part[0] <= min(members, part[1]) or (slot.size and (part.min() < 0 or not part[3:].any())):
                 return False
             slot.decode(part, into.sums[slot.name])
-        return all(pooled.is_possible(kind, it.cells) for it in into.sums.values() for kind in it.kinds)
+        return all(pooled.is_possible(kind, total.cells) for total in into.sums.values() for kind in total.kinds)
 
 
 def _is_valid(shape: pb.MetricShape) -> bool:

@@ -46,7 +46,7 @@ class MaskedModel(GlobalModel):
     def take_sum(self, words: NDArray[np.int64], cohort: Mapping[str, int], sums: Mapping[str, Fraction]) -> bool:
         """Takes the unmasked sum of the silos with these numbers of examples. False: it is out of range."""
         seen = weighted(cohort, self.weights).values()
-        weights = np.array([1.0 if self.strategy.uniform else float(it) for it in seen])
+        weights = np.array([1.0 if self.strategy.uniform else float(weight) for weight in seen])
         used = self._replies.load(words, weights) if self._replies else 0
         return used is not None and self.aggregation.load(words[used:], weights, sum(cohort.values()), sums)
 

@@ -86,7 +86,7 @@ class MaskedRounds:
         context.planned_steps = opened.planned_steps
         context.parameters.update(strategy.parameters)
         if strategy.summed:
-            context.state.update({name: float(it) for name, it in strategy.state().items()})
+            context.state.update({name: float(number) for name, number in strategy.state().items()})
         context.reply_bound = model.reply_bound
         fine = update_words.start_of(context, model.weights).unequal
         self.length = 8 * update_words.length_of(model.query, strategy, fine=fine)
@@ -109,7 +109,7 @@ class MaskedRounds:
         self._opened = self._updates = self._metrics = self._unmask = None
 
     def _sums(self) -> list[ServerSum]:
-        return [it for it in (self._updates, self._metrics) if it is not None]
+        return [secure_sum for secure_sum in (self._updates, self._metrics) if secure_sum is not None]
 
     # ---- what the silos do
 
@@ -132,7 +132,9 @@ class MaskedRounds:
 
     @property
     def wake_at(self) -> float | None:
-        return min((it.deadline for it in self._sums() if it.deadline is not None), default=None)
+        return min(
+            (secure_sum.deadline for secure_sum in self._sums() if secure_sum.deadline is not None), default=None
+        )
 
     def tick(self) -> None:
         while True:
@@ -154,7 +156,7 @@ class MaskedRounds:
         if updates is None or self._unmask is not None:
             return None
         context = updates.context
-        for bound in (frozenset(it.bound) for it in updates.keys.values() if it.bound):
+        for bound in (frozenset(keys.bound) for keys in updates.keys.values() if keys.bound):
             valid = len(bound) >= context.threshold and all(map(self._core.engine.is_member, bound))
             if valid and bound not in self._told:
                 self._told.add(bound)

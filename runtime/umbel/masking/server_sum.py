@@ -1,5 +1,9 @@
 """The server's part in one secure sum: it passes the silos' messages on, and at the end removes the masks.
 
+Silos never connect to each other, so the server has to relay their keys and their encrypted shares. A silo may drop out
+at any time. Its masks would then stay in the sum, so the survivors reveal the shares from which the server can remove
+them.
+
     Keys ──► Shares ──► Collecting ──► Confirming ──► Revealing ──► Done        (too few silos at any step: Failed)
 
 The first two steps end when every silo has answered, or after a patience. `close` ends the third. The last two end as
@@ -28,6 +32,8 @@ MAX_KEYS_BYTES = 32 * 1024  # they are passed on to every silo
 
 
 class SumStage(Enum):
+    """The step of the protocol at which a secure sum is."""
+
     KEYS = auto()
     SHARES = auto()
     COLLECTING = auto()
@@ -46,8 +52,11 @@ ANSWERS = {
 
 
 class ServerSum:
-    """``send``: delivers a step, if the silo is connected. ``present``: the silos that can still answer. ``deadline``:
-    when `tick` is due. ``keys``: those of the silos in the list that was passed on."""
+    """The server's state in one secure sum.
+
+    ``send``: delivers a step, if the silo is connected. ``present``: the silos that can still answer. ``deadline``:
+    when `tick` is due. ``keys``: those of the silos in the list that was passed on.
+    """
 
     def __init__(
         self, context: pb.SumContext, send: Callable[[str, pb.SumStep], None], now: float, patience: float
@@ -169,9 +178,9 @@ class ServerSum:
         """Removes the masks from the sum of the survivors' vectors. ``long``: their long numbers. False: a share or a
         vector was wrong."""
         helpers, points = sorted(self._answers), points_of(self.context)
-        weights, found = shamir.weights_at_zero([points[it] for it in helpers]), []
+        weights, found = shamir.weights_at_zero([points[helper] for helper in helpers]), []
         for silo in self._sharers:
-            secret = shamir.join(weights, [self._answers[it].of[silo] for it in helpers])
+            secret = shamir.join(weights, [self._answers[helper].of[silo] for helper in helpers])
             if (left := self._masks_left_by(silo, secret)) is None:
                 return False
             found += left

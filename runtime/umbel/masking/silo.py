@@ -1,5 +1,9 @@
 """A silo's side of secure aggregation: it checks each sum against the approved terms, and answers the server's steps.
 
+Secure aggregation protects a silo against the server, so the server must not be able to weaken it. The settings of a
+sum therefore come from the terms that the silo's administrator has approved. The silo also keeps a journal of the sums
+that it has helped to unmask, because two sums over the same model with different silos would reveal an update.
+
 Nothing that the server says is taken on trust. After an objection the silo is out of that sum, and says only that.
 """
 
@@ -40,7 +44,7 @@ def token_of(of: pb.SumContext | pb.Task) -> Token:
 
 @dataclass
 class PendingMetrics:
-    """Metrics that wait for their sum. ``subject``: the SHA-256 of their model."""
+    """A silo's metrics that wait for their secure sum. ``subject``: the SHA-256 of their model."""
 
     token: Token
     subject: bytes
@@ -49,8 +53,11 @@ class PendingMetrics:
 
 @dataclass
 class OpenSum:
-    """``sum``: None once this silo is out, so that the secrets are gone. ``answers``: by the digest of the step that
-    they answer. ``steps``: those behind the update."""
+    """A secure sum in which the silo takes part at the moment.
+
+    ``sum``: None once this silo is out, so that the secrets are gone. ``answers``: the silo's answers, by the digest of
+    the server's step. ``steps``: the training steps behind the update.
+    """
 
     id: bytes
     context: pb.SumContext
@@ -66,8 +73,11 @@ class OpenSum:
 
 
 class MaskingSilo:
-    """``identity``: reads this silo's files. ``object_``: gets the reason for each objection. ``sums``: the newest one
-    of each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries."""
+    """A silo's state in all secure sums of one job.
+
+    ``identity``: reads this silo's files. ``object_``: gets the reason for each objection. ``sums``: the newest one of
+    each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries.
+    """
 
     def __init__(
         self,
@@ -92,7 +102,10 @@ class MaskingSilo:
 
     def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
         """Returns what to send. A step that comes again, as on a new session, gets the same answer."""
-        kind, held = step.WhichOneof("step"), next((it for it in self.sums.values() if it.id == step.id), None)
+        kind, held = (
+            step.WhichOneof("step"),
+            next((open_sum for open_sum in self.sums.values() if open_sum.id == step.id), None),
+        )
         out = [pb.SumStep(id=step.id, out=True)]
         if kind == "out":
             if held is not None:
@@ -104,7 +117,7 @@ class MaskingSilo:
             if held is None or held.out:
                 return out
             if digest not in held.answers:
-                held.answers[digest] = [pb.SumStep(id=step.id, **it) for it in self._answer(held, step)]
+                held.answers[digest] = [pb.SumStep(id=step.id, **fields) for fields in self._answer(held, step)]
             return held.answers[digest]
         except Objection as objection:
             self._object(str(objection))
@@ -176,7 +189,9 @@ class MaskingSilo:
             raise Objection("the terms have weights that leave a silo out, or that Everyone rules out")
         if self.silo not in context.cohort or not context.cohort.keys() <= terms.silos.keys():
             raise Objection("the cohort lacks this silo, or has one that is not approved")
-        if context.kind == UPDATES and not all(1 <= it <= terms.max_examples for it in context.cohort.values()):
+        if context.kind == UPDATES and not all(
+            1 <= examples <= terms.max_examples for examples in context.cohort.values()
+        ):
             raise Objection("the cohort has a number of examples that no silo may declare")
 
     def _check_encoding(self, current: SiloSum) -> None:
@@ -187,7 +202,7 @@ class MaskingSilo:
     def _metrics(self, current: SiloSum, own: Reducer) -> Iterator[dict[str, Any]]:
         layout = MetricWords(current.keys, self.terms.sent_metrics, self.terms.threshold, self.terms.min_cohort)
         long = layout.long_numbers() if current.has_carries else []
-        data = b"".join(it.tobytes() for it in masks.masked([layout.encode(own)], current.take_masks(), long))
+        data = b"".join(block.tobytes() for block in masks.masked([layout.encode(own)], current.take_masks(), long))
         for offset in range(0, len(data), PIECE_BYTES):
             yield {"words": pb.Words(offset=offset, data=data[offset : offset + PIECE_BYTES])}
 

@@ -36,12 +36,15 @@ def roll_of(begin: bytes, everybody: Mapping[str, pb.SignedKeys]) -> bytes:
 def has_carries(context: pb.SumContext, keys: Mapping[str, pb.SiloKeys]) -> bool:
     """Whether long numbers are masked as a whole. Umbel 0.2 cannot do that, and masks cancel only if all do the same.
     Context and keys are signed, so the server cannot tell different silos different things."""
-    return context.carries and all(it.carries for it in keys.values())
+    return context.carries and all(peer_keys.carries for peer_keys in keys.values())
 
 
 class SiloSum:
-    """``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
-    ``survivors``: after `confirm`."""
+    """A silo's keys and shares in one secure sum.
+
+    ``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
+    ``survivors``: after `confirm`.
+    """
 
     def __init__(self, silo: str, begin: bytes, identity: Identity) -> None:
         self.context = pb.SumContext.FromString(begin)
@@ -86,12 +89,12 @@ class SiloSum:
         self._roll = roll_of(self._begin, everybody)
         silos, points = sorted(everybody), points_of(self.context)
         seeds, keys = (
-            shamir.split(secret, self.context.threshold, [points[it] for it in silos])
+            shamir.split(secret, self.context.threshold, [points[peer] for peer in silos])
             for secret in (self._seed, self._mask_key.private_bytes_raw())
         )
         shares = {silo: seed + key for silo, seed, key in zip(silos, seeds, keys, strict=True)}
         self._held[self._silo] = shares.pop(self._silo)
-        return {peer: self._cipher(self._silo, peer).encrypt(NONCE, it, None) for peer, it in shares.items()}
+        return {peer: self._cipher(self._silo, peer).encrypt(NONCE, share, None) for peer, share in shares.items()}
 
     def _take_keys(self, silo: str, shown: pb.SignedKeys) -> None:
         identity = self._identity

@@ -50,7 +50,9 @@ def masked_update(
     if stopped and not header.steps_done:  # nothing says how far it came, so no later training counts as the same
         held.steps.append(1)
     blocks = silo.mask(held, model, words.blocks, words.long_numbers)
-    metrics = {name: it for name, it in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)}
+    metrics = {
+        name: number for name, number in header.scalars.items() if not (name == TRAINING_LOSS and task.training_loss)
+    }
     _keep(silo, pb.SumContext.TRAINING_METRICS, task, model, context.cohort[silo.silo], metrics)
     named = {name: getattr(header, name) for name in ("job_uid", "round", "attempt", "epoch", "receipt")}
     return pb.UpdateHeader(**named, length=8 * words.length, codec=MASKED), blocks

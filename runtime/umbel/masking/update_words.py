@@ -63,7 +63,7 @@ def start_of(context: pb.SumContext, weights: Mapping[str, int] | None) -> Round
 
 def length_of(query: Query, strategy: Strategy, *, fine: bool) -> int:
     """Returns the number of words in a masked update, with the checksum."""
-    values = sum(Accumulator.words_in(it, fine=fine) for it in _layouts(query))
+    values = sum(Accumulator.words_in(layout, fine=fine) for layout in _layouts(query))
     return values + COUNTS + exact.LIMBS * len(strategy.summed) + 1
 
 
@@ -101,7 +101,10 @@ def take_total(model: MaskedModel, total: Words, cohort: Mapping[str, int]) -> e
 
 
 class UpdateWords:
-    """``frames``: yields the reply from its start at each call. Raises UnfitUpdate."""
+    """A silo's update as the 64-bit integers that are masked and summed.
+
+    ``frames``: yields the reply from its start at each call. Raises UnfitUpdate.
+    """
 
     def __init__(
         self, terms: JobTerms, query: Query, context: pb.SumContext, silo: str, header: pb.UpdateHeader, frames: Frames
@@ -178,7 +181,7 @@ def _event(header: pb.UpdateHeader, norm: float) -> ev.UpdateArrived:
 
 
 class _Reader:
-    """Cuts frames into the blocks in which the server reads an unmasked update."""
+    """A reader that cuts frames into the blocks in which the server reads an unmasked update."""
 
     def __init__(self, frames: Iterable[memoryview]) -> None:
         self._frames = iter(frames)

@@ -12,9 +12,11 @@ FILE = "budget.json"
 
 
 class StoredBudget:
-    """A count that cannot be read is spent. If there is none, the silo takes all earlier rounds as its own.
+    """The count of a silo's attempts against the privacy budget, in a file.
 
-    The count belongs to the state folder and not to a job's uid, which is the server's word.
+    If the file cannot be read, the whole budget counts as spent. If there is no file, the silo assumes that it took
+    part in all earlier rounds. The count belongs to the state folder and not to a job's uid, since the server chooses
+    the uid.
     """
 
     def __init__(self, state: Path, plan: BudgetPlan) -> None:

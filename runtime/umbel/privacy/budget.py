@@ -41,7 +41,10 @@ class Allowance:
     @classmethod
     def of(cls, epsilon: float, delta: float) -> Allowance:
         """Takes the order at which Gaussian noise can be smallest."""
-        return max((cls(order, epsilon - _conversion(order, delta)) for order in ORDERS), key=lambda it: it.precision)
+        return max(
+            (cls(order, epsilon - _conversion(order, delta)) for order in ORDERS),
+            key=lambda allowance: allowance.precision,
+        )
 
     @property
     def precision(self) -> float:
@@ -63,8 +66,9 @@ class Allowance:
 
 @dataclass(frozen=True, slots=True)
 class BudgetPlan:
-    """How a job divides its budget. ``training``, ``evaluation``: the share of one attempt. ``trainings``,
-    ``evaluations``: how many attempts there may be."""
+    """The way in which a job divides its budget among its attempts. ``training``, ``evaluation``: the share of one
+    attempt. ``trainings``, ``evaluations``: how many attempts there may be.
+    """
 
     training: float
     evaluation: float

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 ACCURACY, PRECISION, RECALL, AUC = "accuracy", "precision", "recall", "auc"
 _LOGITS = (0.25, 0.5, 0.75, 1, 1.5, 2, 2.5, 3, 4, 5, 6)  # each further bin adds noise
-EDGES = 1 / (1 + np.exp([*reversed(_LOGITS), 0, *(-it for it in _LOGITS)]))  # of the bins, as probabilities
+EDGES = 1 / (1 + np.exp([*reversed(_LOGITS), 0, *(-logit for logit in _LOGITS)]))  # of the bins, as probabilities
 BINS = len(EDGES) + 1
 SIZES = {ACCURACY: 1, PRECISION: 2, RECALL: 2, AUC: 2 * BINS}  # each metric's number of counts
 RANGE = (0, 1)

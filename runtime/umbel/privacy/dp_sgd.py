@@ -1,4 +1,4 @@
-"""What one call of `fit` has to keep to under DP-SGD, and what `evaluate` may release."""
+"""The limits that one call of `fit` has to keep under DP-SGD, and the metrics that `evaluate` may release."""
 
 from __future__ import annotations
 
@@ -10,10 +10,12 @@ from umbel.privacy.budget import Allowance
 
 @dataclass(slots=True)
 class DpSgd:
-    """``clip``: the bound for the norm of one example's gradient. ``limits``: the call may cost at most each of these.
+    """The settings of DP-SGD for one call of the user's code.
+
+    ``clip``: the bound for the norm of one example's gradient. ``limits``: the call may cost at most each of these.
     ``secret``: False in a simulation, whose noise and batches follow the seed. ``tight``: see `Noise.tight`.
-    ``declared_loss``: the site demands Umbel's own loop. ``persons``: the protected unit is a person.
-    ``metrics``: those that the job releases.
+    ``declared_loss``: the site demands Umbel's own loop. ``persons``: the protected unit is a person. ``metrics``:
+    those that the job releases.
 
     The adapter sets ``noise_multiplier`` once it has made sure that all of the call's training is DP-SGD with that
     noise. Otherwise the result is not sent.

@@ -45,7 +45,10 @@ class Grid:
 
 @dataclass(frozen=True, slots=True)
 class LossDistribution:
-    """``masses``: the probability of each loss of the grid. ``infinite``: that of an infinite loss."""
+    """A probability distribution of the privacy loss, on a grid.
+
+    ``masses``: the probability of each loss of the grid. ``infinite``: that of an infinite loss.
+    """
 
     grid: Grid
     masses: Values
@@ -69,7 +72,9 @@ class LossDistribution:
     def deltas(self) -> Values:
         """Returns δ for each loss of the grid as ε."""
         losses = self.grid.losses
-        from_here, of_neighbor = (np.cumsum(it[::-1])[::-1] for it in (self.masses, self.masses * np.exp(-losses)))
+        from_here, of_neighbor = (
+            np.cumsum(masses[::-1])[::-1] for masses in (self.masses, self.masses * np.exp(-losses))
+        )
         return np.asarray(self.infinite + from_here - np.exp(losses) * of_neighbor)
 
     def delta(self, epsilon: float) -> float:

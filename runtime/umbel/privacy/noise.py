@@ -23,8 +23,11 @@ Range = tuple[float, float]
 
 @dataclass(frozen=True)
 class Noise:
-    """``seed``: only a simulation has one, and is not private. ``ledger_order``, ``declared_loss``: as in
-    `PrivacyFile`. ``state``: the state folder of a real silo."""
+    """The source of a job's Gaussian noise, which knows how much each release needs.
+
+    ``seed``: only a simulation has one, and is not private. ``ledger_order``, ``declared_loss``: as in `PrivacyFile`.
+    ``state``: the state folder of a real silo.
+    """
 
     terms: NoiseTerms
     seed: int | None = None
@@ -51,8 +54,10 @@ class Noise:
         return partial(tight_multiplier, self.terms, self.state)
 
     def metric_widths(self, ranges: Mapping[str, Range]) -> dict[str, float]:
-        """Returns the deviation of the noise on a sum of one value for each unit, for the metrics that may be released.
-        They share the budget of an evaluation equally."""
+        """Returns the standard deviation of the noise for each metric that may be released.
+
+        The noise is meant for a sum of one value for each unit. The metrics share the budget of an evaluation equally.
+        """
         bounded = {name: high - low for name, (low, high) in ranges.items() if math.isfinite(high - low)}
         if self.terms.in_silos:  # a range is the hub's word, and the noise must not depend on that
             bounded = dict.fromkeys(counts.counted(ranges), 1.0)
@@ -62,9 +67,9 @@ class Noise:
         return {name: multiplier * width for name, width in bounded.items()}
 
     def normal(self, count: int, *place: object) -> NDArray[np.float64]:
-        """``place``: tells a simulation's draws apart."""
+        """Returns standard normal values. ``place``: makes a simulation's draws differ from each other."""
         if self.seed is not None:
-            return np.random.default_rng([self.seed, *(zlib.crc32(str(it).encode()) for it in place)]).normal(
+            return np.random.default_rng([self.seed, *(zlib.crc32(str(part).encode()) for part in place)]).normal(
                 size=count
             )
         from umbel.privacy import randomness  # imports cryptography, which most clients do not need

@@ -64,7 +64,9 @@ def _is_of_opacus(value: object) -> bool:
 
 
 class _SecretTorch:
-    """torch, except that `normal` and `rand` are secret. A given generator is ignored, since it has a small seed."""
+    """A stand-in for the module torch, whose `normal` and `rand` are secret. A given generator is ignored, since it has
+    a small seed.
+    """
 
     def __init__(self) -> None:
         self.noised = False  # since the last step
@@ -88,6 +90,8 @@ class _SecretTorch:
 
 
 class _Protection:
+    """The patches that give Opacus secret random numbers."""
+
     def __init__(self, tell: Callable[[str], object]) -> None:
         self._tell = tell
         self._told: set[str] = set()

@@ -35,18 +35,22 @@ def floors_of(job: FederatedJob) -> Floors:
 
 
 def unnoised(model: Layout) -> str:
-    """Returns why the server cannot add the noise for a model; empty if it can. DP-SGD takes a model with buffers,
-    because the adapter refuses a training that changes one."""
-    for region in (it for it in model.regions if not it.trained):
-        name = next(it.name for it in model.tensors if it.offset == region.start and it.count)
+    """Returns why the server cannot add the noise for a model; empty if it can.
+
+    DP-SGD accepts a model with buffers, because the adapter refuses a training that changes one.
+    """
+    for region in (region for region in model.regions if not region.trained):
+        name = next(tensor.name for tensor in model.tensors if tensor.offset == region.start and tensor.count)
         remedy = "use GroupNorm in place of BatchNorm, and keep constants out of the model's state"
         return f"{NOISE}: the model's {name!r} is a buffer, which would leave the silos without noise; {remedy}"
     return ""
 
 
 def deviation(noise: Noise) -> float:
-    """Returns that of the noise on each component of the sum. An update's norm is computed in float32, so that a
-    clipped one may be a little longer than the bound."""
+    """Returns the standard deviation of the noise on each component of the sum.
+
+    An update's norm is computed in float32, so a clipped update may be a little longer than the bound.
+    """
     return noise.training()[0].noise_multiplier * noise.terms.clip / math.sqrt(ROUNDING)
 
 
@@ -75,7 +79,7 @@ def sum_noise(job: FederatedJob, noise: Noise | None) -> MemberNoise | None:
 
 @dataclass(frozen=True)
 class NoisedMeans:
-    """Each call draws anew, so no part may be read twice."""
+    """The mean update with noise. Each call draws new noise, so no part may be read twice."""
 
     sums: Accumulator
     noise: Noise
@@ -94,7 +98,7 @@ class NoisedMeans:
 
 
 class NoisedReleaser(Releaser):
-    """Releases only means with a range, and no count that depends on their values.
+    """A `Releaser` that releases only means with a range, and no count that depends on their values.
 
     For members the server adds the noise, to a sum with equal weights. Under DP-SGD each silo has added it to its
     counts, so that a value outside the range is clipped only after these are pooled.
@@ -116,7 +120,7 @@ class NoisedReleaser(Releaser):
         reducer = reducer if self._of_members else _with_metrics(shares, reducer)
         released = super().release(phase, version, reducer)
         values, deviations = {}, {}
-        for name in (it for it in released.values if not reducer.sums[it].cells):
+        for name in (name for name in released.values if not reducer.sums[name].cells):
             sum_, width, (low, high) = reducer.sums[name], self._widths[name], self._ranges[name]
             if isinstance(reducer, _EqualWeights):
                 drawn = width * float(self._noise.normal(1, phase, version, name)[0])
@@ -125,7 +129,9 @@ class NoisedReleaser(Releaser):
                 of_share = width * math.sqrt(sum_.members) / sum_.examples
                 value, deviations[name] = released.values[name], counts.deviation_of(name, shares[name], of_share)
             values[name] = min(max(value, low), high)
-        withheld = {it: count for it, count in released.withheld.items() if it not in (NOT_FINITE, UNDECLARED)}
+        withheld = {
+            reason: count for reason, count in released.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
+        }
         return ReleasedMetrics(values, released.examples, withheld, noise=deviations)
 
 
@@ -135,8 +141,8 @@ def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
     found = {}
     for metric in metrics:
         sums = [reducer.sums.get(name, MetricTotal()) for name in counts.names_of(metric)]
-        if all(it.members and it.kinds == {""} and it.examples == sums[0].examples for it in sums):
-            found[metric] = np.array([float(it.total / it.examples) for it in sums])
+        if all(total.members and total.kinds == {""} and total.examples == sums[0].examples for total in sums):
+            found[metric] = np.array([float(total.total / total.examples) for total in sums])
     return found
 
 
@@ -152,6 +158,8 @@ def _with_metrics(shares: Mapping[str, Floats], reducer: Reducer) -> Reducer:
 
 @dataclass
 class _EqualWeights(Reducer):
+    """A `Reducer` that also sums each metric with the same weight for every member."""
+
     totals: dict[str, Fraction] = field(default_factory=lambda: defaultdict(Fraction))
 
     def add(self, examples: int, values: Mapping[str, float]) -> None:

@@ -1,4 +1,9 @@
-"""A silo's part in differential privacy for examples: an adapter trains by DP-SGD, and metrics get noise here."""
+"""A silo's part in differential privacy for examples and persons.
+
+The server is not trusted here, so nothing may leave the silo without noise. An adapter trains by DP-SGD, and `check`
+refuses a client that cannot. Metrics are counted so that one unit has a bounded effect, and `noised` adds their noise.
+Any other metric is withheld.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +31,8 @@ NOT_COUNTED = (
 
 
 def dp_sgd(noise: Noise, ranges: counts.Ranges) -> DpSgd:
+    """Returns the settings that an adapter gets for one call."""
+
     return DpSgd(
         noise.terms.clip,
         noise.training(),

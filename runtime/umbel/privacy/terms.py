@@ -33,7 +33,9 @@ OLD_ENCODING = (
 
 @dataclass(frozen=True)
 class NoiseTerms:
-    """spec.privacy.differentialPrivacy, with the numbers of rounds and of evaluations that share the budget."""
+    """The settings of spec.privacy.differentialPrivacy, with the numbers of rounds and of evaluations that share the
+    budget.
+    """
 
     unit: str
     epsilon: float
@@ -89,9 +91,13 @@ class TightNoiseTerms(NoiseTerms):
 
 @dataclass(frozen=True)
 class JobTerms:
-    """``silos``: each one's own `config` by its name: all under masks, and with a program those that have one.
-    ``threshold``: the fewest silos behind a secure sum. ``metrics``: each one's min and max, or None. ``weights``:
-    spec.strategy.weights under masks, where each silo applies its own."""
+    """The settings of a job that a silo approves, and to which its client then holds the server.
+
+    ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program,
+    those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
+    metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where each silo applies
+    its own.
+    """
 
     image: str
     client: str
@@ -172,7 +178,7 @@ class JobTerms:
     @property
     def text(self) -> str:
         """Has ``weights`` only if there are some, so that other terms keep the digest of earlier releases."""
-        fields = {name: it for name, it in asdict(self).items() if name != "weights" or it is not None}
+        fields = {name: value for name, value in asdict(self).items() if name != "weights" or value is not None}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
     @cached_property
@@ -191,7 +197,7 @@ def noise_of(job: FederatedJob) -> NoiseTerms | None:
     if given is None:
         return None
     total, every = spec.rounds.total, spec.evaluation.every_rounds
-    releases = every and any(it.min is not None and it.max is not None for it in spec.metrics)
+    releases = every and any(metric.min is not None and metric.max is not None for metric in spec.metrics)
     evaluations = max(1, -(-total // every)) if releases else 0
     kind = TightNoiseTerms if given.is_tight else NoiseTerms
     return kind(given.unit, given.epsilon, given.delta, given.clip, total, evaluations)

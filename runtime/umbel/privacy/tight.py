@@ -51,7 +51,9 @@ def tight_multiplier(terms: NoiseTerms, state: str, rate: float, steps: int) -> 
         return _as_private_as(terms, first, rate, steps)
     first = stored[terms.text] = _calibrated(terms, rate, steps)
     if state:
-        files.replace(path, json.dumps({text: asdict(it) for text, it in stored.items()}).encode(), durable=True)
+        files.replace(
+            path, json.dumps({text: asdict(schedule) for text, schedule in stored.items()}).encode(), durable=True
+        )
     return first.multiplier
 
 
@@ -91,11 +93,11 @@ def _as_private_as(terms: NoiseTerms, first: NoiseSchedule, rate: float, steps: 
     if rate <= first.rate and steps <= first.steps:
         return first.multiplier
     grid, slack = _grid(terms, first.steps), terms.delta * SLACK / terms.plan.trainings
-    limits = [it.deltas() + slack for it in first.losses(grid)]
+    limits = [distribution.deltas() + slack for distribution in first.losses(grid)]
 
     def is_covered(multiplier: float) -> bool:
         found = NoiseSchedule(rate, steps, multiplier).losses(grid)
-        return all((it.deltas() <= limit).all() for it, limit in zip(found, limits, strict=True))
+        return all((distribution.deltas() <= limit).all() for distribution, limit in zip(found, limits, strict=True))
 
     return _least(is_covered)
 

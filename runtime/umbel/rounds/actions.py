@@ -15,7 +15,7 @@ Comparison = Literal["Same", "Wider", "Other"]
 
 @value
 class OpenRound:
-    """Begin an attempt with an empty sum.
+    """The action to begin an attempt with an empty sum.
 
     ``cohort``: the invited members with the numbers of their examples. These numbers stay the weights of this attempt
     when a silo declares others later. ``planned_steps``: the mean number of steps that earlier updates planned; 0 if
@@ -32,7 +32,8 @@ class OpenRound:
 
 @value
 class SendTask:
-    """Ask a member to train on the model of version ``round`` − 1, or to evaluate the model of version ``round``.
+    """The action to ask a member to train on the model of version ``round`` − 1, or to evaluate the model of version
+    ``round``.
 
     ``exact``: send the model without ``compression.model``. It may become a result of the job, and the metrics have to
     be those of its file. The next round trains on the same bytes, which saves a second download.
@@ -50,7 +51,7 @@ class SendTask:
 
 @value
 class SendWrapUp:
-    """Tell a member that the time is almost up, so that it sends what it has."""
+    """The action to tell a member that the time is almost up, so that it sends what it has."""
 
     silo: str
     session: int
@@ -61,7 +62,7 @@ class SendWrapUp:
 
 @value
 class SendCancel:
-    """Tell a member to stop working on a task. Its result is not wanted any more."""
+    """The action to tell a member to stop working on a task. Its result is not wanted any more."""
 
     silo: str
     session: int
@@ -72,8 +73,11 @@ class SendCancel:
 
 @value
 class EndSession:
-    """``reason``: a name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK. ``retry_after``: the
-    seconds after which the member is to come back; 0: at any time."""
+    """The action to end a member's session.
+
+    ``reason``: a name of the protocol's RefusalReason: NOT_A_MEMBER, REPLACED or COME_BACK. ``retry_after``: the
+    seconds after which the member is to come back; 0: at any time.
+    """
 
     silo: str
     session: int
@@ -83,7 +87,7 @@ class EndSession:
 
 @value
 class Fold:
-    """Add the update that has just arrived to the sum.
+    """The action to add the update that has just arrived to the sum.
 
     ``examples``: what the silo had declared when the attempt began. ``rescale``: the factor for the trained components;
     it is 1.0 except for partial updates.
@@ -98,7 +102,7 @@ class Fold:
 
 @value
 class Reject:
-    """Drop the update or evaluation that has just arrived, and answer the silo.
+    """The action to drop the update or evaluation that has just arrived, and answer the silo.
 
     ``code``: ROUND_CLOSED, REJECTED, or ACCEPTED if the same one was counted before. ``reason``: a name of the
     protocol's RejectReason, or empty.
@@ -111,7 +115,7 @@ class Reject:
 
 @value
 class CountEvaluation:
-    """Add the metrics that have just arrived to those of the evaluation."""
+    """The action to add the metrics that have just arrived to those of the evaluation."""
 
     silo: str
     round: int
@@ -119,8 +123,9 @@ class CountEvaluation:
 
 @value
 class Unmask:
-    """Remove the masks from the sum of the ``survivors``. Under secure aggregation this comes before `Commit` and
-    `CloseEvaluation`. Answer with `Unmasked`, `UnmaskFailed` or `EvaluationUnmasked`."""
+    """The action to remove the masks from the sum of the ``survivors``. Under secure aggregation this comes before
+    `Commit` and `CloseEvaluation`. Answer with `Unmasked`, `UnmaskFailed` or `EvaluationUnmasked`.
+    """
 
     round: int
     attempt: int
@@ -130,7 +135,9 @@ class Unmask:
 
 @value
 class Commit:
-    """Compute the model of version ``round`` from the sum and save it. Answer with `Committed` or `CommitFailed`."""
+    """The action to compute the model of version ``round`` from the sum and save it. Answer with `Committed` or
+    `CommitFailed`.
+    """
 
     round: int
     attempt: int
@@ -139,11 +146,11 @@ class Commit:
 
 @value
 class Abandon:
-    """Discard the sum of an attempt and keep the model.
+    """The action to discard the sum of an attempt and keep the model.
 
-    ``reason``: one of `umbel.rounds.reasons`. ``counted``: the attempt counts towards
-    maxConsecutiveAbandoned. One that a suspension, a lowered total or the end of the job has interrupted does not.
-    `OpenRound` for the next attempt may follow in the same list.
+    ``reason``: one of `umbel.rounds.reasons`. ``counted``: the attempt counts towards maxConsecutiveAbandoned. One that
+    a suspension, a lowered total or the end of the job has interrupted does not. `OpenRound` for the next attempt may
+    follow in the same list.
     """
 
     round: int
@@ -155,7 +162,9 @@ class Abandon:
 
 @value
 class OpenEvaluation:
-    """Begin to collect the metrics of the model of version ``round``, which the members in ``cohort`` evaluate."""
+    """The action to begin to collect the metrics of the model of version ``round``, which the members in ``cohort``
+    evaluate.
+    """
 
     round: int
     attempt: int
@@ -164,7 +173,7 @@ class OpenEvaluation:
 
 @value
 class CloseEvaluation:
-    """Compute the metrics that may be released, and answer with `Evaluated`.
+    """The action to compute the metrics that may be released, and answer with `Evaluated`.
 
     ``silos``: how many have evaluated. ``missing``: how many should have and did not, for any reason. ``comparison``:
     how the silos relate to those that the best model was measured on; `umbel.core.best.better` reads it.
@@ -178,7 +187,7 @@ class CloseEvaluation:
 
 @value
 class Release:
-    """Save the state, and then publish everything that is known of the round in one step.
+    """The action to save the state, and then publish everything that is known of the round in one step.
 
     `OpenRound` for the next round may follow in the same list. Round 0 is the initial model, of which only the
     evaluation is published. A round may be released a second time if a lowered total made it the last one: again, only
@@ -190,7 +199,7 @@ class Release:
 
 @value
 class Finish:
-    """End the job. ``outcome``: Complete or Failed. ``reason``: a constant of `umbel.rounds.reasons`."""
+    """The action to end the job. ``outcome``: Complete or Failed. ``reason``: a constant of `umbel.rounds.reasons`."""
 
     outcome: str
     reason: str
@@ -199,7 +208,7 @@ class Finish:
 
 @value
 class SaveState:
-    """Write ``Engine.snapshot()`` to disk, because it has changed or a minute has passed.
+    """The action to write ``Engine.snapshot()`` to disk, because it has changed or a minute has passed.
 
     It never comes while `Commit` waits for its answer, nor together with `Release` or `Finish`, which save the state
     anyway.
@@ -208,8 +217,9 @@ class SaveState:
 
 @value
 class RoundOutcomes:
-    """Counts what the invited members did in one attempt. ``queued``: the part of ``lost`` whose clients went back into
-    a queue."""
+    """The counts of what the invited members did in one attempt. ``queued``: the part of ``lost`` whose clients went
+    back into a queue.
+    """
 
     invited: int
     full: int

@@ -1,5 +1,8 @@
 """One attempt at a round.
 
+Silos are slow, restart and drop out, so a round cannot wait for all of them. It gets a goal, a quorum and a deadline. A
+round that misses its quorum leaves the model unchanged, and is tried again as a new attempt.
+
 An `Attempt` keeps what each member of the cohort has done. After every event, `Attempt.verdict` says whether the
 attempt is committed, is abandoned, or goes on.
 
@@ -82,7 +85,9 @@ class TrainingTask:
 
 @dataclass(slots=True, eq=False)
 class Attempt(TrainingTask):
-    """``goal``: updates that end the attempt early. ``quorum``: updates that suffice at the deadline; a later change of
+    """One attempt at a round, with its cohort and its deadline.
+
+    ``goal``: updates that end the attempt early. ``quorum``: updates that suffice at the deadline; a later change of
     the job's quorum applies to later attempts.
 
     ``own_tasks``: of members that began in an earlier attempt, or as a standby. ``other_tasks``: these tasks, the
@@ -107,7 +112,7 @@ class Attempt(TrainingTask):
 
     def __post_init__(self) -> None:
         self.training = dict(self.cohort)
-        self.awaited_examples = sum(it.examples for it in self.cohort.values())
+        self.awaited_examples = sum(member.examples for member in self.cohort.values())
 
     # ---- what the members do
 
@@ -129,16 +134,16 @@ class Attempt(TrainingTask):
 
     def verdict_on(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer an upload of ``silo`` with, or None if its update is still awaited."""
-        it = self.cohort.get(silo)
-        if it is None:
+        member = self.cohort.get(silo)
+        if member is None:
             return "REJECTED", "NOT_IN_COHORT"
-        match it.progress:
+        match member.progress:
             case MemberProgress.TRAINING:
                 return None
             case MemberProgress.FULL | MemberProgress.PARTIAL:
                 return "ACCEPTED", ""
             case MemberProgress.REJECTED:
-                return "REJECTED", it.reason
+                return "REJECTED", member.reason
             case MemberProgress.REMOVED:
                 return "REJECTED", "NOT_IN_COHORT"
             case MemberProgress.DECLINED | MemberProgress.LATE:
@@ -153,10 +158,10 @@ class Attempt(TrainingTask):
 
     def finish(self, silo: str, progress: MemberProgress, reason: str = "") -> None:
         """Note how a member's training ended. Only the first call for a member counts."""
-        it = self.training.pop(silo, None)
-        if it is not None:
-            it.progress, it.reason = progress, reason
-            self.awaited_examples -= it.examples
+        member = self.training.pop(silo, None)
+        if member is not None:
+            member.progress, member.reason = progress, reason
+            self.awaited_examples -= member.examples
 
     # ---- how the attempt ends
 
@@ -189,21 +194,23 @@ class Attempt(TrainingTask):
         ``deadline``: the time was up, so that members that are still training came too late.
         """
         ineligible = [
-            it for it in self.cohort.values() if it.progress is MemberProgress.DECLINED and it.reason == NOT_ELIGIBLE
+            member
+            for member in self.cohort.values()
+            if member.progress is MemberProgress.DECLINED and member.reason == NOT_ELIGIBLE
         ]
-        coming = [] if deadline else [it for silo, it in self.training.items() if connected(silo)]
+        coming = [] if deadline else [member for silo, member in self.training.items() if connected(silo)]
         members = self.accepted + len(ineligible) + len(coming)
-        examples = self.accepted_examples + sum(it.examples for it in (*ineligible, *coming))
+        examples = self.accepted_examples + sum(member.examples for member in (*ineligible, *coming))
         return bool(ineligible) and members >= self.quorum and examples >= terms.min_examples
 
     def failed_by_budgets(self) -> bool:
         """Whether so many silos have spent their privacy budget that the others cannot make up the quorum."""
-        spent = sum(it.reason == BUDGET_SPENT for it in self.cohort.values())
+        spent = sum(member.reason == BUDGET_SPENT for member in self.cohort.values())
         return spent > 0 and len(self.cohort) - spent < self.quorum
 
     def survivors(self) -> frozenset[str]:
         accepted = (MemberProgress.FULL, MemberProgress.PARTIAL)
-        return frozenset(silo for silo, it in self.cohort.items() if it.progress in accepted)
+        return frozenset(silo for silo, member in self.cohort.items() if member.progress in accepted)
 
     def _shortage(self, members: int, too_few_members: str) -> str:
         return too_few_members if members < self.quorum else reasons.TOO_FEW_EXAMPLES
@@ -222,14 +229,16 @@ class Attempt(TrainingTask):
     def outcomes(self, *, deadline: bool, connected: Callable[[str], bool], queued: Collection[str]) -> RoundOutcomes:
         """Count what the members of the cohort did. A member that was still training when the goal was reached counts
         in ``invited`` only."""
-        count = Counter(it.progress for it in self.cohort.values())
+        count = Counter(member.progress for member in self.cohort.values())
         present = sum(map(connected, self.training))
         return RoundOutcomes(
             invited=len(self.cohort),
             full=count[MemberProgress.FULL],
             partial=count[MemberProgress.PARTIAL],
             declined=count[MemberProgress.DECLINED],
-            rejected=dict(Counter(it.reason for it in self.cohort.values() if it.progress is MemberProgress.REJECTED)),
+            rejected=dict(
+                Counter(member.reason for member in self.cohort.values() if member.progress is MemberProgress.REJECTED)
+            ),
             timed_out=count[MemberProgress.LATE] + (present if deadline else 0),
             lost=count[MemberProgress.REMOVED] + count[MemberProgress.TRAINING] - present,
             queued=sum(silo in queued for silo in self.training),
@@ -249,7 +258,7 @@ def new_attempt(
     deadline = now + terms.timeout
     participants = {silo: CohortMember(examples) for silo, examples in cohort.items()}
     if before is not None:
-        participants |= {silo: CohortMember(it.examples) for silo, it in before.training.items()}
+        participants |= {silo: CohortMember(member.examples) for silo, member in before.training.items()}
     attempt = Attempt(round, number, deadline, deadline - terms.grace, goal, terms.quorum, participants)
     if before is not None:
         attempt.own_tasks = {silo: before.giver(silo) for silo in before.training}
@@ -261,6 +270,8 @@ def new_attempt(
 
 
 class PartialWork(Protocol):
+    """The settings that say how an update with fewer steps than planned is treated."""
+
     @property
     def partial_updates(self) -> str | None: ...
 

@@ -17,7 +17,7 @@ from umbel.rounds.actions import Comparison
 
 @dataclass(frozen=True, slots=True)
 class SiloSet:
-    """Identifies a set of silos in the saved state, which has no names. It is never published."""
+    """A fingerprint of a set of silos for the saved state, which holds no names. It is never published."""
 
     digest: str = ""
     size: int = 0

@@ -1,5 +1,11 @@
 """The round engine is a pure state machine: events and the time go in, and actions come out.
 
+What goes wrong in a federation is mostly a matter of order: an update that arrives just after the deadline, or a
+restart during a commit. The engine does no IO and reads no clock, so tests can play such orders by the thousand, and a
+simulation can run the same decisions in virtual time.
+
+It promises that a job ends with a reason, and that a restart from its snapshot loses at most the open round.
+
     Gathering ──► Training ──► Closing ──► Evaluating ──► Releasing ──► Gathering … Complete | Failed
         ▲             │ abandoned  │ failed      │ suspended
         └─────────────┴────────────┴─────────────┘
@@ -26,7 +32,7 @@ UNSAVED_SECONDS = 60.0  # the most active time that a crash may lose
 
 
 class Engine:
-    """Runs the rounds of one job.
+    """The state machine that runs the rounds of one job.
 
     ``job``: resolved. ``epoch``: the server epoch. ``snapshot``: what `snapshot` returned in an earlier process; None
     for a new job. ``members``: None if they are not known yet, so that no round opens before `MembersChanged`; a

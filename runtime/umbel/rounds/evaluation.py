@@ -11,7 +11,10 @@ from umbel.sdk.pooled import Pooled
 
 @dataclass(slots=True)
 class EvaluationAttempt:
-    """Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``."""
+    """One attempt to evaluate a model.
+
+    Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``.
+    """
 
     round: int
     attempt: int

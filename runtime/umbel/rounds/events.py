@@ -104,8 +104,11 @@ class EvaluationArrived:
 
 @value
 class Unmasked:
-    """Answers `Unmask` for updates, with what the masks have hidden: how many were ``partial``, and the sum of the
-    ``planned_steps`` of the ``planning`` updates that had a plan."""
+    """The answer to `Unmask` for updates, with the counts that the masks have hidden.
+
+    ``partial``: the number of partial updates. ``planning``: the number of updates that had planned their steps.
+    ``planned_steps``: the sum of those steps.
+    """
 
     partial: int
     planned_steps: int
@@ -114,14 +117,14 @@ class Unmasked:
 
 @value
 class UnmaskFailed:
-    """Answers `Unmask` for updates. ``reason``: UnmaskingFailed or BadSum."""
+    """The answer to `Unmask` for updates if there is no usable sum. ``reason``: UnmaskingFailed or BadSum."""
 
     reason: str
 
 
 @value
 class EvaluationUnmasked:
-    """Answers `Unmask` for an evaluation: the ``silos`` in the sum, and those behind each metric."""
+    """The answer to `Unmask` for an evaluation: the ``silos`` in the sum, and those behind each metric."""
 
     silos: frozenset[str]
     reporters: Mapping[str, frozenset[str]]
@@ -137,8 +140,9 @@ class CohortBound:
 
 @value
 class Committed:
-    """Answers `Commit`: the new model is computed, and its checkpoint is on disk. ``changed``: whether the updates
-    have changed it."""
+    """The answer to `Commit` once the new model is computed and its checkpoint is on disk. ``changed``: whether the
+    updates have changed it.
+    """
 
     round: int
     attempt: int
@@ -147,7 +151,7 @@ class Committed:
 
 @value
 class CommitFailed:
-    """Answers `Commit`: there is no new model. ``reason``: NotFinite, CheckpointFailed or JobEnded."""
+    """The answer to `Commit` if there is no new model. ``reason``: NotFinite, CheckpointFailed or JobEnded."""
 
     round: int
     attempt: int
@@ -156,8 +160,9 @@ class CommitFailed:
 
 @value
 class Evaluated:
-    """Answers `CloseEvaluation`. ``metrics``: the released values by name; withheld ones are left out. ``infinite``:
-    names of metrics that were infinite in every silo."""
+    """The answer to `CloseEvaluation`. ``metrics``: the released values by name; withheld ones are left out.
+    ``infinite``: names of metrics that were infinite in every silo.
+    """
 
     round: int
     metrics: Mapping[str, float]
@@ -181,15 +186,16 @@ class QueuedChanged:
 
 @value
 class StartingChanged:
-    """Whoever has started the members' processes reports those that are alive. No round or evaluation opens before each
-    of them has joined once, for ten minutes at most."""
+    """A report of the members whose processes are alive, from whoever has started them. No round or evaluation opens
+    before each of them has joined once, for ten minutes at most.
+    """
 
     silos: frozenset[str]
 
 
 @value
 class TermsChanged:
-    """Fields of the manifest were edited while the job runs.
+    """The event that fields of the manifest were edited while the job runs.
 
     ``values``: the new numbers by name: ``total``, ``updates``, ``quorum``, ``activeDeadlineSeconds``. What is left out
     keeps its value. Updates and quorum follow from the number of silos.
@@ -200,12 +206,12 @@ class TermsChanged:
 
 @value
 class Suspended:
-    """``spec.suspend`` was set to true."""
+    """The event that ``spec.suspend`` was set to true."""
 
 
 @value
 class Resumed:
-    """``spec.suspend`` was set to false."""
+    """The event that ``spec.suspend`` was set to false."""
 
 
 @value
@@ -218,7 +224,7 @@ class CannotContinue:
 
 @value
 class Tick:
-    """Time has passed. The caller sends it at ``Engine.wake_at`` if no event came before."""
+    """The event that time has passed. The caller sends it at ``Engine.wake_at`` if no event came before."""
 
 
 Event = (

@@ -27,7 +27,9 @@ def failure_causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes)
 
 
 def _causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Iterator[tuple[int, str]]:
-    declined = Counter(it.reason for it in attempt.cohort.values() if it.progress is MemberProgress.DECLINED)
+    declined = Counter(
+        member.reason for member in attempt.cohort.values() if member.progress is MemberProgress.DECLINED
+    )
     for reason, count in sorted(declined.items()):
         yield count, DECLINED.get(reason, "the client declined")
     for reason, count in sorted(outcomes.rejected.items()):

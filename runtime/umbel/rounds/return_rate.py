@@ -15,7 +15,10 @@ MEMORY = 0.9  # by which the weight of all earlier attempts shrinks with each ne
 
 @dataclass(slots=True)
 class ReturnRate:
-    """``returned`` of ``resolved`` invited members sent an update. Earlier attempts count less."""
+    """An estimate of the share of invited members that send an update.
+
+    ``returned`` of ``resolved`` invited members have sent one. Earlier attempts count less.
+    """
 
     returned: float = 0.0
     resolved: float = 0.0

@@ -21,6 +21,8 @@ UNCHANGED = "but no silo has changed the model: check that the client trains the
 
 @dataclass(slots=True)
 class SavedState:
+    """The part of the engine's state that is written to disk."""
+
     committed: int = 0  # number of committed rounds, which is also the version of the model
     committed_attempt: int = 1  # the attempt that committed the last round
     evaluated: int = -1  # the newest version whose evaluation was released; 0 is the initial model
@@ -83,7 +85,7 @@ class SavedState:
             **({"unchanged": self.unchanged} if self.unchanged else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
-            "references": {name: [it.digest, it.size] for name, it in self.references.items()},
+            "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
             "edits": {name: list(pair) for name, pair in self.edits.items()},
         }
 

@@ -18,6 +18,8 @@ STARTING_SECONDS = 600.0  # from the server's start: how long members that are k
 
 
 class Phase(Enum):
+    """The step of a round at which the engine is."""
+
     GATHERING = "Gathering"  # no round is open; members are waited for
     TRAINING = "Training"
     CLOSING = "Closing"  # `Commit` was returned, and its answer is awaited
@@ -26,7 +28,9 @@ class Phase(Enum):
 
 
 class State:
-    """``saved`` survives a restart of the process; everything else is lost.
+    """The whole state of the round engine.
+
+    ``saved`` survives a restart of the process; everything else is lost.
 
     ``attempt`` is open during TRAINING and being committed during CLOSING. In other phases it is the last one, kept to
     answer members that repeat an upload, and for the members that go on. ``evaluation`` is kept in the same way after

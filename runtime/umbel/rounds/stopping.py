@@ -16,7 +16,7 @@ FAR = 10.0  # a loss is far above the best one if it is higher by more than this
 
 @dataclass(slots=True)
 class EarlyStopping:
-    """Counts over the released evaluations. Withheld metrics change nothing.
+    """The counts over the released evaluations that decide whether a job ends early. Withheld metrics change nothing.
 
     ``first``, ``best``: the first and the lowest evaluation loss. ``far``: the number of evaluations in a row whose
     loss was infinite or far above the best one. ``low``, ``high``: the range of the metric in ``stopWhen`` so far.

@@ -134,7 +134,7 @@ def _open_round(state: State) -> bool:
     if state.bound:
         state.attempt.quorum = state.attempt.goal = len(state.bound)
     state.phase = Phase.TRAINING
-    cohort = {silo: it.examples for silo, it in state.attempt.cohort.items()} | standby
+    cohort = {silo: member.examples for silo, member in state.attempt.cohort.items()} | standby
     state.actions.append(do.OpenRound(round, number, cohort, state.saved.mean_planned_steps))
     state.send_first_tasks(invited, state.attempt)
     return True

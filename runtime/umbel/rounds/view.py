@@ -10,7 +10,9 @@ from umbel.rounds.state import Phase, State
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """``phase``: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
+    """A description of the engine's state at one moment.
+
+    ``phase``: Gathering, Training, Closing, Evaluating, Releasing, Suspended, Complete or Failed.
 
     ``round``: the one that is open, that is being evaluated or released, or that comes next. ``seconds_left``: to the
     deadline of the training or evaluation; None in other phases.

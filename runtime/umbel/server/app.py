@@ -1,5 +1,9 @@
 """The server process of one job, from its options to its exit code.
 
+Each job has a server process of its own, which knows nothing of Kubernetes. The operator and `umbel run` start the same
+program, and learn from its exit code whether another start can help. A mistake of the user is one line on standard
+error. Any other exception is logged without its text, which could contain private data.
+
 It locks the state directory, raises the server epoch, and finds its model. Only then does it open ports, so that an
 error in the configuration is reported before any client can connect.
 """

@@ -18,12 +18,14 @@ EDITED_FIELDS = {"total": "total", "updates": "silos", "activeDeadlineSeconds": 
 
 
 class ControlledEngine(Protocol):
+    """The part of a job's engine that the operator's requests need."""
+
     @property
     def least_quorum(self) -> int: ...
 
 
 class ControlledDriver(Protocol):
-    """Drives the rounds of a job, or the questions of its program."""
+    """The driver of a job's rounds, or of its program's questions."""
 
     @property
     def engine(self) -> ControlledEngine: ...
@@ -34,7 +36,7 @@ class ControlledDriver(Protocol):
 
 
 class OperatorControl:
-    """Carries out what the operator asks for over the admin port."""
+    """The handler of the operator's requests on the admin port."""
 
     def __init__(self, driver: ControlledDriver, publication: Publication, settings: Settings, log: Log) -> None:
         self._driver = driver

@@ -174,7 +174,11 @@ def members_of(body: Any) -> frozenset[str]:
 
 def settings_of(body: Any) -> dict[str, dict[str, Any]]:
     """Returns the settings of each silo. Raises HTTPBadRequest."""
-    if not isinstance(body, dict) or len(body) > MAX_SILOS or not all(isinstance(it, dict) for it in body.values()):
+    if (
+        not isinstance(body, dict)
+        or len(body) > MAX_SILOS
+        or not all(isinstance(value, dict) for value in body.values())
+    ):
         raise web.HTTPBadRequest(
             text=f"the body must be an object with the settings of at most {MAX_SILOS} silos, by name\n"
         )

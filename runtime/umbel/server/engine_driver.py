@@ -32,8 +32,11 @@ T = TypeVar("T")
 
 
 class EngineDriver:
-    """``coordinator``: makes one for this host. ``finished``: is set once the job has ended and its state is on
-    disk."""
+    """The coordinator's `Host` in a server.
+
+    ``coordinator``: creates the coordinator for this host. ``finished``: is set once the job has ended and its state is
+    on disk. ``exchange``: see `RoundExchange`.
+    """
 
     def __init__(
         self,

@@ -37,14 +37,17 @@ READABLE = tuple(CODES[name] for name in DTYPES)  # safetensors' names of the ty
 
 
 class InitialModelError(UmbelError):
-    """There is no initial model. The text says why in one line."""
+    """The error that there is no initial model. The text says why in one line."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedModel:
-    """``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
+    """A model as a file or the app's `initial` has given it.
+
+    ``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
     weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
-    of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them."""
+    of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them.
+    """
 
     arrays: Mapping[str, Array]
     buffers: list[str]

@@ -52,6 +52,8 @@ CLOSING_SECONDS = 8.0  # time to release closed rounds after a signal; `umbel ru
 
 
 class JobServer:
+    """The server of a job that trains in rounds."""
+
     def __init__(self, options: Options, job: FederatedJob, epoch: int, start: StartingState, log: Log) -> None:
         self._options = options
         self._job = job

@@ -23,6 +23,8 @@ STOP_GRACE_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Ports:
+    """The open ports of a server."""
+
     listeners: list[Listener]
     admin: endpoints.Endpoint
     plain: endpoints.Endpoint
@@ -47,8 +49,8 @@ class Ports:
             options.admin, options.credentials, control, operator=options.operator, observer=options.observer
         )
         listeners = [
-            await it.listen(url, service(job.over(urlsplit(url).scheme)), options.credentials, limits)
-            for it, url in transports
+            await transport.listen(url, service(job.over(urlsplit(url).scheme)), options.credentials, limits)
+            for transport, url in transports
         ]
         return cls(listeners, admin, plain)
 

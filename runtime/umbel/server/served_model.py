@@ -28,8 +28,11 @@ LARGE_BYTES = 256 * 1024 * 1024  # from here on, memory counts for more than one
 
 
 class ServedModel:
-    """``version``: the number of the round that made the published model; 0 for the initial model. ``earlier_in_use``:
-    returns the earlier versions that silos may still need."""
+    """The model that silos can download.
+
+    ``version``: the number of the round that made the published model; 0 for the initial model. ``earlier_in_use``:
+    returns the earlier versions that silos may still need.
+    """
 
     def __init__(self, layout: Layout, buffer: NDArray[np.uint8], version: int, members: int, codec: str = "") -> None:
         self.codec = codec

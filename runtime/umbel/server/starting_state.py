@@ -20,9 +20,12 @@ from umbel.tensors.layout import Array, Layout, matches
 
 @dataclass(frozen=True)
 class StartingState:
-    """``down``, ``up``: the layouts of the model and of an update. ``model``: in layout ``down``. ``round``: the round
+    """The model and the state with which a server starts.
+
+    ``down``, ``up``: the layouts of the model and of an update. ``model``: in layout ``down``. ``round``: the round
     that made it. ``info``: the checkpoint that it comes from; None for a new job. ``state``: the saved state of round
-    engine and publication. ``skipped``: names of newer checkpoints that are damaged."""
+    engine and publication. ``skipped``: names of newer checkpoints that are damaged.
+    """
 
     store: CheckpointStore
     down: Layout

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class WorkerThread:
-    """Does one piece of work after the other, in the order in which they were given.
+    """A thread that does one piece of work after the other, in the order in which they were given.
 
     So a commit finds every update in the sum that was accepted before it.
     """

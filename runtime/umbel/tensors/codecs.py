@@ -133,7 +133,7 @@ def usual_error(codec: str) -> float:
 
 
 class _Encoder:
-    """Gets the bytes of an update in pieces of any length."""
+    """An encoder that gets the bytes of an update in pieces of any length."""
 
     def __init__(self, codec: str, regions: Sequence[Region], seed: int) -> None:
         self._codec = codec
@@ -271,7 +271,9 @@ def _last_block(count: int) -> int:
 def _regions(codec: str, layout: Layout) -> Sequence[Region]:
     if codec != INT8_TENSORS:
         return layout.regions
-    return [Region(it.dtype, it.buffer, it.offset, it.count) for it in layout.tensors if it.count]
+    return [
+        Region(tensor.dtype, tensor.buffer, tensor.offset, tensor.count) for tensor in layout.tensors if tensor.count
+    ]
 
 
 def _encoded(codec: str, region: Region) -> bool:

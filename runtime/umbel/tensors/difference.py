@@ -21,7 +21,7 @@ Flat = NDArray[np.uint8]
 
 @dataclass(frozen=True, slots=True)
 class Segment:
-    """``count`` values that begin at byte ``up`` of the update and at byte ``down`` of the model."""
+    """A run of ``count`` values that begin at byte ``up`` of the update and at byte ``down`` of the model."""
 
     up: int
     down: int
@@ -70,8 +70,10 @@ def _segment(source: Tensor, target: Tensor) -> Segment:
 
 
 class Difference:
-    """Computes updates frame by frame. All frames use the same memory. ``buffer_values``: floating-point buffers are
-    sent as they are, since a difference would round a small value away."""
+    """The difference between a trained model and the received one, computed frame by frame. All frames use the same
+    memory. ``buffer_values``: floating-point buffers are sent as they are, since a difference would round a small value
+    away.
+    """
 
     def __init__(self, down: Layout, up: Layout) -> None:
         self._segments = segments(down, up)

@@ -37,7 +37,7 @@ Array = NDArray[np.generic]
 
 
 class LayoutError(UmbelError, ValueError):
-    """Raised for tensors that cannot form a model, and for arrays that do not fit the layout."""
+    """The error for tensors that cannot form a model, and for arrays that do not fit the layout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Tensor:
 
 @dataclass(frozen=True, slots=True)
 class Region:
-    """``count`` neighbouring values of one dtype and kind, starting at byte ``start``."""
+    """A run of ``count`` neighboring values of one dtype and kind, starting at byte ``start``."""
 
     dtype: str
     buffer: bool
@@ -89,8 +89,10 @@ class Region:
 
 @dataclass(frozen=True)
 class Layout:
-    """``frozen`` has (name, digest) of the weights that are not trained. They do not travel: each silo makes them
-    itself."""
+    """The names, dtypes, shapes and offsets of a model's tensors in one flat buffer.
+
+    ``frozen`` has (name, digest) of the weights that are not trained. They do not travel: each silo makes them itself.
+    """
 
     tensors: tuple[Tensor, ...]
     frozen: tuple[tuple[str, str], ...] = ()

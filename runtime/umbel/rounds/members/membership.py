@@ -18,7 +18,10 @@ GONE_AFTER = 15.0  # seconds
 
 @dataclass(slots=True)
 class ConnectedMember:
-    """``eligible`` is False after the silo has declined as not eligible. It gets no task until it declares again."""
+    """A member that has a session.
+
+    ``eligible`` is False after the silo has declined as not eligible. It gets no task until it declares again.
+    """
 
     number: int
     examples: int
@@ -26,8 +29,11 @@ class ConnectedMember:
 
 
 class Membership:
-    """``members`` is None until the list is known. ``sessions`` has the newest session of each connected silo; before
-    the list is known, these may be silos that are no members."""
+    """The members of a job, with their sessions.
+
+    ``members`` is None until the list is known. ``sessions`` has the newest session of each connected silo; before the
+    list is known, these may be silos that are no members.
+    """
 
     sampled = False  # whether each evaluation is done by a new random sample of the members
 

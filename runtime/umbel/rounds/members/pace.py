@@ -14,7 +14,7 @@ STEP = 2.0  # the most by which the time changes from one round to the next
 
 
 class Pace:
-    """``wanted``: devices for each round."""
+    """The schedule by which waiting devices are told to come back. ``wanted``: the number of devices for each round."""
 
     def __init__(self, wanted: int, generator: random.Random) -> None:
         self._wanted = wanted

@@ -21,7 +21,9 @@ ARRIVALS = 2  # for each update that a round wants, so many devices are to come 
 
 
 class PoolMembership(Membership):
-    """``name``: the pool's name; its devices' names begin with it and a slash. ``updates``: wanted in each round.
+    """The members of a job with a pool: the devices that are connected at the moment.
+
+    ``name``: the pool's name; its devices' names begin with it and a slash. ``updates``: wanted in each round.
     ``waiting``: the most devices that stay connected while they have no task. ``rest``: the seconds for which a device
     that was selected stays away; 0: it need not.
 
@@ -170,7 +172,7 @@ class PoolMembership(Membership):
 
 
 class DrawableDevices:
-    """Devices with the numbers of their examples. One of them can be drawn at random without looking at all."""
+    """A set of devices with their numbers of examples. One of them can be drawn at random without looking at all."""
 
     def __init__(self) -> None:
         self.examples: dict[str, int] = {}

@@ -20,7 +20,7 @@ SESSION = 1  # a virtual client has one session for the whole job
 
 
 class Population(Membership):
-    """``size`` clients, which are all available at any time unless ``presence`` says otherwise.
+    """The ``size`` clients of a simulation, which are all available at any time unless ``presence`` says otherwise.
 
     ``name`` turns a number below ``size`` into a client's name. ``examples`` returns the number of examples of each
     named client; it is called for the members of a cohort only. The same ``panel`` clients evaluate every model, so

@@ -15,9 +15,11 @@ EMPTY = hashlib.blake2b(digest_size=7)  # a copy is made faster than a new one
 
 
 class Presence:
-    """``eligible``: the share of devices that are eligible, for each hour of the day; empty: all of them always.
-    ``rest``: seconds before a device can be selected again. ``clock``: returns the virtual time, which begins at
-    midnight."""
+    """A model of when simulated devices are available.
+
+    ``eligible``: the share of devices that are eligible, for each hour of the day; empty: all of them always. ``rest``:
+    seconds before a device can be selected again. ``clock``: returns the virtual time, which begins at midnight.
+    """
 
     def __init__(self, eligible: Sequence[float], rest: float, *, seed: int, clock: Callable[[], float]) -> None:
         self._eligible = eligible

@@ -17,8 +17,11 @@ from umbel.rounds.members.presence import Presence
 
 
 class VirtualPool(PoolMembership):
-    """``size``, ``name``, ``examples``: see `Population`. ``timed``: rounds take virtual time. If they take none, a
-    device that found no place may come again at once, because its time would never come."""
+    """A pool whose devices are simulated.
+
+    ``size``, ``name``, ``examples``: see `Population`. ``timed``: rounds take virtual time. If they take none, a device
+    that found no place may come again at once, because its time would never come.
+    """
 
     def __init__(
         self,

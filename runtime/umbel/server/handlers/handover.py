@@ -24,6 +24,8 @@ def longest_seconds(round_seconds: float) -> float:
 
 
 class Handover:
+    """The record of which members still have to store the final model."""
+
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._ended = math.inf
@@ -71,7 +73,7 @@ class Handover:
         if early and len(self._served) < at_least:
             return True
         awaited = (*self._sessions, *self._left) if early else self._downloading
-        return any(it not in self._served and self._is_near(it) and is_member(it) for it in awaited)
+        return any(silo not in self._served and self._is_near(silo) and is_member(silo) for silo in awaited)
 
     def _is_early(self) -> bool:
         return self._clock() < self._ended + ASK_SECONDS

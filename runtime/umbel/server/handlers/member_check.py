@@ -9,10 +9,14 @@ from umbel.wire.transport import Refusal
 
 
 class Members(Protocol):
+    """A source that knows which silos are members of the job."""
+
     def is_member(self, silo: str, /) -> bool: ...
 
 
 class MemberCheck:
+    """The check that a call comes from a member, and is meant for this job."""
+
     def __init__(self, engine: Members, uid: str, traffic: Traffic) -> None:
         self._engine = engine
         self._uid = uid

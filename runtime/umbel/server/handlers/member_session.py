@@ -33,7 +33,10 @@ DECLARE_SECONDS = 600.0  # to count its examples, a client may have to open a la
 
 
 class MemberSession:
-    """``layouts``: the model's layout and an update's. Reasons are names of the protocol's RefusalReason."""
+    """The server's end of one silo's session.
+
+    ``layouts``: the model's layout and an update's. Reasons are names of the protocol's RefusalReason.
+    """
 
     __slots__ = (
         "_driver",
@@ -142,7 +145,9 @@ class MemberSession:
             return "PROTECTION"
         if refusal := aggregation_of(self._job).refusal(first.hello.features, self._driver.coordinator.model):
             return refusal
-        self._features = tuple(it for it in (codecs.ENCODED_MODELS, codecs.INT8_TENSORS) if it in first.hello.features)
+        self._features = tuple(
+            feature for feature in (codecs.ENCODED_MODELS, codecs.INT8_TENSORS) if feature in first.hello.features
+        )
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
 
     async def _listen(self, channel: Channel, inbound: AsyncIterator[pb.ClientMessage]) -> None:
@@ -182,10 +187,14 @@ class MemberSession:
             case "declare":
                 return self._declare(channel, message, joining=False)
             case "decline":
-                it = message.decline
-                reason = pb.DeclineReason.Name(it.reason) if it.reason in pb.DeclineReason.values() else "UNSPECIFIED"
-                evaluation = it.phase == pb.EVALUATE
-                self._driver.feed(ev.Declined(channel.silo, it.round, it.attempt, evaluation, reason))
+                decline = message.decline
+                reason = (
+                    pb.DeclineReason.Name(decline.reason)
+                    if decline.reason in pb.DeclineReason.values()
+                    else "UNSPECIFIED"
+                )
+                evaluation = decline.phase == pb.EVALUATE
+                self._driver.feed(ev.Declined(channel.silo, decline.round, decline.attempt, evaluation, reason))
             case "stored":
                 self._sessions.stored(channel)
             case "sum":

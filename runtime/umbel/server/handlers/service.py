@@ -29,8 +29,8 @@ from umbel.wire.transport import Broadcast, Bytes, Refusal
 
 
 class FederationService:
-    """Implements `umbel.wire.transport.Service`. ``layouts``: the model's layout and an update's. ``join_limit``: for
-    the devices of a pool; silos have none.
+    """The server's implementation of `umbel.wire.transport.Service`. ``layouts``: the model's layout and an update's.
+    ``join_limit``: for the devices of a pool; silos have none.
     """
 
     def __init__(

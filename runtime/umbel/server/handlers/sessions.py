@@ -43,8 +43,9 @@ class Channel:
 
 
 class Sessions:
-    """Sessions have numbers, since a silo may have two for a moment, and an action of the engine is meant for one of
-    them.
+    """The open sessions of a server.
+
+    Sessions have numbers, since a silo may have two for a moment, and an action of the engine is meant for one of them.
 
     ``handover``: knows who still needs the final model.
     """
@@ -83,7 +84,7 @@ class Sessions:
 
     def send_to(self, silo: str, message: pb.ServerMessage) -> None:
         """Sends to the silo's newest session, if it has one. This is for jobs with few members."""
-        self.send(max((it.number for it in self._open.values() if it.silo == silo), default=0), message)
+        self.send(max((channel.number for channel in self._open.values() if channel.silo == silo), default=0), message)
 
     def end(self, number: int, refusal: pb.Refused) -> None:
         if channel := self._open.get(number):

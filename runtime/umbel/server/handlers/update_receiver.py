@@ -32,7 +32,10 @@ FIRST_FRAME_SECONDS = 40.0  # for older clients, whose first frame has 2 MiB; at
 
 
 class UpdateReceiver:
-    """Faults are names of the protocol's RejectReason."""
+    """The handler of the silos' uploads.
+
+    Faults are names of the protocol's RejectReason.
+    """
 
     def __init__(
         self,

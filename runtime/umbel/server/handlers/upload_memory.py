@@ -35,7 +35,7 @@ def uploads_at_once(nbytes: int, sent: int, members: int, wanted: int | None = N
 
 
 class UploadPriority(IntEnum):
-    """Who gets a buffer first."""
+    """The order in which waiting uploads get a buffer."""
 
     COMPLETE = 0  # it only has to be decoded
     NEW = 1
@@ -44,6 +44,8 @@ class UploadPriority(IntEnum):
 
 @dataclass(order=True)
 class WaitingUpload:
+    """An upload that waits for a buffer."""
+
     turn: UploadPriority
     number: int
     silo: str = field(compare=False)
@@ -52,7 +54,7 @@ class WaitingUpload:
 
 
 class UploadMemory:
-    """``wanted``: the bytes that the job asks for; None for the usual."""
+    """The buffers for incoming updates. ``wanted``: the bytes that the job asks for; None for the default."""
 
     def __init__(self, layout: Layout, members: int, wanted: int | None) -> None:
         self.whole = layout.nbytes
@@ -66,11 +68,11 @@ class UploadMemory:
 
     def waiting(self) -> list[str]:
         """Returns the silos that wait, in their order."""
-        return [it.silo for it in sorted(self._queue) if not it.buffer.done()]
+        return [waiting.silo for waiting in sorted(self._queue) if not waiting.buffer.done()]
 
     async def acquire(self, silo: str, length: int, turn: UploadPriority) -> Buffer:
         """Waits for a buffer of at least ``length`` bytes."""
-        small, whole = (uploads_at_once(self.whole, it, self._members, self._budget) for it in (length, self.whole))
+        small, whole = (uploads_at_once(self.whole, size, self._members, self._budget) for size in (length, self.whole))
         buffer: asyncio.Future[Buffer] = asyncio.get_running_loop().create_future()
         size = length if small > whole else self.whole
         heapq.heappush(self._queue, WaitingUpload(turn, next(self._numbers), silo, size, buffer))

@@ -261,7 +261,8 @@ class Uploads:
         waiting = [self._seconds.get(silo) for silo in self._memory.waiting()]
         now, left = self._clock(), self.seconds_left()
         running = [
-            RunningUpload(it.received, it.length, now - it.since, left, now - it.last_byte) for _, it in incoming
+            RunningUpload(upload.received, upload.length, now - upload.since, left, now - upload.last_byte)
+            for _, upload in incoming
         ]
         index = upload_to_end(running, waiting, self._finished)
         if index is not None:

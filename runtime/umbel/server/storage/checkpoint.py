@@ -1,5 +1,9 @@
 """Writes checkpoints, and reads the newest one when a server starts.
 
+A server can be killed at any moment, and a job may have trained for days. The store promises that a crash loses no
+committed round, and that a damaged checkpoint or one of another job is never used. If all checkpoints are damaged, the
+server refuses to start, so that a job never begins again unnoticed.
+
 A checkpoint is a folder ``checkpoint-<round>`` with ``model.safetensors``, ``strategy.safetensors`` and ``state.json``.
 It is written under a temporary name, synced to disk, and then renamed, so that a checkpoint with its final name is
 complete. ``state.json`` has SHA-256 digests of all its files, by which a file that was damaged later is found. The
@@ -39,7 +43,10 @@ FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class CheckpointError(UmbelError):
-    """``reason``: one of `WRITE_FAULTS`, or other_job, newer_format or corrupt. The text says what to do."""
+    """The error that a checkpoint cannot be written or used.
+
+    ``reason``: one of `WRITE_FAULTS`, or other_job, newer_format or corrupt. The text says what to do.
+    """
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
@@ -48,6 +55,8 @@ class CheckpointError(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class CheckpointInfo:
+    """A checkpoint's round, the path and digest of its model, and the time at which it was written."""
+
     round: int
     path: Path  # the model file
     digest: str  # hexadecimal SHA-256 of the model file
@@ -56,7 +65,10 @@ class CheckpointInfo:
 
 @dataclass(frozen=True)
 class LoadedCheckpoint:
-    """``skipped``: names of newer checkpoints that are damaged."""
+    """The content of a checkpoint.
+
+    ``skipped``: names of newer checkpoints that are damaged.
+    """
 
     info: CheckpointInfo
     layout: Layout
@@ -67,7 +79,9 @@ class LoadedCheckpoint:
 
 
 class CheckpointStore:
-    """``uid``: the job's UID. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
+    """The checkpoints in one state directory.
+
+    ``uid``: the job's UID. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
     later epoch has written here, this one cannot write any more. ``read_only``: the directory is another server's.
     """
 
@@ -180,7 +194,7 @@ class CheckpointStore:
     def load(self) -> LoadedCheckpoint | None:
         """Returns the newest checkpoint that is not damaged; None if there is none at all.
 
-        Raises CheckpointError if all are damaged, because a job must not begin anew unnoticed.
+        Raises CheckpointError if all are damaged, because a job must not begin again unnoticed.
         """
         skipped: list[str] = []
         for path in reversed(self._found()):

@@ -18,7 +18,10 @@ TAIL_BYTES = 64 * 1024
 
 
 class History:
-    """``recent``: the records of the last rounds in the state file."""
+    """The file of a job's released rounds.
+
+    ``recent``: the records of the last rounds in the state file.
+    """
 
     def __init__(self, path: Path, recent: Sequence[Mapping[str, Any]] = ()) -> None:
         """Raises OSError."""

@@ -15,11 +15,11 @@ from umbel.errors import UmbelError
 
 
 class StateLocked(UmbelError):
-    """Another server uses the directory, or its epoch file is damaged. The text says what to do."""
+    """The error that another server uses the directory, or its epoch file is damaged. The text says what to do."""
 
 
 class StateInUse(StateLocked):
-    """Another server uses the directory."""
+    """The error that another server uses the directory."""
 
 
 class StateLock:

@@ -24,7 +24,10 @@ SAVE_PAUSES = (0.0, 0.5, 2.0)  # seconds before each try to write the state file
 
 @dataclass
 class StateSaver:
-    """``bytes_held``: returns how much memory the uploads take."""
+    """The server's `Storage`.
+
+    ``bytes_held``: returns how much memory the uploads take.
+    """
 
     store: CheckpointStore
     model: GlobalModel

@@ -40,6 +40,8 @@ EVENTS: dict[str, Mapping[str, type]] = {
 
 
 class Log:
+    """A writer of events as JSON lines."""
+
     def __init__(self, stream: TextIO | None = None) -> None:
         self._stream = stream or sys.stderr
 
@@ -58,7 +60,9 @@ class Log:
 
 
 class Redirect(logging.Handler):
-    """Logs the level of a library's message, the class of its exception, and the line of code, but not the text."""
+    """A handler that logs the level of a library's message, the class of its exception, and the line of code, but not
+    the text.
+    """
 
     def __init__(self, log: Log) -> None:
         super().__init__(logging.WARNING)

@@ -35,7 +35,10 @@ class LabelError(UmbelError, ValueError):
 
 
 class ServerMetrics:
-    """``metric_names``: names of the job's metrics, which are the values of the label ``metric``."""
+    """The Prometheus metrics of one server.
+
+    ``metric_names``: names of the job's metrics, which are the values of the label ``metric``.
+    """
 
     def __init__(self, namespace: str, job: str, metric_names: Sequence[str]) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]

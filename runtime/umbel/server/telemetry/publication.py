@@ -32,7 +32,9 @@ OPEN = ("Training", "Closing", "Evaluating", "Releasing")
 
 
 class Publication:
-    """``saved``: the released rounds in the state of an earlier process; {} for a new job.
+    """The published state of a job.
+
+    ``saved``: the released rounds in the state of an earlier process; {} for a new job.
 
     ``output_uri``: where the final model is copied to; empty if no copy is wanted. ``ended_was_read``: is set once a
     caller of ``/status`` has read that the job has ended.

@@ -28,15 +28,19 @@ STEPS = {  # phase of a record -> name of the span
 
 
 class TracingMissing(UmbelError, ValueError):
-    """Traces are wanted, but OpenTelemetry is not installed."""
+    """The error that traces are wanted, but OpenTelemetry is not installed."""
 
 
 class Traces(Protocol):
+    """A receiver of the traces of rounds."""
+
     def released(self, record: RoundRecord) -> None: ...
     def close(self) -> None: ...
 
 
 class NoTraces:
+    """The `Traces` of a server that has tracing turned off."""
+
     def released(self, record: RoundRecord) -> None:
         return None
 
@@ -45,7 +49,10 @@ class NoTraces:
 
 
 class RoundTraces:
-    """``provider``: OpenTelemetry's TracerProvider. ``job``: attributes of every trace."""
+    """The `Traces` that are sent by OpenTelemetry.
+
+    ``provider``: OpenTelemetry's TracerProvider. ``job``: attributes of every trace.
+    """
 
     def __init__(self, provider: Any, job: Mapping[str, str]) -> None:
         self._provider = provider

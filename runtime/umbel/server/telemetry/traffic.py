@@ -11,7 +11,9 @@ from dataclasses import dataclass, field, replace
 
 @dataclass
 class Traffic:
-    """``up``, ``down``: bytes of updates and models. ``requests``: calls by method and code. ``joins``: sessions by
+    """The counts of bytes and calls that are not published yet.
+
+    ``up``, ``down``: bytes of updates and models. ``requests``: calls by method and code. ``joins``: sessions by
     outcome. ``refused``: updates that did not count in any round, by reason. ``residences``: for each update the
     seconds from its first byte until it was in the sum. ``saved``: bytes that encoding has saved in these updates.
 

@@ -52,7 +52,9 @@ class StandIn:
 
 
 class PoissonBatches(StandIn):
-    """As many batches as the loader has. Each example is in each of them by chance, independently of all else."""
+    """A loader of Poisson batches, with as many batches as the script's own loader. Each example is in each of them by
+    chance, independently of all else.
+    """
 
     def __init__(self, loader: Any, uniform: Callable[[int], NDArray[np.float64]]) -> None:
         super().__init__(loader)
@@ -74,7 +76,7 @@ class PoissonBatches(StandIn):
 
 
 class FixedBatches(StandIn):
-    """Every batch has the examples in ``items``."""
+    """A loader whose every batch has the examples in ``items``."""
 
     items: Sequence[Any] = ()
 

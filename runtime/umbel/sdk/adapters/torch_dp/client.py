@@ -81,7 +81,9 @@ class LossClient(TorchClient):
         ctx = self._same_context(ctx)
         training = self._new_training(ctx)
         training.try_loss()
-        return "; warning: ".join([str(training.noise), *(it.text for it in training.compare_with_batches(ctx))])
+        return "; warning: ".join(
+            [str(training.noise), *(remark.text for remark in training.compare_with_batches(ctx))]
+        )
 
     def _check_terms(self, ctx: Context) -> None:
         if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):

@@ -44,7 +44,9 @@ class ClippedGradients:
     def __init__(self, module: nn.Module, loss: Loss, clip: float, vectorized: bool = True) -> None:
         self._module, self._loss, self._clip, self.vectorized = module, loss, clip, vectorized
         self._with_loss = _WithLoss(module, loss)
-        self._named = {name: it for name, it in self._with_loss.named_parameters() if it.requires_grad}
+        self._named = {
+            name: parameter for name, parameter in self._with_loss.named_parameters() if parameter.requires_grad
+        }
         self.parameters = list(self._named.values())
         self._at_once = part_size(module)
         self.tally = GradientCounts()
@@ -66,11 +68,13 @@ class ClippedGradients:
         for places, gradients in self._by_example(part):
             for total, rows in zip(sums, gradients, strict=True):
                 total.index_add_(0, owners[places].to(total.device), rows.to(total.dtype))
-        self._add_clipped([it.div_(sizes.to(it).view(-1, *[1] * (it.dim() - 1))) for it in sums], totals)
+        self._add_clipped([total.div_(sizes.to(total).view(-1, *[1] * (total.dim() - 1))) for total in sums], totals)
 
     def _add_clipped(self, gradients: list[Tensor], totals: list[Tensor]) -> None:
-        rows = [it.reshape(len(it), -1).to(_wide(it)) for it in gradients]
-        norms = torch.stack([torch.linalg.vector_norm(it, dim=1).cpu().double() for it in rows]).square().sum(0).sqrt()
+        rows = [gradient.reshape(len(gradient), -1).to(_wide(gradient)) for gradient in gradients]
+        norms = (
+            torch.stack([torch.linalg.vector_norm(row, dim=1).cpu().double() for row in rows]).square().sum(0).sqrt()
+        )
         self.tally.count(norms)
         if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
             for total, values in zip(totals, rows, strict=True):
@@ -134,7 +138,10 @@ def gradients_of(loss: Tensor, parameters: list[Tensor]) -> list[Tensor]:
     try:
         if loss.requires_grad:  # otherwise the script leaves this example out
             loss.backward()
-        return [torch.zeros_like(it) if it.grad is None else it.grad.to_dense() for it in parameters]
+        return [
+            torch.zeros_like(parameter) if parameter.grad is None else parameter.grad.to_dense()
+            for parameter in parameters
+        ]
     finally:
         for parameter in parameters:
             parameter.grad = None

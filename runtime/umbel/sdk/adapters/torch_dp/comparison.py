@@ -81,9 +81,11 @@ class _Trial:
     def __init__(
         self, module: nn.Module, loss: Loss, collate: Callable[..., Any], mode: _Watching, reseed: Callable[[], None]
     ) -> None:
-        frozen = {id(it): it for it in module.parameters() if not it.requires_grad}  # shared, as they may be large
+        frozen = {
+            id(parameter): parameter for parameter in module.parameters() if not parameter.requires_grad
+        }  # shared, as they may be large
         self._module = deepcopy(module, frozen)
-        self._parameters = [it for it in self._module.parameters() if it.requires_grad]
+        self._parameters = [parameter for parameter in self._module.parameters() if parameter.requires_grad]
         for parameter in self._parameters:
             if parameter.dtype in HALVES:
                 parameter.data = parameter.data.float()

@@ -48,7 +48,9 @@ class BackwardPass:
 
 
 class ByExample:
-    """While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported.
+    """A set of hooks that compute the gradient of each example.
+
+    While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported.
 
     ``exact``: the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
     """

@@ -18,7 +18,10 @@ from umbel.sdk.adapters.torch_dp.refusals import refusal
 
 
 class ModuleGuard:
-    """Keeps a copy of the module's trained parameters and buffers, since a change through ``.data`` leaves no trace."""
+    """A check that the script does not change the module's trained parameters and buffers.
+
+    It keeps a copy of them, since a change through ``.data`` leaves no other trace.
+    """
 
     def __init__(self, module: nn.Module) -> None:
         self._module = module

@@ -22,6 +22,8 @@ HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accounta
 
 @dataclass(frozen=True, slots=True)
 class RandomSource:
+    """The random numbers for batches and noise: secret in a real silo, and seeded in a simulation."""
+
     uniform: Callable[[int], NDArray[np.float64]]
     normal: Callable[[int], NDArray[np.float64]]
 

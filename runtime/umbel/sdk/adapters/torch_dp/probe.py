@@ -28,7 +28,7 @@ COLUMNS = 1 << 16  # of the gradients that are compared at a time
 
 
 class _Reached(BaseException):
-    """Ends the script after its first `backward`, also one that catches every Exception."""
+    """The signal that ends the script after its first `backward`, even if the script catches every Exception."""
 
     def __init__(self, backward: BackwardPass) -> None:
         super().__init__()  # autograd turns the arguments into text, which would print every gradient
@@ -53,7 +53,9 @@ class Probe:
         one, other = items[:EXAMPLES], items[EXAMPLES:]
         before = [self._first_backward(batch) for batch in (one, other)]
         if is_mean is None:
-            is_mean = self._is_mean(*max(zip((one, other), before, strict=True), key=lambda it: _sizes(it[1]).sum()))
+            is_mean = self._is_mean(
+                *max(zip((one, other), before, strict=True), key=lambda pair: _sizes(pair[1]).sum())
+            )
         exchanged = (one[:FIRST_PART] + other[FIRST_PART:], other[:FIRST_PART] + one[FIRST_PART:])
         if not _same_gradients(before, [self._first_backward(batch) for batch in exchanged]):
             raise refusal(refusals.ACROSS)

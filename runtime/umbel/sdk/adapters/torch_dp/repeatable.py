@@ -51,7 +51,7 @@ class RepeatableMode(TorchDispatchMode):  # type: ignore[misc]
 
 
 def _without_randomness(func: Any, name: str, given: dict[str, Any], call: Any) -> Any:
-    if fused := {"dropout_p", "dropout"} & {it.name for it in func._schema.arguments} or (
+    if fused := {"dropout_p", "dropout"} & {argument.name for argument in func._schema.arguments} or (
         {"p"} if name == "native_dropout" else set()
     ):
         return func(**given | dict.fromkeys(fused, 0.0))

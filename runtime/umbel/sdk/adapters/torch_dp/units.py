@@ -54,7 +54,7 @@ def _persons_of(dataset: Any, persons: Persons) -> list[Any]:
 
 
 class _Singles(Sequence[Sequence[Any]]):
-    """Units of one row each, without a list for each of millions of rows."""
+    """A sequence of units with one row each, which needs no list for each of millions of rows."""
 
     def __init__(self, indices: Sequence[Any]) -> None:
         self._indices = indices
@@ -68,7 +68,7 @@ class _Singles(Sequence[Sequence[Any]]):
 
 @dataclass(frozen=True, slots=True)
 class ExampleStack:
-    """Examples of the same form, each as a batch of one row.
+    """A stack of examples of the same form, each as a batch of one row.
 
     Every tensor in ``batches`` has a further first dimension, with one entry for each of the ``places``, which are the
     examples' positions among those that were loaded. If ``stacked`` is False, it is the batch of a single example.
@@ -159,7 +159,7 @@ def _stacks(items: list[Any], collate: Callable[[list[Any]], Any]) -> list[Examp
             leaves, structure = tree_flatten(collate(items))
             if all(isinstance(leaf, Tensor) for leaf in leaves):
                 return [
-                    ExampleStack(list(range(len(items))), tree_unflatten([it[:, None] for it in leaves], structure))
+                    ExampleStack(list(range(len(items))), tree_unflatten([leaf[:, None] for leaf in leaves], structure))
                 ]
     found, by_form = [], dict[Any, list[tuple[int, Any]]]()
     for place, batch in enumerate(collate([item]) for item in items):
