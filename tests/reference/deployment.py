@@ -184,7 +184,7 @@ class Deployment:
         if task.model_codec:
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
         received = problem.vector(self.layout.views(query.model_in(silo.buffers.broadcast)))
-        assignment, silo.app.steps_done = messages.assignment(task, buffer_values=True), 0
+        assignment, silo.app.steps_done = messages.task_request(task, buffer_values=True), 0
         result = silo.client.perform(assignment, silo.files.state_for(assignment), lambda: silo.app.steps_done == cut)
         return result, Answer(action.silo, task.model_version, cut, received)
 
