@@ -81,9 +81,9 @@ METRICS: dict[str, DeclaredMetric] = {
     "fl_job_rounds_target": _gauge("spec.rounds.total."),
     "fl_privacy_epsilon": _gauge("The epsilon that the job has spent, at its delta.", when_known=True),
     "fl_privacy_epsilon_budget": _gauge("spec.privacy.differentialPrivacy.epsilon.", when_known=True),
-    "fl_round_start_timestamp_seconds": _gauge("Unix time of the last released round's opening."),
-    "fl_job_round_timeout_seconds": _gauge("Longest that a round may take: its training and its evaluation."),
-    "fl_round_deadline_timestamp_seconds": _gauge("Unix time when the open round's step must end; 0: none open."),
+    "fl_round_start_timestamp_seconds": _gauge("Unix time when the last released round opened."),
+    "fl_job_round_timeout_seconds": _gauge("Time limit of a round, for training plus evaluation."),
+    "fl_round_deadline_timestamp_seconds": _gauge("Unix time of the current deadline; 0 if no round is open."),
     "fl_round_clients": _gauge("Members of the last released round.", buffered=True, stage=("invited", *OUTCOMES)),
     "fl_round_examples": _gauge("Examples behind the last released round.", buffered=True, when_known=True),
     "fl_model_loss": _gauge("Released mean loss of the model.", buffered=True, when_known=True, phase=RELEASED),
@@ -91,7 +91,7 @@ METRICS: dict[str, DeclaredMetric] = {
         "Released mean of a declared metric.", buffered=True, when_known=True, phase=RELEASED, metric=()
     ),
     "fl_model_update_norm": _gauge("2-norm of the last released mean update.", buffered=True, when_known=True),
-    "fl_server_update_buffer_bytes": _gauge("Bytes of updates held at the last flush.", buffered=True),
+    "fl_server_update_buffer_bytes": _gauge("Bytes of updates that the server was holding.", buffered=True),
     "fl_silos": _gauge("Members by state.", state=("connected", "absent")),
     "fl_silo_certificate_earliest_expiry_timestamp_seconds": _gauge(
         "Unix time when the first of the connected silos' certificates ends.", when_known=True
@@ -100,18 +100,22 @@ METRICS: dict[str, DeclaredMetric] = {
         "Unix time when the server's own certificate ends.", when_known=True
     ),
     "fl_checkpoint_last_success_timestamp_seconds": _gauge("Unix time of the last checkpoint.", when_known=True),
-    "fl_rounds_total": _counter("Closed attempts.", buffered=True, outcome=("committed", "abandoned")),
-    "fl_client_updates_total": _counter("What became of invitations.", buffered=True, outcome=OUTCOMES),
+    "fl_rounds_total": _counter(
+        "Attempts at a round that have closed.", buffered=True, outcome=("committed", "abandoned")
+    ),
+    "fl_client_updates_total": _counter("Invitations to train, by outcome.", buffered=True, outcome=OUTCOMES),
     "fl_client_updates_rejected_total": _counter("Refused updates.", buffered=True, reason=REJECTED),
     "fl_transfer_bytes_total": _counter("Bytes of models and updates.", buffered=True, direction=("up", "down")),
     "fl_update_saved_bytes_total": _counter("Bytes that encoding has saved in updates.", buffered=True),
     "fl_metrics_withheld_total": _counter(
         "Values that were not released.", buffered=True, reason=(*release.REASONS, "not_recorded")
     ),
-    "fl_join_requests_total": _counter("Sessions.", buffered=True, outcome=("accepted", "refused", "unidentified")),
+    "fl_join_requests_total": _counter(
+        "Requests to join the job.", buffered=True, outcome=("accepted", "refused", "unidentified")
+    ),
     "fl_checkpoint_failures_total": _counter("Checkpoints or state files not written.", reason=checkpoint.WRITE_FAULTS),
-    "fl_grpc_requests_total": _counter("Calls.", buffered=True, method=METHODS, code=CODES),
-    "fl_round_duration_seconds": _histogram("Opening to release."),
-    "fl_round_phase_duration_seconds": _histogram("Phases of a round.", phase=round_record.PHASES),
-    "fl_update_residency_seconds": _histogram("First byte of an update to its fold."),
+    "fl_grpc_requests_total": _counter("Calls from clients.", buffered=True, method=METHODS, code=CODES),
+    "fl_round_duration_seconds": _histogram("Time from the opening of a round until its release."),
+    "fl_round_phase_duration_seconds": _histogram("Time spent in each phase of a round.", phase=round_record.PHASES),
+    "fl_update_residency_seconds": _histogram("Time from an update's first byte until it is added to the sum."),
 }
