@@ -38,7 +38,22 @@ from umbel.tensors.layout import Array
 
 @dataclass(frozen=True)
 class Run:
-    """A job that has ended. ``outcome``: Complete, Failed or Stopped. ``path``: the run's directory."""
+    """The result of `umbel.run` or `umbel.simulate`: a job that has ended.
+
+    Attributes:
+        outcome: ``Complete``, ``Failed`` or ``Stopped``.
+        reason: Why the job ended.
+        path: The run's directory, which has the model as ``model.safetensors``.
+
+    Example:
+        With the ``client.py`` of `umbel.Client`:
+
+        >>> run = umbel.simulate(umbel.Job("client:app", rounds=2), out="first", quiet=True)
+        >>> [(row["round"], row["committed"]) for row in run.history]
+        [(1, True), (2, True)]
+        >>> run.report.name
+        'report.html'
+    """
 
     outcome: str
     reason: str
@@ -72,15 +87,27 @@ class Run:
 
     @property
     def report(self) -> Path:
+        """The path of the run's report, a page of HTML."""
         return RunDirectory.open(self.path).report
 
 
 @dataclass(frozen=True)
 class Comparison:
-    """``outcome``: Complete, Failed if one simulation has, or Stopped. ``path``: the comparison's folder.
+    """The result of `umbel.compare`.
 
-    ``rows``: one for each simulation that has ended, for `pandas.DataFrame`: job, swept values, seed, outcome, and the
-    columns of `umbel compare` in seconds, bytes and grams. ``runs``: the simulations in the same order.
+    Attributes:
+        outcome: ``Complete``, ``Stopped``, or ``Failed`` if a simulation has failed.
+        path: The comparison's directory.
+        rows: A row for each simulation that has ended, for `pandas.DataFrame`. It has the job, the swept values, the
+            seed, the outcome, and the columns of `umbel compare` in seconds, bytes and grams.
+        runs: The simulations, in the order of the rows.
+
+    Example:
+        With the ``client.py`` of `umbel.Client`:
+
+        >>> comparison = umbel.compare(umbel.Job("client:app", rounds=1), seeds=2, quiet=True)
+        >>> [(row["seed"], row["outcome"]) for row in comparison.rows]
+        [(1, 'Complete'), (2, 'Complete')]
     """
 
     outcome: str
@@ -90,6 +117,7 @@ class Comparison:
 
     @property
     def report(self) -> Path:
+        """The path of the comparison's report, a page of HTML."""
         return self.path / PAGE
 
 
@@ -101,13 +129,26 @@ def run(
     out: str | Path | None = None,
     quiet: bool = False,
 ) -> Run:
-    """Run a job with real processes, as the command `umbel run` does. ``job``: a manifest's path, or an `umbel.Job`.
+    """Runs a job on this machine with a real server and a process for each silo, as the command `umbel run` does.
 
-    ``data``: the path of each dataset that has one, by name. ``table``: for an analysis, how all tables are read, like
-    ``{"names": ["age", "sex"]}``. ``out``: the run's directory.
+    Ctrl-C stops the processes, and the result has the rounds so far.
 
-    Ctrl-C stops the processes, and the result has the rounds so far. Raises JobError or CliError, whose text has one
-    line for each fault.
+    Args:
+        job: The path of a manifest, or a `Job`.
+        data: The path of each dataset that has one, by the dataset's name.
+        table: For an analysis, how the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
+        out: The directory for the results. By default, a new one is made.
+        quiet: Whether to leave out the lines that show the progress.
+
+    Raises:
+        UmbelError: The job or an argument is invalid. The text has one line for each fault.
+
+    Example:
+        With the ``client.py`` of `umbel.Client`:
+
+        >>> run = umbel.run(umbel.Job("client:app", rounds=2), quiet=True)
+        >>> run.outcome, run.model["mean"].tolist()
+        ('Complete', [3.0])
     """
     _check_not_importing("umbel.run")
     loaded, manifest, text = _opened(job)
@@ -137,14 +178,29 @@ def simulate(
     quiet: bool = False,
     **settings: Any,
 ) -> Run:
-    """Train virtual clients. ``job``: a manifest's path, or an `umbel.Job`. ``workers``: the number of processes that
-    train. ``engine``: a Dask cluster that trains instead, as ``dask://host:port`` of its scheduler.
+    """Simulates a job with virtual clients, as the command `umbel simulate` does.
 
-    ``settings``: fields of simulation.yaml: population, cohort, dataset, data, seed, device and so on. They override
-    the file beside the manifest. ``table``: as for `run`. ``out``: the run's directory.
+    Ctrl-C stops the simulation, and the result has the rounds so far.
 
-    An interrupt stops the simulation, and the result has the rounds so far. Raises JobError or CliError, whose text has
-    one line for each fault.
+    Args:
+        job: The path of a manifest, or a `Job`.
+        workers: The number of processes that train.
+        engine: A Dask cluster that trains instead of this machine, as ``dask://host:port`` of its scheduler.
+        table: For an analysis, how the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
+        out: The directory for the results. By default, a new one is made.
+        quiet: Whether to leave out the lines that show the progress.
+        settings: Fields of simulation.yaml, such as ``population``, ``cohort``, ``dataset``, ``data``, ``seed`` and
+            ``device``. They override the file beside the manifest.
+
+    Raises:
+        UmbelError: The job or an argument is invalid. The text has one line for each fault.
+
+    Example:
+        With the ``client.py`` of `umbel.Client`, which finds the mean of three silos' values:
+
+        >>> run = umbel.simulate(umbel.Job("client:app", rounds=2), quiet=True)
+        >>> run.outcome, run.model["mean"].tolist()
+        ('Complete', [3.0])
     """
     _check_not_importing("umbel.simulate")
     loaded, manifest, text = _opened(job)
@@ -177,11 +233,32 @@ def compare(
     quiet: bool = False,
     **settings: Any,
 ) -> Comparison:
-    """Simulate one or several jobs and compare them, as the command `umbel compare` does.
+    """Simulates one or several jobs and compares them, as the command `umbel compare` does.
 
-    ``sweep``: lists of values for fields of the spec or of simulation.yaml, like ``{"app.config.epochs": [1, 5]}``.
-    Each job is simulated with every combination. ``seeds``: a list, or their number: 3 means 1, 2 and 3, and 1 the
-    job's own. ``target``: like ``"accuracy=0.8"``. ``baselines``: central, local. The rest is as for `simulate`.
+    Args:
+        jobs: The path of a manifest, a `Job`, or a list of these.
+        sweep: Lists of values for fields of the manifest's ``spec`` or of simulation.yaml, such as
+            ``{"app.config.epochs": [1, 5]}``. Each job is simulated with every combination.
+        seeds: A list of seeds, or their number: 3 means the seeds 1, 2 and 3. With 1, each job keeps its own seed.
+        target: A value of a metric, such as ``"accuracy=0.8"``. The comparison shows what each job needs to reach it.
+        baselines: What to simulate besides: ``"central"`` trains on all data in one place, and ``"local"`` lets each
+            client train alone.
+        workers: The number of processes that train.
+        engine: A Dask cluster that trains instead of this machine, as ``dask://host:port`` of its scheduler.
+        out: The directory for the results. By default, a new one is made.
+        quiet: Whether to leave out the lines that show the progress.
+        settings: Fields of simulation.yaml, as for `simulate`.
+
+    Raises:
+        UmbelError: The job or an argument is invalid. The text has one line for each fault.
+
+    Example:
+        With the ``client.py`` of `umbel.Client`:
+
+        >>> job = umbel.Job("client:app", rounds=1, config={"rate": 1.0})
+        >>> comparison = umbel.compare(job, sweep={"app.config.rate": [0.5, 1.0]}, quiet=True)
+        >>> [run.model["mean"].tolist() for run in comparison.runs]
+        [[1.5], [3.0]]
     """
     _check_not_importing("umbel.compare")
     machines, told = _machines(workers, engine), set[str]()

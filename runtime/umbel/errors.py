@@ -11,7 +11,15 @@ INSTALLED = ("site-packages", "dist-packages")  # a virtual environment has its 
 
 
 class UmbelError(Exception):
-    """The base class of all exceptions that Umbel defines. Public as `umbel.UmbelError`."""
+    """The base class of all exceptions that Umbel defines.
+
+    Example:
+        >>> try:
+        ...     umbel.Job("client:app", rounds=-1)
+        ... except umbel.UmbelError as error:
+        ...     print(error)
+        spec.rounds.total: -1 is less than 0; use at least 0
+    """
 
 
 class CliError(UmbelError):

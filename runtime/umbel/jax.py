@@ -1,4 +1,4 @@
-"""``umbel.jax``: a client from a training script's own functions. Imports jax."""
+"""Clients for JAX, including Flax and Equinox. Using this module imports jax."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``umbel.keras``: a client from a training script's own functions. Imports keras."""
+"""Clients for Keras. Using this module imports keras."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``umbel.lightning``: a client from a script that trains with the `Trainer` of lightning. Imports torch."""
+"""Clients for scripts that train with Lightning's ``Trainer``. Using this module imports torch."""
 
 from __future__ import annotations
 

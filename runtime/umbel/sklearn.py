@@ -1,4 +1,4 @@
-"""``umbel.sklearn``: a client from a training script's own functions. Imports sklearn."""
+"""Clients for scikit-learn. Using this module imports sklearn."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``umbel.torch``: a client from a training script's own functions. Imports torch."""
+"""Clients for PyTorch. Using this module imports torch."""
 
 from __future__ import annotations
 

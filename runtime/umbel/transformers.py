@@ -1,4 +1,4 @@
-"""``umbel.transformers``: a client from a script that trains with the `Trainer` of transformers. Imports torch."""
+"""Clients for scripts that train with Hugging Face's ``Trainer``. Using this module imports torch."""
 
 from __future__ import annotations
 

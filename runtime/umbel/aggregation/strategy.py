@@ -102,15 +102,51 @@ class Aggregate:
 
 
 class Strategy(ABC):
-    """A strategy with its parameters.
+    """The base class for update rules that run only at the server. Name a subclass as ``module:Class`` in
+    ``spec.strategy.name``.
 
-    For each round the server calls `configure`, `admit` for every update, `begin_step`, and `step` for every block of
-    the model. `state` and `restore` carry arrays over a restart.
+    In each round the server calls `configure`, then `admit` for every update, then `begin_step`, and then `step` for
+    every block of the model. `state` and `restore` carry arrays over a restart.
 
-    ``defaults``: the parameters of a class of your own with their default values; None marks one that must be given.
-    (`umbel.manifest.rules` has those of the built-in ones.) ``scalars``: names of the metrics that every update must
-    bring. ``forces``: fields below spec with the only value with which the strategy is correct, such as
-    ``{"rounds.partialUpdates": "AsIs"}``; that value is their default.
+    Args:
+        parameters: The job's ``spec.strategy.parameters``, with the defaults filled in.
+        weighting: The job's ``spec.strategy.weighting``: ``Examples`` or ``Uniform``.
+
+    Attributes:
+        defaults: The parameters of your class with their default values. None marks one that the job must give.
+        scalars: The names of the metrics that every update must have.
+        forces: Fields of ``spec`` with the only value for which the strategy is correct, such as
+            ``{"rounds.partialUpdates": "AsIs"}``. That value becomes the field's default.
+        summed: The names in ``Admission.sums`` of a built-in strategy, which secure aggregation must know in advance.
+
+    Example:
+        Every silo has the same weight, and no weight of the model moves further than ``limit`` in a round. The
+        ``client.py`` is that of `umbel.Client`.
+
+        ```python
+        # limited.py
+        import umbel
+        from umbel.aggregation.strategy import Admission
+
+        class Limited(umbel.Strategy):
+            defaults = {"limit": 0.5}
+
+            def configure(self, start):
+                self.members = start.members
+
+            def weight_bound(self):
+                return float(self.members)
+
+            def admit(self, facts):
+                return Admission(weight=1.0)
+
+            def step(self, aggregate, mean, where):
+                return mean.clip(-self.parameters["limit"], self.parameters["limit"])
+        ```
+
+        >>> job = umbel.Job("client:app", rounds=3, strategy="limited:Limited")
+        >>> umbel.simulate(job, quiet=True).model["mean"].tolist()
+        [1.5]
     """
 
     defaults: ClassVar[Mapping[str, float | None]] = {}
@@ -123,12 +159,20 @@ class Strategy(ABC):
         self.uniform = weighting == "Uniform"
 
     def weight_of(self, facts: UpdateFacts) -> float:
-        """Returns the number of examples, or 1 if ``spec.strategy.weighting`` is Uniform."""
+        """Returns an update's usual weight: its number of examples, or 1 if ``spec.strategy.weighting`` is Uniform.
+
+        Args:
+            facts: What the strategy may know about the update.
+        """
         return 1.0 if self.uniform else float(facts.examples)
 
     @abstractmethod
     def configure(self, start: RoundStart) -> None:
-        """Prepare for an attempt. Compute here what depends on the cohort, such as bounds."""
+        """Prepares for an attempt at a round. Compute here what depends on the cohort, such as bounds.
+
+        Args:
+            start: The round's number, and the numbers of invited members and of their examples.
+        """
 
     @abstractmethod
     def weight_bound(self) -> float:
@@ -140,22 +184,35 @@ class Strategy(ABC):
 
     @abstractmethod
     def admit(self, facts: UpdateFacts) -> Admission:
-        """Weigh one update. This must not change the strategy, since the update may still be turned down.
+        """Returns the weight and the scale of one update. It must not change the strategy, since the update may still
+        be rejected.
 
-        Raise StrategyError to refuse the update; the round goes on without it. Whether an update is refused must not
-        depend on ``facts.examples``.
+        Args:
+            facts: The update's examples, steps, norm and metrics. They do not say from which silo it comes.
+
+        Raises:
+            StrategyError: The strategy refuses the update, and the round goes on without it. Whether it does so must
+                not depend on ``facts.examples``.
         """
 
     @abstractmethod
     def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
-        """Returns what to add to the trained components ``where`` of the model.
+        """Returns what to add to one block of the model. In each round it is called once for every block, in order.
 
-        ``mean``: the weighted mean of the scaled updates there. It may be overwritten and returned, but not kept. In
-        each round this is called once for every block, in order.
+        Args:
+            aggregate: The total weight and the number of the round's accepted updates, and their ``sums``.
+            mean: The weighted mean of the scaled updates in this block. You may overwrite and return it, but not keep
+                it.
+            where: The block's place among the model's trained weights.
         """
 
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:  # noqa: B027, most have nothing to do
-        """Prepare for the first `step` of a round. ``trained``: the number of trained components."""
+        """Prepares for the first `step` of a round.
+
+        Args:
+            aggregate: The total weight and the number of the round's accepted updates, and their ``sums``.
+            trained: The number of trained weights in the model.
+        """
 
     def state(self) -> dict[str, NDArray[np.generic]]:
         """Returns the arrays that must survive a restart, such as momentum, by name. They are written to the
@@ -166,6 +223,10 @@ class Strategy(ABC):
         return {}
 
     def restore(self, state: Mapping[str, NDArray[np.generic]]) -> None:
-        """Restore what `state` returned; {} is the state before the first step."""
+        """Restores the strategy from a checkpoint.
+
+        Args:
+            state: What `state` returned. It is empty before the first step.
+        """
         if state:
             raise StrategyError(f"the checkpoint holds {sorted(state)[0]!r}, which {type(self).__name__} does not know")

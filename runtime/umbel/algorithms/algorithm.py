@@ -96,14 +96,49 @@ class Total:
 
 
 class Algorithm(FedAvg):
-    """Base class for algorithms with client-side logic. Name a subclass as ``module:Class`` in ``spec.strategy.name``.
+    """The base class for algorithms with client-side logic. Name a subclass as ``module:Class`` in
+    ``spec.strategy.name``.
 
-    ``kept``: the server's arrays, which go into each checkpoint. ``broadcasts``: those among them that travel with the
-    model; each is zero until it is set. ``replies``: the vectors that `train` returns. ``trainings``: how often `train`
-    calls the client's `fit`. ``needs_steps``: a client that does not count its steps is refused. ``plain_rate``: the
-    parameter with the learning rate, if the algorithm is right only for plain SGD. ``records``: `train` asks for
-    `Fit.paths`, so a simulation passes fewer clients at once. ``scalar_replies``: the single numbers that `train`
-    returns beside its ``replies``.
+    `train` and `personal` run in each silo, and `aggregate` at the server. All of them see the model's trained weights
+    as one float64 vector. The base class itself does what FedAvg does.
+
+    Args:
+        parameters: The job's ``spec.strategy.parameters``, with the defaults filled in.
+        weighting: The job's ``spec.strategy.weighting``: ``Examples`` or ``Uniform``.
+
+    Attributes:
+        kept: The server's arrays by name. They go into each checkpoint.
+        broadcasts: The names of the arrays in ``kept`` that are sent with the model. Each is zero until it is set.
+        replies: The names of the vectors that `train` returns.
+        scalar_replies: The names of the single numbers that `train` returns besides.
+        trainings: How often `train` calls the client's `fit`.
+        needs_steps: Whether to refuse a client that does not count its steps.
+        plain_rate: The name of the parameter with the learning rate, if the algorithm is correct only for plain SGD.
+        records: Whether `train` records the weights after each step. A simulation then passes fewer clients at once.
+
+    Example:
+        Each silo reports only the direction of its change, and the server takes a step of fixed size. The ``client.py``
+        is that of `umbel.Client`.
+
+        ```python
+        # signs.py
+        import numpy as np
+        import umbel
+
+        class SignSteps(umbel.Algorithm):
+            defaults = {"size": 0.25}
+            replies = ("sign",)
+
+            def train(self, silo):
+                return {"sign": np.sign(silo.fit().change)}
+
+            def aggregate(self, total):
+                return self.parameters["size"] * np.sign(total.replies["sign"])
+        ```
+
+        >>> job = umbel.Job("client:app", rounds=3, strategy="signs:SignSteps")
+        >>> umbel.simulate(job, quiet=True).model["mean"].tolist()
+        [0.75]
     """
 
     broadcasts: ClassVar[tuple[str, ...]] = ()
@@ -128,12 +163,20 @@ class Algorithm(FedAvg):
     # ---- in the silo
 
     def train(self, silo: Silo) -> Mapping[str, Floats] | None:
-        """Calls ``silo.fit`` once. Returns the `replies` and the `scalar_replies` by name."""
+        """Trains in a silo by calling ``silo.fit`` once. Returns the `replies` and the `scalar_replies` by name.
+
+        Args:
+            silo: The global model, the silo's own state, and the methods that train.
+        """
         silo.fit()
         return None
 
     def personal(self, silo: Silo) -> Floats | None:
-        """Returns the model that the silo evaluates and keeps at the end; None: the global one."""
+        """Returns the model that the silo evaluates and keeps at the end, or None for the global model.
+
+        Args:
+            silo: The global model and the silo's own state.
+        """
         return None
 
     @property
@@ -144,11 +187,19 @@ class Algorithm(FedAvg):
     # ---- at the server
 
     def aggregate(self, total: Total) -> Floats:
-        """Returns what to add to the global model."""
+        """Returns what to add to the global model at the end of a round.
+
+        Args:
+            total: The global model, and the weighted means of the round's updates and replies.
+        """
         return self.rate * total.update
 
     def reply_bound(self, max_abs: float) -> float:
-        """Returns the largest magnitude in a reply that the server accepts. ``max_abs``: that for an update."""
+        """Returns the largest magnitude of a value in a reply that the server accepts.
+
+        Args:
+            max_abs: The largest magnitude that it accepts in an update.
+        """
         return max_abs
 
     def close(self, total: Total) -> None:

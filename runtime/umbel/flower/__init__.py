@@ -1,4 +1,4 @@
-"""``umbel.flower``: a client from an app that was written for Flower."""
+"""Clients for apps that were written for Flower."""
 
 from __future__ import annotations
 

@@ -38,16 +38,45 @@ def federate(
     examples: Examples | None = None,
     means: Collection[str] | None = None,
 ) -> FlowerClient:
-    """Makes a client from a Flower app's folder, a ``ClientApp``, a ``client_fn`` or a ``NumPyClient``.
+    """Makes a client from an app that was written for Flower.
 
-    ``server``: the ``ServerApp``, which gives the initial model and each round's configuration. A folder names its own.
-    ``initial``: returns the initial arrays, by name or as a list, in place of the ServerApp or ``get_parameters``.
-    ``examples``: returns a silo's weight from its `umbel.Context`. Flower apps tell their weight only after training,
-    so without it each silo trains once more when it starts.
-    ``means``: the names of the metrics that may be shown as weighted means, besides the loss; no others are sent.
-    Declare them if the app aggregates metrics with a function of its own.
+    Args:
+        app: The app's folder, a ``ClientApp``, a ``client_fn`` or a ``NumPyClient``.
+        server: The ``ServerApp``, which provides the initial model and each round's configuration. A folder names its
+            own.
+        initial: A function that returns the initial arrays, by name or as a list, in place of the ``ServerApp`` or
+            ``get_parameters``.
+        examples: ``examples(ctx)`` returns a silo's weight. A Flower app reports its weight only after training, so
+            without this argument each silo trains one more time when it starts.
+        means: The names of the metrics that may be shown as weighted means, besides the loss. No others are sent.
+            Declare them if the app aggregates metrics with a function of its own.
 
-    Raises FlowerError.
+    Raises:
+        FlowerError: The app cannot run on Umbel.
+
+    Example:
+        ```python
+        # flower_client.py
+        import numpy as np
+        import umbel
+        from flwr.client import NumPyClient
+
+        class AddOne(NumPyClient):
+            def get_parameters(self, config):
+                return [np.zeros(2)]
+
+            def fit(self, parameters, config):
+                return [parameters[0] + 1], 20, {}
+
+            def evaluate(self, parameters, config):
+                return 0.0, 20, {}
+
+        app = umbel.flower.federate(AddOne(), examples=lambda ctx: 20)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("flower_client:app", rounds=3), quiet=True)
+        >>> [array.tolist() for array in run.model.values()]
+        [[3.0, 3.0]]
     """
     defaults = None
     if isinstance(app, str | os.PathLike):

@@ -14,7 +14,15 @@ RUN_ID = 1
 
 
 class FlowerError(Unsupported):
-    """A Flower app, or a part of it, cannot run on Umbel. The text names the part and the remedy."""
+    """The error for a Flower app, or a part of one, that cannot run on Umbel. Its text names the part and the remedy.
+
+    Example:
+        >>> try:
+        ...     umbel.flower.federate("no-such-folder")
+        ... except umbel.flower.FlowerError as error:
+        ...     print(error)
+        no-such-folder/pyproject.toml: No such file or directory; name the folder in which you call `flwr run`
+    """
 
 
 @cache

@@ -18,21 +18,39 @@ USUAL_SILOS = 3  # as many as the default of spec.privacy.minCohort needs
 
 
 class Job:
-    """A job for `umbel.run` and `umbel.simulate`, in place of a manifest's path.
+    """A federated job that is built in Python. `umbel.run` and `umbel.simulate` take it in place of a manifest's path.
 
-    ``client``: the umbel.Client, as module:object. ``rounds``: number of rounds. ``strategy``: its name. ``metrics``:
-    names of the metrics that may be released besides loss. ``config``: settings for the client. ``silos``: their names,
-    or how many there are; a dataset has the name of its silo. ``image``: what clusters run. ``program``: a
-    function that asks the client questions, as module:function. With ``analysis={…}`` neither is needed.
+    Where the manifest has more to say, an argument may also be written as it is there, such as ``rounds={"total": 10,
+    "timeoutSeconds": 60}``.
 
-    You can also give these as they are written in the manifest, like ``rounds={"total": 10, "timeoutSeconds": 60}``.
-    ``spec``: any other field of the manifest's spec, like ``seed=1`` or ``privacy={"minExamples": 50}``.
+    Args:
+        client: The `Client`, as ``module:object``. A job with ``analysis={...}`` needs none.
+        program: A function that asks the silos questions instead of training a model, as ``module:function``.
+        name: The job's name.
+        rounds: The number of rounds.
+        strategy: The name of the strategy, such as ``"FedAdam"``. The default is FedAvg.
+        metrics: The names of the metrics that may be released besides ``loss``.
+        config: Settings for the client, which gets them as ``ctx.config``.
+        silos: The names of the silos, or their number. The default is three: ``silo-1``, ``silo-2`` and ``silo-3``.
+            Each silo's dataset has the silo's name.
+        image: The container image that clusters run.
+        spec: Any other field of the manifest's ``spec``, such as ``seed=1`` or ``privacy={"minExamples": 50}``.
 
-    Raises JobError, whose text has one line for each fault.
+    Attributes:
+        manifest: The job as `umbel.job.load` would return it.
+
+    Raises:
+        UmbelError: The job is invalid. The text has one line for each fault.
+
+    Example:
+        >>> job = umbel.Job("client:app", rounds=5, silos=["north", "south", "west"], seed=1)
+        >>> job.manifest.spec.rounds.total
+        5
+        >>> job.yaml().splitlines()[1]
+        'kind: FederatedJob'
     """
 
     manifest: FederatedJob
-    """The job as `umbel.job.load` would return it."""
 
     def __init__(
         self,
@@ -67,7 +85,7 @@ class Job:
         resolve(self.manifest, simulated=True)  # only to validate; `umbel.run` checks what real silos need
 
     def yaml(self) -> str:
-        """Returns the manifest, which `umbel run` and `kubectl apply` take."""
+        """Returns the manifest as text, for `umbel run` and `kubectl apply`."""
         return str(yaml.dump(self._written, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=120))
 
 

@@ -1,9 +1,7 @@
-"""``umbel.partition`` splits a data set into parts, one for each client of an experiment.
+"""Functions that split one dataset into parts, one for each client of an experiment.
 
-    rows = umbel.partition.dirichlet(labels, parts=100, alpha=0.3, seed=1)[index]
-
-Each client makes the whole partition and takes its own part. This works because the same arguments give the same rows
-in every process and on every machine. It imports nothing but NumPy.
+Each client computes the whole partition and takes its own part. This works because the same arguments give the same
+rows in every process and on every machine. The module imports nothing but NumPy.
 """
 
 from __future__ import annotations

@@ -16,7 +16,15 @@ Whole = NDArray[np.integer[Any]]
 
 
 class PartitionError(UmbelError, ValueError):
-    """The data cannot be split as asked. The text says which argument is wrong and what would be right."""
+    """The error for data that cannot be split as asked. Its text says which argument is wrong and what would be right.
+
+    Example:
+        >>> try:
+        ...     umbel.partition.iid(range(3), parts=5)
+        ... except umbel.partition.PartitionError as error:
+        ...     print(error)
+        5 parts of 1 or more rows need 5 rows, but there are 3; use fewer parts
+    """
 
 
 def numbered(name: str, labels: ArrayLike) -> tuple[Whole, NDArray[Any]]:

@@ -19,16 +19,35 @@ DRAWS = 100  # how often proportions are drawn at most to give each part its min
 
 
 def iid(data: Sized, parts: int, *, seed: int = 0) -> Partition:
-    """Deal the rows at random. The sizes of the parts differ by one row at most."""
+    """Splits the rows at random into parts whose sizes differ by one row at most.
+
+    Args:
+        data: The dataset. Only its length is used.
+        parts: The number of parts.
+        seed: The seed of the random choices.
+
+    Example:
+        >>> umbel.partition.iid(range(100), parts=4, seed=1).sizes.tolist()
+        [25, 25, 25, 25]
+    """
     rows, parts, draw = length(data), whole("parts", parts, 1), _random(seed)
     enough(rows, parts, 1, "use fewer parts")
     return Partition(_shuffled(rows, draw), _even(rows, parts))
 
 
 def quantity_skew(data: Sized, parts: int, *, alpha: float, minimum: int = 1, seed: int = 0) -> Partition:
-    """Deal the rows at random to parts of unequal sizes. The smaller ``alpha``, the more unequal they are.
+    """Splits the rows at random into parts of unequal sizes, in proportions drawn from Dirichlet(alpha).
 
-    Each part gets ``minimum`` rows. The others are dealt in proportions drawn from Dirichlet(alpha).
+    Args:
+        data: The dataset. Only its length is used.
+        parts: The number of parts.
+        alpha: How alike the sizes are. The smaller it is, the more they differ.
+        minimum: The number of rows that each part gets before the others are shared out.
+        seed: The seed of the random choices.
+
+    Example:
+        >>> umbel.partition.quantity_skew(range(100), parts=4, alpha=0.5, minimum=5, seed=1).sizes.tolist()
+        [63, 8, 24, 5]
     """
     rows, parts, draw = length(data), whole("parts", parts, 1), _random(seed)
     alpha, minimum = concentration(alpha), whole("minimum", minimum, 0)
@@ -38,10 +57,21 @@ def quantity_skew(data: Sized, parts: int, *, alpha: float, minimum: int = 1, se
 
 
 def dirichlet(labels: ArrayLike, parts: int, *, alpha: float, minimum: int = 1, seed: int = 0) -> Partition:
-    """Deal the rows of each label in proportions drawn from Dirichlet(alpha). If ``alpha`` is small, a part has few
-    labels, and the sizes are unequal.
+    """Splits the rows of each label in proportions drawn from Dirichlet(alpha) (Yurochkin et al. 2019, arXiv
+    1905.12022).
 
-    The proportions are drawn again until each part has ``minimum`` rows. (Yurochkin et al. 2019, arXiv 1905.12022.)
+    Args:
+        labels: The label of each row.
+        parts: The number of parts.
+        alpha: How alike the parts are. If it is small, each part has few labels, and the sizes are unequal.
+        minimum: The minimum number of rows in a part. The proportions are drawn again until each part has as many.
+        seed: The seed of the random choices.
+
+    Example:
+        >>> labels = np.repeat([0, 1, 2], 100)
+        >>> partition = umbel.partition.dirichlet(labels, parts=3, alpha=0.3, seed=1)
+        >>> [np.bincount(labels[rows], minlength=3).tolist() for rows in partition]
+        [[0, 32, 72], [43, 1, 0], [57, 67, 28]]
     """
     numbers, _ = numbered("labels", labels)
     parts, draw = whole("parts", parts, 1), _random(seed)
@@ -63,8 +93,22 @@ def dirichlet(labels: ArrayLike, parts: int, *, alpha: float, minimum: int = 1, 
 
 
 def shards(labels: ArrayLike, parts: int, *, per_part: int = 2, seed: int = 0) -> Partition:
-    """Sort the rows by label, cut them into equal shards, and deal ``per_part`` of them to each part at random. So a
-    part has few labels, but the sizes are equal. (McMahan et al. 2017, arXiv 1602.05629.)"""
+    """Sorts the rows by label, cuts them into equal shards, and gives each part some of the shards at random.
+
+    So each part has few labels, but the sizes are equal (McMahan et al. 2017, arXiv 1602.05629).
+
+    Args:
+        labels: The label of each row.
+        parts: The number of parts.
+        per_part: The number of shards in each part.
+        seed: The seed of the random choices.
+
+    Example:
+        >>> labels = np.repeat(range(10), 60)
+        >>> partition = umbel.partition.shards(labels, parts=5, per_part=2)
+        >>> [len(set(labels[rows])) for rows in partition]
+        [2, 2, 2, 2, 2]
+    """
     numbers, _ = numbered("labels", labels)
     parts, per_part, draw = whole("parts", parts, 1), whole("per_part", per_part, 1), _random(seed)
     enough(len(numbers), parts, per_part, "use fewer parts or a smaller per_part")
@@ -74,10 +118,18 @@ def shards(labels: ArrayLike, parts: int, *, per_part: int = 2, seed: int = 0) -
 
 
 def natural_key(keys: ArrayLike, parts: int | None = None) -> Partition:
-    """Make a part of all rows that have the same key, such as a writer or a hospital. The parts are in the order of
-    the sorted keys, and their rows stay in order.
+    """Makes a part of all rows that have the same key, such as a writer or a hospital.
 
-    With fewer ``parts`` than keys, the parts get whole keys in turn.
+    The parts are in the order of the sorted keys, and their rows stay in order.
+
+    Args:
+        keys: The key of each row.
+        parts: The number of parts. If there are more keys than that, the parts get whole keys in turn. By default, each
+            key is a part.
+
+    Example:
+        >>> [rows.tolist() for rows in umbel.partition.natural_key(["south", "north", "south", "west"])]
+        [[1], [0, 2], [3]]
     """
     numbers, distinct = numbered("keys", keys)
     count = len(distinct) if parts is None else whole("parts", parts, 1)

@@ -18,13 +18,22 @@ recent_digests: deque[str] = deque(maxlen=8)  # this process's latest partitions
 
 
 class Partition:
-    """The rows of each part: ``partition[0]`` is an array of row numbers, for ``images[rows]`` or ``frame.iloc[rows]``.
+    """A split of a dataset's rows into parts. Each row is in exactly one part.
 
-    Each row is in exactly one part. ``sizes`` has the number of rows of each part.
+    ``partition[0]`` is an array with the row numbers of the first part, for ``images[rows]`` or ``frame.iloc[rows]``.
+
+    Args:
+        rows: All row numbers, part after part.
+        sizes: The number of rows in each part. It is also an attribute.
+
+    Example:
+        >>> ages = np.array([31, 58, 44, 70])
+        >>> partition = umbel.partition.natural_key(["north", "south", "north", "south"])
+        >>> len(partition), ages[partition[1]].tolist()
+        (2, [58, 70])
     """
 
     def __init__(self, rows: Whole, sizes: Whole) -> None:
-        """``rows``: all rows, part after part."""
         self._rows = rows
         self._ends = np.cumsum(sizes)
         self.sizes = sizes
@@ -57,10 +66,13 @@ class Partition:
         return found.hexdigest()
 
     def matching(self, labels: ArrayLike, test_labels: ArrayLike, *, seed: int = 0) -> Partition:
-        """Split a test set like this partition: a part gets the same share of each label there as it has here, to
+        """Splits a test set like this partition. A part gets the same share of each label there as it has here, to
         within one row. A small part may get no rows.
 
-        ``labels``: the label of each row of this partition. For `natural_key`, give the keys of both data sets.
+        Args:
+            labels: The label of each row of this partition. After `natural_key`, give the keys.
+            test_labels: The label or key of each row of the test set.
+            seed: The seed of the random choices.
         """
         numbers, names = self._numbered(labels)
         tested = _numbered_like(names, test_labels)
@@ -84,10 +96,12 @@ class Partition:
         return numbers, names
 
     def svg(self, labels: ArrayLike) -> str:
-        """Draw a bar for each part, which shows how many rows of each label it has. Returns the text of an SVG file.
+        """Returns the text of an SVG picture with a bar for each part, which shows how many rows of each label it has.
 
-        ``labels``: the label of each row, or another column with few values. If there are many parts, only the first
-        ones are shown.
+        If there are many parts, only the first ones are shown.
+
+        Args:
+            labels: The label of each row, or another column with few values.
         """
         numbers, names = self._numbered(labels)
         if len(names) > picture.MOST_LABELS:

@@ -1,4 +1,15 @@
-"""The classes with which users write a client: `Client`, `Update`, `Evaluation` and `buffer`."""
+"""The interface between a user's training code and Umbel: `Client`, `Update`, `Evaluation` and `buffer`.
+
+This is all that Umbel knows about a model: NumPy arrays by name, and an object that can train and evaluate them. The
+adapters for PyTorch and the other frameworks are subclasses of `Client` too. So the server, the strategies and the
+privacy mechanisms never import a framework, and the same client runs in a simulation, under `umbel run` and in a pod.
+
+Umbel promises a client that its methods are called one after the other, that it may change the arrays which it gets,
+and that the text of its exceptions stays in the silo. In return, a client gives back the whole model in the shapes that
+it received. Umbel computes the difference, checks it, and applies compression, clipping and secure aggregation.
+
+These names are released, and every client imports this module. So it stays compatible, and imports little.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +29,38 @@ Parameters = Mapping[str, Any]  # by name; anything that numpy can read as an ar
 
 
 class Unsupported(UmbelError):
-    """Raised by a client that cannot do what a task asks for. The round goes on without it."""
+    """The error that a client raises if it cannot do what a task asks for. The round goes on without this silo.
+
+    Example:
+        A client that has no `evaluate` of its own raises it:
+
+        >>> class TrainsOnly(umbel.Client):
+        ...     def num_examples(self, ctx):
+        ...         return 100
+        ...     def fit(self, parameters, ctx):
+        ...         return umbel.Update(parameters)
+        >>> try:
+        ...     TrainsOnly().evaluate({}, umbel.Context())
+        ... except umbel.Unsupported as error:
+        ...     print(error)
+        this client has no `evaluate`; write one, or set spec.evaluation.everyRounds to 0
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Buffer:
-    """An array of the model that is not trained, such as BatchNorm statistics or a counter. Buffers are averaged, never
-    scaled."""
+    """An array of the model that is not trained, such as BatchNorm statistics or a counter. `umbel.buffer` makes one.
+
+    Buffers are averaged over the silos. They are never scaled, and no strategy is applied to them.
+
+    Attributes:
+        array: The buffer's values.
+
+    Example:
+        >>> model = {"weight": np.zeros(3), "running_mean": umbel.buffer(np.zeros(3))}
+        >>> [name for name, value in model.items() if isinstance(value, umbel.Buffer)]
+        ['running_mean']
+    """
 
     array: Any
 
@@ -45,17 +81,34 @@ class Tensors(dict[str, Any]):
 
 
 def buffer(array: Any) -> Buffer:
-    """Marks an array that `Client.initial` returns as one that is not trained."""
+    """Marks an array that `Client.initial` returns as one that is not trained.
+
+    Args:
+        array: The first values. The other methods of the client get and return them as a plain array.
+
+    Example:
+        >>> model = {"weight": np.zeros(3), "running_variance": umbel.buffer(np.ones(3))}
+        >>> model["running_variance"].array.tolist()
+        [1.0, 1.0, 1.0]
+    """
     return Buffer(array)
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """The result of `Client.fit`.
+    """The result of `Client.fit`: the trained model and its metrics.
 
-    ``parameters``: the whole model after training, by name, in the shapes that were received. Other float types are
-    cast. Tensors of ``spec.model.localParameters`` may be included; they stay in the silo. ``metrics``: numbers by the
-    names of ``spec.metrics``. The server ignores other names.
+    Attributes:
+        parameters: The whole model after training, by name, in the shapes that were received. Other float types are
+            cast. Tensors of ``spec.model.localParameters`` may be included; they stay in the silo.
+        metrics: Numbers by name. The server takes ``loss`` and the names in ``spec.metrics``, and ignores others.
+        gradients: Whether ``parameters`` holds gradients instead of weights. `from_gradients` sets it.
+
+    Example:
+        >>> received, gradient = np.array([1.0, 1.0]), np.array([2.0, -2.0])
+        >>> update = umbel.Update({"weight": received - 0.25 * gradient}, {"loss": 0.7})
+        >>> update.parameters["weight"].tolist()
+        [0.5, 1.5]
     """
 
     parameters: Parameters
@@ -66,52 +119,125 @@ class Update:
     def from_gradients(cls, gradients: Parameters, metrics: Mapping[str, float] | None = None) -> Update:
         """Makes an update from the gradient at the received model, instead of from a trained model.
 
-        The negative gradient is sent, and the server's ``serverLearningRate`` is the length of the step. Every trained
-        tensor must be given. For a buffer, give its new value; a buffer that is missing keeps its value.
+        The negative gradient is sent, and the server's ``serverLearningRate`` is the step size.
+
+        Args:
+            gradients: The gradient of every trained tensor, by name. For a buffer, give its new value; a buffer that is
+                missing keeps its value.
+            metrics: Numbers by name, as in any update.
         """
         return cls(gradients, metrics or {}, gradients=True)
 
 
 @dataclass(frozen=True, slots=True)
 class Evaluation:
-    """The result of `Client.evaluate`: the number of examples (at least 1), and metrics by name as means over them."""
+    """The result of `Client.evaluate`: the metrics of a model on one silo's held-out examples.
+
+    Attributes:
+        num_examples: The number of examples that were evaluated, at least 1. It is the silo's weight in each mean.
+        metrics: Means over these examples, or results of `umbel.metrics`, by name.
+
+    Example:
+        >>> labels, predictions = np.array([0, 1, 1, 0]), np.array([0, 1, 0, 0])
+        >>> umbel.Evaluation(len(labels), {"accuracy": float(np.mean(labels == predictions))})
+        Evaluation(num_examples=4, metrics={'accuracy': 0.75})
+    """
 
     num_examples: int
     metrics: Mapping[str, float]
 
 
 class Client(ABC):
-    """One silo's part in a job. The client may write to the parameters that it gets, until the call returns.
+    """The base class for a silo's training code. Subclass it if no ``federate`` function fits your framework.
 
-    All calls come from one thread of one process, one after the other. If a call raises, the traceback stays in the
-    silo's log, and the server only learns that the silo declined.
+    A subclass needs `num_examples` and `fit`. Name an instance as ``module:object`` in ``spec.app.client``.
+
+    All calls come from one thread of one process, one after the other. A method may change the parameters that it gets
+    until it returns. If it raises, the traceback stays in the silo's log, and the server only learns that the silo
+    declined.
+
+    Example:
+        ```python
+        # client.py
+        import numpy as np
+        import umbel
+
+        VALUES = {"silo-1": np.full(20, 1.0), "silo-2": np.full(20, 2.0), "silo-3": np.full(40, 4.5)}
+
+        class Mean(umbel.Client):
+            def initial(self, ctx):
+                return {"mean": np.zeros(1)}
+
+            def num_examples(self, ctx):
+                return len(VALUES[ctx.silo])
+
+            def fit(self, parameters, ctx):
+                gradient = parameters["mean"] - VALUES[ctx.silo].mean()
+                return umbel.Update({"mean": parameters["mean"] - ctx.config.get("rate", 1.0) * gradient})
+
+            def evaluate(self, parameters, ctx):
+                errors = VALUES[ctx.silo] - parameters["mean"]
+                return umbel.Evaluation(len(errors), {"loss": np.mean(errors**2)})
+
+        app = Mean()
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("client:app", rounds=1), quiet=True)
+        >>> run.model["mean"].tolist()  # the mean of all 80 values
+        [3.0]
     """
 
     def initial(self, ctx: Context) -> Mapping[str, Any]:
-        """Returns the first model as {name: array, or umbel.buffer(array)}. Called once, at the server, where there is
-        no data."""
+        """Returns the first model as arrays by name. Mark those that are not trained with `umbel.buffer`.
+
+        Args:
+            ctx: The job. This method runs at the server, where there is no silo and no data.
+        """
         raise Unsupported("this client has no `initial`; write one, or set spec.model.initial to a checkpoint")
 
     @abstractmethod
     def num_examples(self, ctx: Context) -> int:
         """Returns the number of this silo's training examples, at least 1. It is the silo's weight in the average.
 
-        Called at the start and after each training.
+        It is called at the start and after each training.
+
+        Args:
+            ctx: The job, the round and the silo.
         """
 
     @abstractmethod
     def fit(self, parameters: dict[str, Array], ctx: Context) -> Update:
-        """Trains the model. Has to return soon after ``ctx.should_stop`` becomes true; `Context.steps` takes care of
-        that."""
+        """Trains the model on this silo's data.
+
+        It has to return soon after ``ctx.should_stop`` becomes true. A loop over `Context.steps` does so.
+
+        Args:
+            parameters: The model to start from, as arrays by name.
+            ctx: The job, the round and the silo.
+        """
 
     def evaluate(self, parameters: dict[str, Array], ctx: Context) -> Evaluation:
-        """Measures a model on this silo's held-out examples."""
+        """Measures a model on this silo's held-out examples.
+
+        Args:
+            parameters: The model to measure, as arrays by name.
+            ctx: The job, the round and the silo.
+        """
         raise Unsupported("this client has no `evaluate`; write one, or set spec.evaluation.everyRounds to 0")
 
     def training_loss(self, parameters: dict[str, Array], ctx: Context) -> float:
-        """Returns the mean loss of the received model over the training examples. Only q-FedAvg needs it; it is called
-        before `fit`."""
+        """Returns the mean loss over this silo's training examples. Only q-FedAvg needs it, and calls it before `fit`.
+
+        Args:
+            parameters: The model that this silo has received, as arrays by name.
+            ctx: The job, the round and the silo.
+        """
         raise Unsupported("the strategy asks for `training_loss`, which this client does not have")
 
     def finished(self, parameters: dict[str, Array], ctx: Context) -> None:  # noqa: B027  (optional, not abstract)
-        """Called when the job is complete, with the final parameters, including the silo's private ones."""
+        """Is called when the job is complete, for example to save the silo's own model.
+
+        Args:
+            parameters: The final model, including the silo's private parameters.
+            ctx: The job and the silo.
+        """

@@ -38,7 +38,20 @@ def copied(settings: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Dataset:
-    """``path`` is where this silo keeps the data set ``name``, or None if its site file does not say so."""
+    """The dataset on which a silo trains. A client finds it in ``ctx.dataset``.
+
+    Attributes:
+        name: The dataset's name in the manifest.
+        path: Where this silo keeps it, from the site file or from ``umbel run --data``. None if neither gives a path.
+
+    Example:
+        To try your data loading without a job, make a context yourself:
+
+        >>> from pathlib import Path
+        >>> ctx = umbel.Context(dataset=umbel.Dataset("scans", Path("data/scans")))
+        >>> (ctx.dataset.path / "train.csv").as_posix()
+        'data/scans/train.csv'
+    """
 
     name: str
     path: Path | None = None
@@ -46,17 +59,36 @@ class Dataset:
 
 @dataclass(frozen=True)
 class Context:
-    """``silo`` and ``dataset.name`` are empty in `Client.initial`, which runs at the server. ``round`` is 0 outside a
-    round. ``state_dir`` is a folder that survives a restart of the silo's process; it is None at the server. All calls
-    of a process get the same object, which always describes the current call. So user code may keep it.
+    """The job, the round and the silo of the current call. Each method of a `Client` gets it as ``ctx``.
 
-    ``rounds`` is the job's total of rounds; it is 0 outside a round, and if an older server does not tell it.
-    ``state`` holds arrays by name that this silo keeps. What `fit` leaves there counts once the server has committed a
-    round with its update. Other methods get a copy.
+    All calls in a process get the same object, which always describes the current call. So your code may keep it.
 
-    A client may consist of several processes that train together. Then ``rank`` is this process's number among
-    ``world_size``, ``local_rank`` its number on its node, and ``rendezvous`` (``tcp://host:port``) an address at which
-    their libraries can connect to each other. All ranks draw the same random numbers and stop at the same step.
+    A client may consist of several processes that train together, which are called ranks. All ranks draw the same
+    random numbers and stop at the same step.
+
+    Attributes:
+        silo: The silo's name. It is empty in `Client.initial`, which runs at the server.
+        dataset: The `Dataset` to train on. Its name is empty at the server.
+        config: A copy of ``spec.app.config``, with this silo's own ``config`` merged into it.
+        seed: The job's seed. It is public, so never draw the noise of differential privacy from it.
+        round: The current round, from 1. It is 0 outside a round.
+        rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.
+        state: Arrays by name that this silo keeps. What `fit` leaves here takes effect once the server has committed a
+            round with its update. Other methods get a copy.
+        state_dir: A folder that survives a restart of the silo's process. It is None at the server.
+        strategy: The name of the job's strategy.
+        strategy_parameters: The strategy's parameters by name, such as ``mu``.
+        rank: The number of this process among the client's ranks, from 0.
+        world_size: The number of ranks.
+        local_rank: The number of this process among the ranks on its node.
+        rendezvous: An address, ``tcp://host:port``, at which the ranks' libraries can connect to each other.
+
+    Example:
+        To try a client without a job, make a context yourself:
+
+        >>> ctx = umbel.Context(silo="north", round=1, config={"epochs": 2})
+        >>> list(ctx.steps(["batch 1", "batch 2"], epochs=ctx.config["epochs"]))
+        ['batch 1', 'batch 2', 'batch 1', 'batch 2']
     """
 
     silo: str = ""
@@ -111,17 +143,28 @@ class Context:
         return self._progress.stop_here()
 
     def steps(self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None) -> Iterator[Batch]:
-        """Yields the batches of ``loader``, ``epochs`` times over or ``steps`` of them, and counts them as steps.
+        """Yields the batches of one round, and counts each as a step. It ends early if the round is about to close.
 
-        Ends early if the round is about to close. The planned number of steps is ``steps`` or epochs × len(loader), and
-        unknown for a loader without a length.
+        The planned number of steps is ``steps``, or else epochs × len(loader). It is unknown for a loader without a
+        length.
+
+        Args:
+            loader: The batches of one epoch, such as a list or a DataLoader.
+            epochs: The number of passes over the loader. It may be a fraction.
+            steps: The number of batches to yield, in place of ``epochs``.
         """
         return self._progress.steps(passes_of(self._seeded(loader), epochs, steps, self.round))
 
     def epochs(
         self, loader: Iterable[Batch], epochs: float = 1, *, steps: int | None = None
     ) -> Iterator[Batches[Batch]]:
-        """Like `steps`, but yields one loader for each epoch, for a function that trains over a loader once."""
+        """Like `steps`, but yields one loader for each epoch. Use it with a function that trains for one epoch.
+
+        Args:
+            loader: The batches of one epoch, such as a list or a DataLoader.
+            epochs: The number of passes over the loader. It may be a fraction.
+            steps: The number of batches in all epochs together, in place of ``epochs``.
+        """
         return epochs_of(passes_of(self._seeded(loader), epochs, steps, self.round), self._progress)
 
     def _seeded(self, loader: Any) -> Any:
@@ -132,7 +175,12 @@ class Context:
         return own
 
     def progress(self, done: int, planned: int | None = None) -> None:
-        """Reports the numbers of finished and planned steps. Batches that Umbel hands out later add to ``done``."""
+        """Reports the progress of a loop that does not use `steps`.
+
+        Args:
+            done: The number of finished steps. Batches that Umbel hands out later are added to it.
+            planned: The number of steps in the whole round, if it is known.
+        """
         self._progress.report(done, planned)
 
 

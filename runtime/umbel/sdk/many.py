@@ -23,8 +23,49 @@ Batch = TypeVar("Batch")
 
 @dataclass(frozen=True)
 class Cohort:
-    """Like `Context`, but for several clients. ``silos`` and ``datasets`` hold their names, in the order of every
-    array. ``paths``: where each dataset is; empty if the simulation has no ``data``."""
+    """The context of a call that trains many virtual clients at once. It is to ``fit_many`` what `Context` is to `fit`.
+
+    A client may have the methods ``num_examples_many(ctx)``, ``fit_many(parameters, ctx)`` and
+    ``evaluate_many(parameters, ctx)``, which only simulations call. The first axis of each of their arrays is the
+    client.
+
+    Attributes:
+        silos: The names of the clients, in the order of every array.
+        datasets: The name of each client's dataset.
+        paths: The path of each client's dataset. It is empty if the simulation has no ``data``.
+        config: A copy of ``spec.app.config``.
+        seed: The job's seed.
+        round: The current round, from 1.
+        strategy: The name of the job's strategy.
+        strategy_parameters: The strategy's parameters by name.
+
+    Example:
+        ```python
+        # many.py
+        import numpy as np
+        import umbel
+        from client import VALUES, Mean  # the example of umbel.Client
+
+        class ManyMeans(Mean):
+            def num_examples_many(self, ctx):
+                return [len(VALUES[silo]) for silo in ctx.silos]
+
+            def fit_many(self, parameters, ctx):
+                means = np.array([[VALUES[silo].mean()] for silo in ctx.silos])
+                for batch, active in ctx.steps([means]):
+                    parameters["mean"] -= active[:, None] * (parameters["mean"] - batch)
+                return umbel.Updates(parameters)
+
+            def evaluate_many(self, parameters, ctx):
+                losses = [np.mean((VALUES[silo] - mean) ** 2) for silo, mean in zip(ctx.silos, parameters["mean"])]
+                return umbel.Evaluations(self.num_examples_many(ctx), {"loss": losses})
+
+        app = ManyMeans()
+        ```
+
+        >>> umbel.simulate(umbel.Job("many:app", rounds=1), quiet=True).model["mean"].tolist()
+        [3.0]
+    """
 
     silos: Sequence[str]
     datasets: Sequence[str]
@@ -48,13 +89,17 @@ class Cohort:
     def steps(
         self, batches: Sequence[Batch], epochs: int = 1, present: ArrayLike | None = None
     ) -> Iterator[tuple[Batch, NDArray[np.float32]]]:
-        """Yields the batches, ``epochs`` times over, each with one number for every client.
+        """Yields the batches of one round, each with an array that has a 1 or a 0 for every client. Call it once a
+        round.
 
         The number is 1 while the client takes part, and 0 once it has to stop because the round is about to close.
-        Multiply the client's step by it. Call this once a round.
+        Multiply the client's step by it.
 
-        ``present``: for clients of unequal size, whether a batch has examples of a client, in the shape (batches,
-        clients). Only those batches count as its steps.
+        Args:
+            batches: The batches of one epoch, each with the examples of all clients.
+            epochs: The number of passes over the batches.
+            present: For clients of unequal size, whether a batch has examples of a client, in the shape (batches,
+                clients). Only those batches count as the client's steps.
         """
         shape = (len(batches), len(self))
         there = np.ones(shape, bool) if present is None else np.asarray(present, bool)
@@ -76,14 +121,26 @@ class Cohort:
 
     @property
     def steps_done(self) -> tuple[list[int], list[int]]:
-        """(finished steps, planned steps) of each client. Planned is 0 if `steps` was not used."""
+        """Two lists: the finished and the planned steps of each client. Both hold zeros if `steps` was not used."""
         done, planned = self._steps or [np.zeros(len(self), dtype=np.int64)] * 2
         return done.tolist(), planned.tolist()
 
 
 @dataclass(frozen=True, slots=True)
 class Updates:
-    """The result of ``fit_many``: an `Update` for each client. The first axis of every array is the client."""
+    """The result of ``fit_many``: an `Update` for each client of a `Cohort`.
+
+    Attributes:
+        parameters: The trained models, as arrays by name whose first axis is the client.
+        metrics: A number for each client, by the metric's name.
+
+    Example:
+        Three clients, each with two weights:
+
+        >>> updates = umbel.Updates({"weight": np.array([[1, 2], [3, 4], [5, 6]])}, {"loss": [0.9, 0.7, 0.8]})
+        >>> updates.parameters["weight"][1].tolist(), updates.metrics["loss"][1]
+        ([3, 4], 0.7)
+    """
 
     parameters: Mapping[str, Any]
     metrics: Mapping[str, Any] = field(default_factory=dict)
@@ -91,7 +148,19 @@ class Updates:
 
 @dataclass(frozen=True, slots=True)
 class Evaluations:
-    """The result of ``evaluate_many``: an `Evaluation` for each client."""
+    """The result of ``evaluate_many``: an `Evaluation` for each client of a `Cohort`.
+
+    Attributes:
+        num_examples: The number of examples that each client has evaluated.
+        metrics: A mean for each client, by the metric's name.
+
+    Example:
+        Two clients, each with four examples:
+
+        >>> correct = np.array([[1, 1, 1, 0], [1, 0, 0, 1]])
+        >>> umbel.Evaluations([4, 4], {"accuracy": correct.mean(axis=1)}).metrics["accuracy"].tolist()
+        [0.75, 0.5]
+    """
 
     num_examples: Any
     metrics: Mapping[str, Any]

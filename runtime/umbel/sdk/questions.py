@@ -1,16 +1,6 @@
-"""Programs that see only sums: the questions that a silo answers, and the function at the server that asks them.
+"""The interface of programs: the questions that a silo answers, and the function at the server that asks them.
 
-    class Ages:
-        @umbel.question
-        def moments(self, ctx, *, centre):
-            ages = load(ctx.dataset.path)
-            return {"rows": len(ages), "total": (ages - centre).sum()}
-
-    def program(silos, ctx):
-        found = silos.sum("moments", centre=0.0)
-        return {"mean": found["total"] / found["rows"]}
-
-docs/programs.md has the manual.
+A program sees only the sums of the silos' answers. `question` has an example, and docs/programs.md the manual.
 """
 
 from __future__ import annotations
@@ -39,10 +29,39 @@ MAX_DETAIL = 300  # characters
 
 
 def question(method: Method) -> Method:
-    """Marks a method ``def name(self, ctx, **payload)`` as one that the job's program may ask. No other can be asked.
+    """Marks a method as a question that the job's program may ask. No other method can be asked.
 
-    It returns numbers and arrays by name, with the same names, shapes and types in every silo. Booleans and integers
-    are summed as int64, and floats as float64. The answer must depend only on the silo's data and on the payload.
+    A question returns numbers and arrays by name, with the same names, shapes and types in every silo. Booleans and
+    integers are summed as int64, and floats as float64. The answer must depend only on the silo's data and on the
+    payload.
+
+    Args:
+        method: A method ``def name(self, ctx, **payload)``, where ``ctx`` is a `QuestionContext`.
+
+    Example:
+        ```python
+        # ages.py
+        import umbel
+
+        AGES = {"silo-1": range(20, 40), "silo-2": range(30, 70), "silo-3": range(60, 80)}
+
+        class Ages:
+            @umbel.question
+            def older(self, ctx, *, than):
+                ages = AGES[ctx.silo]
+                if len(ages) < ctx.min_examples:
+                    raise umbel.Refusal("TooFewRows")
+                return {"rows": len(ages), "older": sum(age > than for age in ages)}
+
+        def program(silos, ctx):
+            total = silos.sum("older", than=64)
+            return {"share": total["older"] / total["rows"]}
+
+        app = Ages()
+        ```
+
+        >>> umbel.simulate(umbel.Job("ages:app", program="ages:program"), quiet=True).result
+        {'share': 0.25}
     """
     if not QUESTION_NAME.fullmatch(method.__name__):
         raise TypeError(f"{method.__name__}: the name of a question is a letter and at most 62 letters, digits or _")
@@ -56,10 +75,18 @@ def questions_of(app: object) -> list[str]:
 
 
 class Refusal(UmbelError):
-    """A question raises this if the silo cannot or will not answer.
+    """The error that a question raises if the silo cannot or will not answer.
 
-    The hub gets ``reason``, a word like ``MissingColumn``, and ``detail``, which must hold nothing of the data: at most
-    what the manifest says, like the name of a declared column. ``text`` is for the silo's own log.
+    Args:
+        reason: One word in CamelCase, such as ``MissingColumn``. The hub gets it.
+        detail: A few more words for the hub. They must reveal nothing of the data: use at most what the manifest says,
+            such as the name of a declared column.
+        text: An explanation for the silo's own log, which does not leave the silo.
+
+    Example:
+        >>> refusal = umbel.Refusal("MissingColumn", "age", "patients.csv has only the columns name and born")
+        >>> refusal.public
+        'MissingColumn (age)'
     """
 
     def __init__(self, reason: str, detail: str = "", text: str = "") -> None:
@@ -71,7 +98,7 @@ class Refusal(UmbelError):
 
     @property
     def public(self) -> str:
-        """What the hub gets."""
+        """The text that the hub gets: the reason and the detail."""
         return f"{self.reason} ({self.detail})" if self.detail else self.reason
 
     def __str__(self) -> str:
@@ -79,11 +106,52 @@ class Refusal(UmbelError):
 
 
 class ProgramError(UmbelError):
-    """A program raises this to fail the job. The text becomes the job's message."""
+    """The error that a program raises to fail the job. Its text becomes the job's message.
+
+    Example:
+        With the ``ages.py`` of `umbel.question`:
+
+        ```python
+        # demanding.py
+        import umbel
+
+        def program(silos, ctx):
+            if silos.sum("older", than=64)["older"] < 100:
+                raise umbel.ProgramError("fewer than 100 patients are older than 64")
+            return {"feasible": True}
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("ages:app", program="demanding:program"), quiet=True)
+        >>> run.outcome, run.reason
+        ('Failed', 'ProgramFailed: fewer than 100 patients are older than 64')
+    """
 
 
 class SilosRefused(ProgramError):
-    """`Silos.sum` raises this if a silo refuses. ``refusals``: by the silo's name, without their ``text``."""
+    """The error that `Silos.sum` raises if a silo refuses a question. Unless the program catches it, the job fails.
+
+    Args:
+        question: The name of the question.
+        refusals: The `Refusal` of each silo that has refused, by the silo's name, and without its ``text``.
+
+    Example:
+        With the ``ages.py`` of `umbel.question`, in which two silos have fewer than 30 rows:
+
+        ```python
+        # careful.py
+        import umbel
+
+        def program(silos, ctx):
+            try:
+                return silos.sum("older", than=64)
+            except umbel.SilosRefused as error:
+                return {silo: refusal.reason for silo, refusal in error.refusals.items()}
+        ```
+
+        >>> job = umbel.Job("ages:app", program="careful:program", privacy={"minExamples": 30})
+        >>> umbel.simulate(job, quiet=True).result
+        {'silo-1': 'TooFewRows', 'silo-3': 'TooFewRows'}
+    """
 
     def __init__(self, question: str, refusals: Mapping[str, Refusal]) -> None:
         super().__init__(question, refusals)
@@ -98,12 +166,28 @@ class SilosRefused(ProgramError):
 
 @dataclass(frozen=True)
 class QuestionContext:
-    """What a question can find out about its job and its silo.
+    """The job and the silo, as a question sees them. Each question gets it as ``ctx``.
 
-    ``analysis``: the approved spec.analysis as JSON, or None. ``table``: the site's settings for the data set's table.
-    ``silos``: how many take part. ``cache``: this silo's own dict, for example for its rows; a restart empties it. Keep
-    nothing in ``self``, which all silos of a simulation share. ``state_dir``: a folder that survives a restart, if the
-    silo has one.
+    Attributes:
+        silo: The silo's name.
+        dataset: The silo's `Dataset`.
+        config: A copy of ``spec.app.config``, with this silo's own ``config`` merged into it.
+        seed: The job's seed.
+        analysis: The ``spec.analysis`` that the silo has approved, as JSON values, or None.
+        table: The site's settings for reading the dataset's table.
+        min_examples: The minimum number of examples behind a released value, from ``spec.privacy.minExamples``.
+        min_cohort: The minimum number of silos behind a released value, from ``spec.privacy.minCohort``.
+        silos: The number of silos that take part.
+        state_dir: A folder that survives a restart, or None if the silo has none.
+        cache: A dict for what this silo has loaded, such as its rows. A restart empties it. Keep nothing in ``self``,
+            which all silos of a simulation share.
+
+    Example:
+        To try a question of the ``ages.py`` of `umbel.question` without a job, make a context yourself:
+
+        >>> from ages import app
+        >>> app.older(umbel.QuestionContext(silo="silo-2"), than=64)
+        {'rows': 40, 'older': 5}
     """
 
     silo: str = ""
@@ -120,14 +204,33 @@ class QuestionContext:
 
 
 class Silos(Protocol):
-    """The silos of a job, as its program sees them."""
+    """The silos of a job, as its program sees them. ``len(silos)`` is their number.
+
+    Example:
+        With the ``ages.py`` of `umbel.question`:
+
+        ```python
+        # census.py
+        def program(silos, ctx):
+            return {"silos": len(silos), "rows": silos.sum("older", than=0)["rows"]}
+        ```
+
+        >>> umbel.simulate(umbel.Job("ages:app", program="census:program"), quiet=True).result
+        {'silos': 3, 'rows': 80}
+    """
 
     def __len__(self) -> int: ...
 
     def sum(self, name: str, /, **payload: Any) -> dict[str, NDArray[Any]]:
-        """Asks every silo a question and returns the sums of their answers; a number is an array without dimensions.
+        """Asks every silo a question, and returns the sums of their answers. A number becomes an array without axes.
 
-        ``payload``: JSON values and NumPy arrays, nested at will; a tuple arrives as a list. Raises SilosRefused.
+        Args:
+            name: The name of the question.
+            payload: The question's keyword arguments: JSON values and NumPy arrays, which may be nested. A tuple
+                arrives as a list.
+
+        Raises:
+            SilosRefused: A silo has refused.
         """
 
 
@@ -146,10 +249,35 @@ class ProgramStorage(Protocol):
 
 @dataclass(frozen=True)
 class ProgramContext:
-    """What a program can find out about its job. ``analysis``: spec.analysis as JSON, or None.
+    """The job, as its program sees it, with methods to keep the program's state and results.
 
-    After a crash the program is called again from its beginning. ``state`` is then what it last gave to `save`, and
-    empty if it never did. Sums that it got since then come from a journal, without asking the silos again.
+    After a crash, the program is called again from its beginning. The sums that it got since its last `save` then come
+    from a journal, so the silos are not asked again.
+
+    Attributes:
+        config: A copy of ``spec.app.config``.
+        seed: The job's seed.
+        analysis: The job's ``spec.analysis`` as JSON values, or None.
+        min_examples: The minimum number of examples behind a released value, from ``spec.privacy.minExamples``.
+        min_cohort: The minimum number of silos behind a released value, from ``spec.privacy.minCohort``.
+        state: What the program last gave to `save`, also before a crash. It is empty at first.
+
+    Example:
+        With the ``ages.py`` of `umbel.question`:
+
+        ```python
+        # decades.py
+        def program(silos, ctx):
+            counts = ctx.state.get("counts", [])
+            for age in ctx.config["ages"][len(counts) :]:
+                counts = [*counts, int(silos.sum("older", than=age)["older"])]
+                ctx.save({"counts": counts})
+            return {"counts": counts}
+        ```
+
+        >>> job = umbel.Job("ages:app", program="decades:program", config={"ages": [39, 49, 59]})
+        >>> umbel.simulate(job, quiet=True).result
+        {'counts': [50, 40, 30]}
     """
 
     _keeper: ProgramStorage = field(repr=False)
@@ -161,29 +289,46 @@ class ProgramContext:
     state: dict[str, Any] = field(default_factory=dict, repr=False)
 
     def save(self, state: Mapping[str, Any]) -> None:
-        """Keeps JSON values and NumPy arrays as `state`, also for a restart, and empties the journal."""
+        """Replaces `state`, stores it for a restart, and empties the journal.
+
+        Args:
+            state: JSON values and NumPy arrays by name.
+        """
         state = dict(state)
         self._keeper.save(state)
         self.state.clear()
         self.state.update(state)
 
     def write(self, name: str, content: bytes | str) -> None:
-        """Writes a file of the result, which lies beside result.json."""
+        """Writes a file of the result, beside result.json.
+
+        Args:
+            name: A plain file name with an extension, such as ``model.json``.
+            content: The file's bytes or text.
+        """
         if not FILE_NAME.fullmatch(name) or name in TAKEN:
             raise ProgramError(f"ctx.write: {name!r} cannot be a result's file; use a plain name like model.json")
         self._keeper.write(name, content.encode() if isinstance(content, str) else content)
 
     def progress(self, text: str) -> None:
-        """Tells in a few words what the program is doing, for the job's status."""
+        """Shows in the job's status what the program is doing.
+
+        Args:
+            text: A few words, such as ``"iteration 3 of 20"``.
+        """
         self._keeper.progress(text)
 
     def warn(self, text: str) -> None:
-        """Tells what the result lacks. Once the job is complete, its status has the last such text as its message."""
+        """Reports that the result lacks something. The last warning becomes the message of the completed job.
+
+        Args:
+            text: The warning.
+        """
         self._keeper.warning = str(text)
 
     @contextlib.contextmanager
     def without_journal(self) -> Iterator[None]:
-        """Sums within the block are not written to disk, and are asked again after a crash. This is for large ones."""
+        """Opens a ``with`` block for large sums. They are not written to disk, and so are asked again after a crash."""
         before, self._keeper.journaling = self._keeper.journaling, False
         try:
             yield

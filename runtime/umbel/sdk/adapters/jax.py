@@ -32,30 +32,81 @@ def federate(
     num_examples: Count = None,
     stops_early: bool | None = None,
 ) -> Client:
-    """Makes a client from the functions of a training script.
+    """Makes a client from the functions of a JAX training script.
 
-    ``initial(key)`` makes the parameters, any pytree of arrays, from a random key. It may also be such a pytree, like
-    one that was trained before. ``train(parameters, batches)`` trains for one epoch and returns the new parameters, or
-    (parameters, loss or metrics). It may also change them in place, as with modules of Flax NNX. It is called
-    ``config.epochs`` times a round (default 1); its batches end early when the round is about to close.
-    ``evaluate(parameters, batches)`` returns metrics. ``examples(ctx)`` returns (train_batches, test_batches). Tensors
-    are named by their path in the tree: ``dense.0.w``.
+    Tensors are named by their path in the tree of parameters, such as ``dense.0.w``.
 
-    ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+    Args:
+        initial: ``initial(key)`` makes the parameters, any pytree of arrays, from a random key. It may also be such a
+            pytree, for example a pretrained one.
+        train: ``train(parameters, batches)`` trains for one epoch. It is called ``config.epochs`` times a round (by
+            default once), and its batches end early when the round is about to close. It returns the new parameters, or
+            ``(parameters, loss or metrics)``. It may also change them in place, as with modules of Flax NNX.
+        evaluate: ``evaluate(parameters, batches)`` returns metrics by name, as means over the examples.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+    Example:
+        ```python
+        # jax_client.py
+        import jax
+        import umbel
+
+        def initial(key):
+            return {"slope": jax.random.normal(key, (1,))}
+
+        def examples(ctx):
+            batches = [(x, 2 * x) for x in ctx.generator.normal(size=(8, 8))]
+            return batches, batches
+
+        def loss(parameters, x, y):
+            return ((parameters["slope"] * x - y) ** 2).mean()
+
+        def train(parameters, batches):
+            for x, y in batches:
+                parameters = jax.tree.map(lambda p, g: p - 0.1 * g, parameters, jax.grad(loss)(parameters, x, y))
+            return parameters
+
+        def evaluate(parameters, batches):
+            return {"loss": sum(loss(parameters, x, y) for x, y in batches) / len(batches)}
+
+        app = umbel.jax.federate(initial, train, evaluate, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("jax_client:app", rounds=5), quiet=True)
+        >>> round(run.model["slope"].item(), 1)
+        2.0
     """
     client = JaxClient(initial, train, evaluate, examples, steps)
     return client.declare(num_examples, stops_early)
 
 
 def load(initial: Any, path: str | os.PathLike[str]) -> Any:
-    """Returns the parameters of a job's ``model.safetensors`` as a pytree. ``initial``: as for `federate`.
+    """Returns the model of a job as a pytree of parameters.
 
-    Raises an UmbelError if a tensor of the file does not fit. It warns if the file lacks parameters, such as private
-    ones, which keep their initial values.
+    It warns if the file lacks parameters, such as private ones. These keep their initial values.
+
+    Args:
+        initial: The function or the pytree that the job gave to `federate`.
+        path: The ``model.safetensors`` that a job has written.
+
+    Raises:
+        UmbelError: A tensor in the file does not fit the pytree.
+
+    Example:
+        With the ``jax_client.py`` of `umbel.jax.federate`:
+
+        >>> from jax_client import initial
+        >>> run = umbel.simulate(umbel.Job("jax_client:app", rounds=5), quiet=True)
+        >>> parameters = umbel.jax.load(initial, run.path / "model.safetensors")
+        >>> round(parameters["slope"].item(), 1)
+        2.0
     """
     file, tree = ModelFile(path), _unmarked(_made(initial, 0))
     own = _parameters(tree)

@@ -38,32 +38,82 @@ def federate(
     num_examples: Count = None,
     stops_early: bool | None = None,
 ) -> Client:
-    """Makes a client from the functions of a training script.
+    """Makes a client from the functions of a Keras training script.
 
-    ``model`` is a function that returns a built and compiled model. It is called with the context if it takes one
-    argument. It may also be such a model, whose weights are then the initial ones.
+    Each round starts with the optimizer as it was compiled. Only an optimizer with a learning-rate schedule continues
+    from round to round. Weights are named by their layer, such as ``dense.kernel``.
 
-    ``train(model, batches)`` trains for one epoch, for example by `train_on_batch`, and may return its loss or metrics,
-    or what `fit` returned. It is called ``config.epochs`` times a round (default 1); its batches end early when the
-    round is about to close. ``evaluate(model, batches)`` returns metrics. ``examples(ctx)`` returns (train_batches,
-    test_batches). Each round starts with the optimizer as it was compiled, unless it follows a learning-rate schedule,
-    which goes on over the rounds. Weights are named by layer: ``dense.kernel``.
+    Args:
+        model: A function that returns a built and compiled model. It gets ``ctx`` if it takes one argument. It may also
+            be such a model, whose weights are then the initial ones.
+        train: ``train(model, batches)`` trains for one epoch, for example with ``train_on_batch``. It is called
+            ``config.epochs`` times a round (by default once), and its batches end early when the round is about to
+            close. It may return its loss or metrics, or what ``fit`` returned.
+        evaluate: ``evaluate(model, batches)`` returns metrics by name, as means over the examples.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
 
-    ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+    Example:
+        ```python
+        # keras_client.py
+        import keras
+        import numpy as np
+        import umbel
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+        def network():
+            model = keras.Sequential([keras.Input((1,)), keras.layers.Dense(1, name="dense")])
+            model.compile(keras.optimizers.SGD(0.1), "mse")
+            return model
+
+        def examples(ctx):
+            batches = [(x, 2 * x) for x in ctx.generator.normal(size=(8, 8, 1))]
+            return batches, batches
+
+        def train(model, batches):
+            for x, y in batches:
+                model.train_on_batch(x, y)
+
+        def evaluate(model, batches):
+            return {"loss": np.mean([(model.predict_on_batch(x) - y) ** 2 for x, y in batches])}
+
+        app = umbel.keras.federate(network, train, evaluate, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("keras_client:app", rounds=5), quiet=True)
+        >>> round(run.model["dense.kernel"].item(), 1)
+        2.0
     """
     client = KerasClient(model, train, evaluate, examples, steps)
     return client.declare(num_examples, stops_early)
 
 
 def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
-    """Loads a job's ``model.safetensors`` into a built model, and returns the model.
+    """Loads the model of a job into a Keras model, and returns that model.
 
-    If a tensor of the file does not fit, this raises an UmbelError and changes nothing. It warns if the file lacks
-    trained weights, such as private ones, or if the frozen weights are not those of the training.
+    It warns if the file lacks trained weights, such as private ones, or if the frozen weights differ from those of the
+    training.
+
+    Args:
+        model: The model to load into. It must be built.
+        path: The ``model.safetensors`` that a job has written.
+
+    Raises:
+        UmbelError: A tensor in the file does not fit the model. The model is then unchanged.
+
+    Example:
+        With the ``keras_client.py`` of `umbel.keras.federate`:
+
+        >>> from keras_client import network
+        >>> run = umbel.simulate(umbel.Job("keras_client:app", rounds=5), quiet=True)
+        >>> model = umbel.keras.load(network(), run.path / "model.safetensors")
+        >>> round(model.predict_on_batch(np.array([[3.0]])).item(), 1)
+        6.0
     """
     file, weights, frozen = ModelFile(path), _weights(model), _frozen(model)
     file.check({name: tuple(variable.shape) for name, variable in weights.items()}, REMEDY)

@@ -32,18 +32,52 @@ def federate(
     num_examples: Count = None,
     stops_early: bool | None = None,
 ) -> Client:
-    """Makes a client from a LightningModule.
-
-    ``module`` makes the LightningModule, as for `umbel.torch.federate`. ``trainer`` is a function that returns the
-    `Trainer`; it is called with the context if it takes one argument. ``examples(ctx)`` returns this silo's data: a
-    LightningDataModule, or (training loader, held-out loader or None).
+    """Makes a client from a LightningModule and its ``Trainer``. The metrics are those that the module logs.
 
     The trainer's ``max_epochs`` or ``max_steps`` are those of one round. ``current_epoch``, ``global_step`` and the
-    learning-rate schedules go on over the rounds. The metrics are those that the module logs.
+    learning-rate schedules continue from round to round.
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+    Args:
+        module: A function or class that makes the LightningModule, or the module itself, as for `umbel.torch.federate`.
+        trainer: A function that returns the ``Trainer``. It gets ``ctx`` if it takes one argument.
+        examples: ``examples(ctx)`` returns this silo's data: a LightningDataModule, or
+            ``(training loader, held-out loader)``. The second loader may be None.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+
+    Example:
+        ```python
+        # lightning_client.py
+        import lightning
+        import torch
+        import umbel
+        from torch_client import examples  # the example of umbel.torch.federate
+
+        class Line(lightning.LightningModule):
+            def __init__(self):
+                super().__init__()
+                self.layer = torch.nn.Linear(1, 1)
+
+            def training_step(self, batch):
+                return torch.nn.functional.mse_loss(self.layer(batch[0]), batch[1])
+
+            def validation_step(self, batch):
+                self.log("val_loss", self.training_step(batch))
+
+            def configure_optimizers(self):
+                return torch.optim.SGD(self.parameters(), lr=0.1)
+
+        def trainer():
+            return lightning.Trainer(max_epochs=2, logger=False, enable_progress_bar=False, enable_model_summary=False)
+
+        app = umbel.lightning.federate(Line, trainer, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("lightning_client:app", rounds=2), quiet=True)
+        >>> round(run.model["layer.weight"].item(), 1)
+        2.0
     """
     if not callable(trainer):
         raise TypeError("`trainer` must make a Trainer for each round; write `lambda: Trainer(…)`")

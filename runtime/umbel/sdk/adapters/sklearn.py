@@ -42,28 +42,59 @@ def federate(
     stops_early: bool | None = None,
     pool_scalers: bool = True,
 ) -> Client:
-    """Makes a client from the functions of a training script.
+    """Makes a client from the functions of a scikit-learn training script.
 
-    ``model`` is an unfitted estimator, its class, a pipeline that ends with one, or a function that makes one.
-    ``features``, ``classes`` (None for a regressor) and ``dtype`` describe the inputs, because the model's shape is
-    fixed before any data is seen. A silo may lack a class. If a pipeline begins with texts or named columns,
-    ``features`` is the number of columns that its first steps make of them. ``outputs`` is the number of columns of a
-    regressor's targets, if there are several.
+    The model's shape must be known before any data is seen, so ``features``, ``classes``, ``outputs`` and ``dtype``
+    describe the data. Each round starts with a new optimizer.
 
-    ``train(model, batches)`` calls `partial_fit` for each batch of one epoch, or `fit` for all, which continues from
-    the received weights. It may return its loss or metrics. It is called ``config.epochs`` times a round (default 1);
-    its batches end early when the round is about to close. ``evaluate(model, batches)`` returns metrics. Both get the
-    context too if they take a third argument. ``examples(ctx)`` returns (train_batches, test_batches). Each round
-    starts with a new optimiser.
+    Args:
+        model: An unfitted estimator, its class, a pipeline that ends with one, or a function that makes one.
+        train: ``train(model, batches)`` trains for one epoch. It calls ``partial_fit`` for each batch, or ``fit`` for
+            all data, which continues from the received weights. It is called ``config.epochs`` times a round (by
+            default once), and its batches end early when the round is about to close. It may return its loss or
+            metrics.
+        evaluate: ``evaluate(model, batches)`` returns metrics by name, as means over the examples. Like ``train``, it
+            also gets ``ctx`` if it takes a third argument.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        features: The number of input columns. If a pipeline begins with texts or named columns, it is the number of
+            columns that its first steps make of them.
+        classes: All classes of a classifier, even if a silo lacks some. None for a regressor.
+        outputs: The number of columns of a regressor's targets, if there are several.
+        dtype: The type of the inputs.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+        pool_scalers: Whether a pipeline's scalers and imputers get the statistics of the pooled data. A job in which
+            they cannot is refused. With False, each silo fits them once, and the strategy combines these values.
 
-    ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+    Example:
+        ```python
+        # sklearn_client.py
+        import numpy as np
+        import umbel
+        from sklearn.linear_model import SGDClassifier
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+        def examples(ctx):
+            batches = [(x, (x[:, 0] > 0).astype(int)) for x in ctx.generator.normal(size=(4, 25, 2))]
+            return batches[:3], batches[3:]
 
-    ``pool_scalers``: a pipeline's scalers and imputers get the values of the pooled data, and a job in which they
-    cannot is refused. With False, each silo fits them once, and the strategy combines these values.
+        def train(model, batches):
+            for x, y in batches:
+                model.partial_fit(x, y, classes=[0, 1])
+
+        def evaluate(model, batches):
+            return {"accuracy": np.mean([model.score(x, y) for x, y in batches])}
+
+        app = umbel.sklearn.federate(SGDClassifier(), train, evaluate, examples, features=2, classes=[0, 1])
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("sklearn_client:app", rounds=3, metrics=["accuracy"]), quiet=True)
+        >>> run.history[-1]["accuracy"] > 0.9
+        True
     """
     estimators = Estimators(model, features, classes, outputs, dtype)
     return SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers).declare(
@@ -80,10 +111,28 @@ def load(
     outputs: int | None = None,
     dtype: Any = np.float64,
 ) -> Any:
-    """Returns a fitted estimator or pipeline with the weights of a job's ``model.safetensors``.
+    """Returns the model of a job as a fitted estimator or pipeline.
 
-    The other arguments are those that the job gave to `federate`. If its function needs the context, call it yourself:
-    ``classifier(umbel.Context(config={...}))``. Raises an UmbelError if the file does not fit the model.
+    Args:
+        model: The model that the job gave to `federate`. If that is a function which needs the context, call it
+            yourself: ``classifier(umbel.Context(config={...}))``.
+        path: The ``model.safetensors`` that a job has written.
+        features: The number of input columns, as given to `federate`.
+        classes: All classes, or None for a regressor, as given to `federate`.
+        outputs: The number of columns of a regressor's targets, as given to `federate`.
+        dtype: The type of the inputs, as given to `federate`.
+
+    Raises:
+        UmbelError: The file does not fit the model.
+
+    Example:
+        With the ``sklearn_client.py`` of `umbel.sklearn.federate`:
+
+        >>> from sklearn.linear_model import SGDClassifier
+        >>> run = umbel.simulate(umbel.Job("sklearn_client:app", rounds=3, metrics=["accuracy"]), quiet=True)
+        >>> model = umbel.sklearn.load(SGDClassifier(), run.path / "model.safetensors", features=2, classes=[0, 1])
+        >>> model.predict([[-2.0, 0.0], [2.0, 0.0]]).tolist()
+        [0, 1]
     """
     if not hasattr(model, "get_params") and takes_context(model):
         raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")

@@ -1,4 +1,13 @@
-"""The adapter for PyTorch: a module, and functions that train it for one epoch and evaluate it."""
+"""The adapter for PyTorch: it makes a client from a module and from functions that train and evaluate it.
+
+A training script expects to own its process. A client is handed other weights in each round, may be restarted, and in a
+simulation may share one module with thousands of others. This adapter bridges the two. It promises that the script
+trains as it would on its own, or else says why it cannot.
+
+So before each call it restores the module (`torch_module`) and the optimizers that the script keeps (`lasting`). During
+the call it adds the strategy's terms to the gradients (`torch_optimizer`), and under DP-SGD it clips them and adds
+noise (`torch_dp`). The adapters for Lightning and transformers build on this one.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +26,14 @@ from umbel.common.imports import AfterImport
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.adapters import lightning_hooks
-from umbel.sdk.adapters.arguments import build, takes_context
+from umbel.sdk.adapters.arguments import takes_context
 from umbel.sdk.adapters.by_example.counting import by_example
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import made_in_train, torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import refusals
-from umbel.sdk.adapters.torch_module import ManagedModule, refuse_sharded
+from umbel.sdk.adapters.torch_module import ManagedModule, call_factory, in_training_mode, refuse_sharded
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
@@ -57,26 +66,57 @@ def federate(
     num_examples: Count = None,
     stops_early: bool | None = None,
 ) -> Client:
-    """Makes a client from the functions of a training script.
+    """Makes a client from the functions of a PyTorch training script.
 
-    ``module`` is a function that makes the module, with random numbers seeded by the job. It is called with the context
-    if it takes one argument. It may also be a module, whose weights are then the initial ones.
+    Umbel adds the proximal term of FedProx and FedNova to the gradients before each optimizer step. Under
+    ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD, for which `federate_loss` accepts more
+    models and gives a stronger guarantee.
 
-    ``train(module, batches)`` trains for one epoch, with a new optimizer or a kept one, and may return its loss or
-    metrics, the module, or both. It is called ``config.epochs`` times a round (default 1); its batches end early when
-    the round is about to close. Hooks, wrappers and layers that a call adds are removed before the next.
-    ``evaluate(module, batches)`` returns metrics, as means over the examples. Both get the context too if they take a
-    third argument. ``examples(ctx)`` returns (train_batches, test_batches). The proximal term of FedProx, and of
-    FedNova with ``mu``, is added to the gradients before each optimiser step.
+    Args:
+        module: A function that makes the module, with random numbers seeded by the job. It gets ``ctx`` if it takes one
+            argument. It may also be a module, whose weights are then the initial ones.
+        train: ``train(module, batches)`` trains for one epoch, with a new optimizer or a kept one. It is called
+            ``config.epochs`` times a round (by default once), and its batches end early when the round is about to
+            close. It may return its loss or metrics, the module, or both. Hooks, wrappers and layers that a call adds
+            are removed before the next.
+        evaluate: ``evaluate(module, batches)`` returns metrics by name, as means over the examples. Like ``train``, it
+            also gets ``ctx`` if it takes a third argument.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
 
-    ``steps``: in place of epochs, `train` is called once a round with so many batches. It may be a function of ``ctx``.
+    Example:
+        ```python
+        # torch_client.py
+        import torch
+        import umbel
 
-    Under ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD. For that, `federate_loss` takes
-    more models and gives a stronger guarantee.
+        def examples(ctx):
+            x = torch.randn(64, 1)
+            loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(x, 2 * x), batch_size=8)
+            return loader, loader
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+        def train(model, batches):
+            optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+            for x, y in batches:
+                optimizer.zero_grad()
+                torch.nn.functional.mse_loss(model(x), y).backward()
+                optimizer.step()
+
+        def evaluate(model, batches):
+            return {"loss": torch.cat([(model(x) - y) ** 2 for x, y in batches]).mean()}
+
+        app = umbel.torch.federate(lambda: torch.nn.Linear(1, 1), train, evaluate, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("torch_client:app", rounds=5), quiet=True)
+        >>> round(run.model["weight"].item(), 1)
+        2.0
     """
     client = TorchClient(module, train, evaluate, examples, steps)
     return client.declare(num_examples, stops_early)
@@ -184,7 +224,7 @@ class TorchClient(Adapter):
         seed_globals(ctx.seed, ctx.round, ctx.silo)
         try:
             with self._trainers(module, ctx):
-                self._call_train(_to_train(module), next(ctx.epochs(batches)), ctx)
+                self._call_train(in_training_mode(module), next(ctx.epochs(batches)), ctx)
         finally:
             ctx.turn_to(present)  # the script may have kept this object
             if progress.delegated:
@@ -240,7 +280,7 @@ class TorchClient(Adapter):
         try:
             with made_in_train.until_first_step(), self._trainers(module, ctx):
                 for epoch in self._epochs(ctx):
-                    self._call_train(_to_train(module), epoch, ctx)
+                    self._call_train(in_training_mode(module), epoch, ctx)
         finally:
             ctx.turn_to(present)
         made.restored(self._guest)
@@ -254,7 +294,7 @@ class TorchClient(Adapter):
         steps.foreign.clear()
         epoch.at_start = partial(refuse_sharded, module)
         with until_deadline(ctx, lambda: steps.done > before or not steps.foreign), self._trainers(module, ctx):
-            returned = self._call_train(_to_train(module), epoch, ctx)
+            returned = self._call_train(in_training_mode(module), epoch, ctx)
         refuse_sharded(module)
         trained, metrics = split(returned, made.is_model)
         epoch.other_steps = steps.done - before
@@ -331,7 +371,7 @@ class TorchClient(Adapter):
         if not self._made:
             source = self._source
             seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
-            made = source if isinstance(source, torch.nn.Module) else _built(source, ctx)
+            made = source if isinstance(source, torch.nn.Module) else call_factory(source, ctx)
             if not isinstance(made, torch.nn.Module):
                 raise TypeError(f"the model's factory returned a {type(made).__name__}; return the module alone")
             self._made.append(ManagedModule(made))
@@ -356,24 +396,3 @@ def _hugging_face(ctx: Context) -> contextlib.AbstractContextManager[None]:
     from umbel.sdk.adapters import transformers_hooks
 
     return transformers_hooks.attached(ctx)
-
-
-def _built(factory: Callable[..., Any], ctx: Context) -> Any:
-    """Calls the factory with one thread. Frozen weights that it computes, as PiSSA does, would else depend on the
-    machine's number of cores."""
-    threads = torch.get_num_threads()
-    torch.set_num_threads(1)
-    try:
-        return build(factory, ctx)
-    finally:
-        if torch.get_num_threads() == 1:
-            torch.set_num_threads(threads)
-
-
-def _to_train(module: torch.nn.Module) -> torch.nn.Module:
-    """Puts the module into training mode. If only parts are in evaluation mode, such as BatchNorm, the factory has
-    chosen that.
-
-    A module that is in evaluation mode as a whole was loaded that way, like most pretrained ones.
-    """
-    return module if module.training else module.train()

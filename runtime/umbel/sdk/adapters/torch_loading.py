@@ -15,11 +15,26 @@ Loaded = TypeVar("Loaded", bound=torch.nn.Module)
 
 
 def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
-    """Loads a job's ``model.safetensors`` into the module, and returns the module.
+    """Loads the model of a job into a PyTorch module, and returns the module.
 
-    The module may be compiled or wrapped, and have tied or frozen weights. If a tensor of the file does not fit, this
-    raises an UmbelError and changes nothing. It warns if the file lacks trained tensors, such as private ones, or if
-    the frozen weights are not those of the training.
+    It warns if the file lacks trained tensors, such as private ones, or if the frozen weights differ from those of the
+    training.
+
+    Args:
+        module: The module to load into. It may be compiled or wrapped, and have tied or frozen weights.
+        path: The ``model.safetensors`` that a job has written.
+
+    Raises:
+        UmbelError: A tensor in the file does not fit the module. The module is then unchanged.
+
+    Example:
+        With the ``torch_client.py`` of `umbel.torch.federate`:
+
+        >>> import torch
+        >>> run = umbel.simulate(umbel.Job("torch_client:app", rounds=5), quiet=True)
+        >>> model = umbel.torch.load(torch.nn.Linear(1, 1), run.path / "model.safetensors")
+        >>> round(model(torch.tensor([3.0])).item(), 1)
+        6.0
     """
     file, plain = ModelFile(path), by_plain_name(module)
     stored = {name: it for name, it in module.state_dict(keep_vars=True).items() if isinstance(it, torch.Tensor)}

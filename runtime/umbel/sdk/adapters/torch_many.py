@@ -36,11 +36,34 @@ def cross_entropy(scores: torch.Tensor, labels: torch.Tensor) -> torch.Tensor:
 def federate_many(
     module: Callable[..., torch.nn.Module], examples: Callable[[str], tuple[Part, Part]], loss: Loss = cross_entropy
 ) -> Client:
-    """Makes a client that trains by stochastic gradient descent. `umbel simulate` trains many of them at once.
+    """Makes a client that trains by stochastic gradient descent. A simulation trains many such clients at once.
 
-    ``module`` makes the module, whose buffers must not change in training. ``examples(dataset)`` returns the inputs and
-    labels for training, and those for evaluation, of the dataset with this name. ``loss(scores, labels)`` returns one
-    number for each example. ``config`` may have ``epochs`` (1), ``batchSize`` (32) and ``learningRate`` (0.1).
+    The job's ``config`` may set ``epochs`` (default 1), ``batchSize`` (32) and ``learningRate`` (0.1).
+
+    Args:
+        module: A function that makes the module. Its buffers must not change in training.
+        examples: ``examples(dataset)`` gets the name of a dataset, and returns ``(inputs, labels)`` for training and
+            ``(inputs, labels)`` for evaluation.
+        loss: ``loss(scores, labels)`` returns one number for each example. The default is the cross-entropy.
+
+    Example:
+        ```python
+        # many_torch.py
+        import torch
+        import umbel
+
+        def examples(dataset):
+            x = torch.linspace(-1, 1, 32)[:, None]
+            labels = (x[:, 0] > 0).long()
+            return (x, labels), (x, labels)
+
+        app = umbel.torch.federate_many(lambda: torch.nn.Linear(1, 2), examples)
+        ```
+
+        >>> job = umbel.Job("many_torch:app", rounds=5, config={"learningRate": 2.0})
+        >>> run = umbel.simulate(job, population=100, cohort=20, dataset="line-{client}", quiet=True)
+        >>> int(run.model["weight"].argmax())  # class 1 becomes more likely as x grows
+        1
     """
     return TorchMany(module, examples, loss)
 

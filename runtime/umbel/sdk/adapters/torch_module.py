@@ -15,9 +15,11 @@ import torch
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
+from umbel.sdk.adapters.arguments import build
 from umbel.sdk.adapters.lasting.torch_optimizers import KeptOptimizers
 from umbel.sdk.adapters.torch_snapshot import ModuleSnapshot
 from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
+from umbel.sdk.context import Context
 
 CHANGED = {  # the key: whether the tensor is a parameter
     True: "was frozen when the module was made, so it stays in the silo; the script changed it: let the factory leave "
@@ -361,3 +363,24 @@ def _names_of_buffers(module: torch.nn.Module) -> list[str]:
     """Returns all names of all buffers. `named_buffers` omits the second name of a buffer that two parts share."""
     buffers = {id(buffer) for buffer in module.buffers()}
     return [name for name, tensor in by_plain_name(module).items() if id(tensor) in buffers]
+
+
+def call_factory(factory: Callable[..., Any], ctx: Context) -> Any:
+    """Calls the factory with one thread. Frozen weights that it computes, as PiSSA does, would otherwise depend on
+    the machine's number of cores."""
+    threads = torch.get_num_threads()
+    torch.set_num_threads(1)
+    try:
+        return build(factory, ctx)
+    finally:
+        if torch.get_num_threads() == 1:
+            torch.set_num_threads(threads)
+
+
+def in_training_mode(module: torch.nn.Module) -> torch.nn.Module:
+    """Puts the module into training mode. If only parts are in evaluation mode, such as BatchNorm, the factory has
+    chosen that.
+
+    A module that is in evaluation mode as a whole was loaded that way, like most pretrained ones.
+    """
+    return module if module.training else module.train()

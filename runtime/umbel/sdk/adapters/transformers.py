@@ -36,18 +36,49 @@ def federate(
     num_examples: Count = None,
     stops_early: bool | None = None,
 ) -> Client:
-    """Makes a client from a script that trains with a `Trainer`.
-
-    ``model`` makes the model, with its peft adapters if it has any, as for `umbel.torch.federate`. ``examples(ctx)``
-    returns this silo's data: a DatasetDict, or (training data set, held-out data set or None). ``trainer(model, data)``
-    returns the `Trainer` for these; it gets the context too if it takes a third argument.
+    """Makes a client from a script that trains with the ``Trainer`` of Hugging Face's transformers.
 
     The trainer's ``num_train_epochs`` or ``max_steps`` are those of one round. Its learning-rate schedule spans all
     rounds.
 
-    ``num_examples(batches)`` counts the examples of the training data, which are the silo's weight, and those of the
-    held-out data. ``stops_early`` says whether the training can end before its planned steps, as with `break` or early
-    stopping; if it cannot, work that a deadline has cut can be scaled. Umbel infers what is not declared.
+    Args:
+        model: A function that makes the model, with its peft adapters if it has any, or the model itself, as for
+            `umbel.torch.federate`.
+        trainer: ``trainer(model, data)`` returns the ``Trainer`` for the model and for what ``examples`` has returned.
+            It also gets ``ctx`` if it takes a third argument.
+        examples: ``examples(ctx)`` returns this silo's data: a DatasetDict, or
+            ``(training dataset, held-out dataset)``. The second dataset may be None.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+
+    Example:
+        ```python
+        # transformers_client.py
+        import umbel
+        from transformers import BertConfig, BertForSequenceClassification, PrinterCallback, Trainer, TrainingArguments
+
+        def network():
+            config = BertConfig(vocab_size=3, hidden_size=8, num_hidden_layers=0, num_attention_heads=1)
+            return BertForSequenceClassification(config)
+
+        def examples(ctx):
+            rows = 16 * [{"input_ids": [1], "labels": 0}, {"input_ids": [2], "labels": 1}]
+            return rows, rows
+
+        def trainer(model, data):
+            arguments = TrainingArguments("out", learning_rate=0.05, save_strategy="no", disable_tqdm=True)
+            made = Trainer(model, arguments, train_dataset=data[0], eval_dataset=data[1])
+            made.remove_callback(PrinterCallback)
+            return made
+
+        app = umbel.transformers.federate(network, trainer, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("transformers_client:app", rounds=2), quiet=True)
+        >>> run.history[-1]["loss"] < 0.1
+        True
     """
     client = TransformersClient(model, trainer, examples)
     return client.declare(num_examples, stops_early)

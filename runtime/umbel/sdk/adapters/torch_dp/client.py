@@ -35,14 +35,45 @@ def federate_loss(
 ) -> Client:
     """Makes a client that Umbel trains by DP-SGD in a loop of its own, so that no loss can mix examples.
 
-    ``optimizer(module)`` returns the optimizer of one round. ``loss(module, batch)`` returns the loss of a batch that
-    has one example. Both get the context too if they take a further argument. ``module``, ``evaluate``, ``examples``
-    and ``steps`` are those of `federate`; the training data must be a DataLoader with a ``batch_size``.
+    In a job without DP-SGD, the same loop runs without clipping and noise. The client needs Opacus.
 
-    ``persons(dataset)`` returns an integer or a text for each row of a loader's dataset, which is the same for all rows
-    of one person. With it, a person is sampled, clipped and counted as one example. It goes with ``unit: Person``.
+    Args:
+        module: A function that makes the module, or a module, as for `federate`.
+        optimizer: ``optimizer(module)`` returns the optimizer for one round. It also gets ``ctx`` if it takes a second
+            argument.
+        loss: ``loss(module, batch)`` returns the loss of a batch that has one example. It also gets ``ctx`` if it takes
+            a third argument.
+        evaluate: ``evaluate(module, batches)`` returns metrics by name, as for `federate`.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The first must be a
+            DataLoader with a ``batch_size``.
+        persons: ``persons(dataset)`` returns an integer or a string for each row of a loader's dataset, which is the
+            same for all rows of one person. Each person is then sampled, clipped and counted as one example. Use it
+            with ``unit: Person``.
+        steps: The number of batches in a round, in place of ``config.epochs``, or a function of ``ctx`` that returns
+            it.
 
-    In a job without DP-SGD the same loop runs without clipping and noise. The client needs Opacus.
+    Example:
+        ```python
+        # loss_client.py
+        import torch
+        import umbel
+        from torch_client import evaluate, examples  # the example of umbel.torch.federate
+
+        def optimizer(model):
+            return torch.optim.SGD(model.parameters(), lr=0.1)
+
+        def loss(model, batch):
+            x, y = batch
+            return torch.nn.functional.mse_loss(model(x), y)
+
+        app = umbel.torch.federate_loss(lambda: torch.nn.Linear(1, 1), optimizer, loss, evaluate, examples)
+        ```
+
+        This job has no ``privacy.differentialPrivacy``, so it adds no noise:
+
+        >>> run = umbel.simulate(umbel.Job("loss_client:app", rounds=5), quiet=True)
+        >>> round(run.model["weight"].item(), 1)
+        2.0
     """
     return LossClient(module, optimizer, loss, evaluate, examples, persons, steps)
 
