@@ -264,7 +264,7 @@ def compare(
     machines, told = _machines(workers, engine), set[str]()
     others = read_baselines(baselines if isinstance(baselines, str) else ",".join(baselines))
     prepared = read_jobs(_sources(jobs), settings, _seeds(seeds, settings), others, points(sweep or {}), option="")
-    goal = None if target is None else read_target(str(target), [it.job for it in prepared.values()])
+    goal = None if target is None else read_target(str(target), [entry.job for entry in prepared.values()])
 
     def simulate_one(directory: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:
         if not quiet:

@@ -70,7 +70,7 @@ def read(file: Path) -> Energy:
         return Energy.model_validate(mapping(file) if file.exists() else {})
     except ValidationError as error:
         found = faults_of(error, Energy)
-        raise JobError([Fault(f"{file.name}: {it.field}", it.fault, it.remedy) for it in found]) from None
+        raise JobError([Fault(f"{file.name}: {fault.field}", fault.fault, fault.remedy) for fault in found]) from None
 
 
 def read_for_run(file: Path) -> Energy:

@@ -102,7 +102,7 @@ def _client_app(app: Any) -> Any:
 
 @dataclass
 class _Shared:
-    """What the copies of a client in a simulation have in common."""
+    """The settings and caches that all copies of a Flower client in a simulation share."""
 
     server: Any
     defaults: dict[str, Any] | None
@@ -122,6 +122,8 @@ class _Shared:
 
 
 class FlowerClient(Client):
+    """The client that `umbel.flower.federate` makes."""
+
     def __init__(self, app: Any, shared: _Shared) -> None:
         self._app = app
         self._shared = shared
@@ -149,7 +151,7 @@ class FlowerClient(Client):
             ctx._progress.remarks += (Remark("context.state", STATE_DROPPED),)
         metrics = self._averaged(TRAIN, reply, ctx)
         for (kind, *_), doubts in self._shared.doubts.items():
-            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", it.sentence) for name, it in doubts.items())
+            ctx._progress.remarks += tuple(Remark(f"{kind} {name}", doubt.sentence) for name, doubt in doubts.items())
         return Update(reply.arrays, metrics)
 
     def evaluate(self, parameters: Arrays, ctx: Context) -> Evaluation:

@@ -26,7 +26,7 @@ AGGREGATING_METRICS = (*FUNCTIONS[TRAIN], *FUNCTIONS[EVALUATE])
 
 
 class Conversion(NamedTuple):
-    """``spec``: arguments of `umbel.Job`."""
+    """A Flower app as an Umbel job: the arguments of `umbel.Job` in ``spec``, and what will differ from Flower."""
 
     spec: dict[str, Any]
     differences: list[str]
@@ -104,7 +104,7 @@ def _add_metrics(made: Conversion, folder: Path, plan: ServerAppPlan) -> None:
     averaged = set()
     for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
         doubts = not_averaged(plan, kind, reply.metrics)
-        made.differences.extend(f"The metric {it.sentence}." for name, it in doubts.items() if name in names)
+        made.differences.extend(f"The metric {doubt.sentence}." for name, doubt in doubts.items() if name in names)
         averaged |= reply.metrics.keys() - {name for name, doubt in doubts.items() if doubt.left_out}
     names = [name for name in names if name in averaged]
     made.spec["metrics"] = kept = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]

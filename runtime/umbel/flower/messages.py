@@ -25,6 +25,8 @@ Arrays = dict[str, Array]
 
 
 class FlowerReply(NamedTuple):
+    """A Flower app's reply to a request to train or to evaluate."""
+
     arrays: Arrays
     weight: int
     metrics: dict[str, float]
@@ -32,7 +34,7 @@ class FlowerReply(NamedTuple):
 
 @dataclass(frozen=True)
 class MessageStyle:
-    """How an app names the parts of a message. The keys are those of the message API."""
+    """The names that an app gives to the parts of a message. The keys are those of Flower's message API."""
 
     legacy: bool
     arrays_key: str = "arrays"

@@ -19,7 +19,7 @@ STATE = "flower"
 
 
 def run_config(defaults: Mapping[str, Any] | None, ctx: Context) -> dict[str, Any]:
-    """``defaults``: those of pyproject.toml, if there is one. As in Flower, only they can be overridden."""
+    """Returns the app's run config. As in Flower, only the ``defaults`` of a pyproject.toml can be overridden."""
     given = flattened({key: value for key, value in ctx.config.items() if key != NODE_CONFIG})
     for key in given:
         if defaults is not None and key not in defaults:
@@ -29,7 +29,7 @@ def run_config(defaults: Mapping[str, Any] | None, ctx: Context) -> dict[str, An
 
 
 def node_config(ctx: Context) -> dict[str, Any]:
-    """At the server, which has no data set, the app is told that it has the only partition."""
+    """At the server, which has no dataset, the app is told that it has the only partition."""
     config: dict[str, Any] = {"dataset": ctx.dataset.name}
     if found := re.search(r"(\d+)-of-(\d+)$", ctx.dataset.name or "1-of-1"):
         number, total = map(int, found.groups())

@@ -18,19 +18,27 @@ COMMON: Defaults = {"serverLearningRate": None, "beta1": None, "tau": None, "bia
 
 
 class _FromZero(adaptive.Adaptive):
+    """An adaptive server optimizer whose moments start at zero."""
+
     def initial(self) -> dict[str, float]:
         return dict.fromkeys(super().initial(), 0.0)
 
 
 class FedAdagrad(_FromZero, adaptive.FedAdagrad):
+    """The variant of FedAdagrad that Flower has."""
+
     defaults: ClassVar[Defaults] = COMMON
 
 
 class FedYogi(_FromZero, adaptive.FedYogi):
+    """The variant of FedYogi that Flower has."""
+
     defaults: ClassVar[Defaults] = {**COMMON, "beta2": None}
 
 
 class FedAdam(_FromZero, adaptive.FedAdam):
+    """The variant of FedAdam that Flower has."""
+
     defaults: ClassVar[Defaults] = {**COMMON, "beta2": None, "biasCorrection": 1.0}
 
     def begin_step(self, aggregate: Aggregate, trained: int) -> None:

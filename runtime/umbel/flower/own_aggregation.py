@@ -25,7 +25,7 @@ MEAN = sum(weight * value for weight, value in zip(WEIGHTS, VALUES, strict=True)
 
 
 class MetricCaveat(NamedTuple):
-    """A ``sentence`` on a metric of which the app does not take the weighted mean. ``left_out``: it is not sent."""
+    """A warning about a metric that the app does not aggregate as a weighted mean. If ``left_out``, it is not sent."""
 
     sentence: str
     left_out: bool

@@ -23,7 +23,12 @@ OWN_LOOP = "own loops, queries and workflows such as SecAgg+ cannot be carried o
 
 @dataclass
 class ServerAppPlan:
-    """``initial``: empty if Flower would ask a client. ``records``: the ConfigRecords that were given to ``start``."""
+    """The strategy of a ServerApp, and the arguments with which the app would start it.
+
+    Attributes:
+        initial: The initial model. It is empty if Flower would ask a client for it.
+        records: The ConfigRecords that were given to ``start``.
+    """
 
     strategy: Any
     style: MessageStyle
@@ -44,6 +49,8 @@ def plan_of(server_app: Any, run_config: dict[str, Any]) -> ServerAppPlan:
 
 
 class _NoGrid:
+    """A stand-in for Flower's Grid that refuses every use."""
+
     def __getattr__(self, name: str) -> NoReturn:
         raise FlowerError(f"the ServerApp uses grid.{name} itself: {OWN_LOOP}")
 

@@ -16,7 +16,8 @@ from umbel.flower.library import FlowerError, flwr
 
 @dataclass(frozen=True)
 class Project:
-    """``nodes``: the size of the default federation, if the file has one."""
+    """A Flower app as its pyproject.toml describes it. ``nodes`` is the size of its default federation, if it has
+    one."""
 
     client_app: Any
     server_app: Any

@@ -31,7 +31,7 @@ PRIVACY_MODS = ("localdp", "centraldp", "secagg")  # parts of their modules' nam
 
 
 class EquivalentStrategy(NamedTuple):
-    """``spec.strategy`` for a strategy of Flower."""
+    """The ``spec.strategy`` that does what a strategy of Flower does."""
 
     name: str
     parameters: dict[str, float]

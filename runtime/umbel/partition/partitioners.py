@@ -1,4 +1,4 @@
-"""The ways to split a data set.
+"""The ways to split a dataset.
 
 Random numbers come from NumPy's RandomState, which gives the same ones in every version of NumPy.
 `numpy.random.Generator` does not promise that, and clients with different versions would get overlapping parts.

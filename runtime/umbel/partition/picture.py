@@ -21,8 +21,13 @@ COLOURS = (
 
 
 def draw(counts: Sequence[Sequence[int]], names: Sequence[str], parts: int) -> str:
-    """``counts``: for each part that is shown, its rows by label. ``names``: the labels. ``parts``: how many there are
-    in all."""
+    """Returns the picture as SVG.
+
+    Args:
+        counts: For each part that is shown, its number of rows with each label.
+        names: The labels.
+        parts: The number of all parts, including those that are not shown.
+    """
     most = max(map(sum, counts)) or 1
     step = next(m * 10**power for power in itertools.count() for m in (1, 2, 5) if most <= 5 * m * 10**power)
     top = -(-most // step) * step

@@ -28,9 +28,10 @@ BELOW_THRESHOLD = ("below_min_cohort", "below_min_examples")  # the server's rea
 
 
 class SiloNotices:
-    """Reads the notices of the silos. Those that were there before a run was resumed are not read again.
+    """A reader of the silos' notices. It skips those that were there before a run was resumed.
 
-    ``silos``: the state directory and the log of each silo; None if the log is the terminal.
+    Args:
+        silos: The state directory and the log of each silo. The log is None if it is the terminal.
     """
 
     def __init__(self, silos: Mapping[str, tuple[Path, Path | None]]) -> None:
@@ -49,7 +50,7 @@ class SiloNotices:
 
 
 class AdvisingPresenter:
-    """Adds advice to what another `Presenter` shows. ``told``: as in `progress.PlainPresenter`."""
+    """A presenter that adds advice to what another one shows. ``told`` is as in `progress.PlainPresenter`."""
 
     def __init__(
         self,

@@ -6,29 +6,38 @@ import contextlib
 import fcntl
 import itertools
 import json
+import platform
 import time
 import uuid
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, field
+from importlib import metadata
 from pathlib import Path
 from typing import Any, Self
 
 from umbel.common.files import replace
 from umbel.energy import settings as energy
 from umbel.errors import CliError
-from umbel.runner import versions
 
 FACTS = "run.json"
+
+# The versions of these packages are recorded, since the result of a run depends on them.
+PACKAGES = ("umbel", "numpy", "torch", "jax", "keras", "tensorflow", "scikit-learn")
 
 
 @dataclass(slots=True)
 class RunFacts:
-    """What a resumed run and a report need besides the manifest.
+    """The facts that a resumed run and a report need besides the manifest.
 
-    ``source``: the folder of the original manifest. ``data``: path of each dataset. ``eligibility``: file of each silo.
-    ``versions``: the software's versions when the run began. ``partitions``: their digests, in a simulation.
-    ``tables``: the settings for each dataset's table. ``sorted_config``: false for a run that began before the
-    mappings in `config` were sorted; `umbel.job.load` then keeps their order.
+    Attributes:
+        source: The folder of the original manifest.
+        data: The path of each dataset.
+        eligibility: The eligibility file of each silo.
+        versions: The versions of the software when the run began.
+        partitions: In a simulation, the digests of the data's partitions.
+        tables: The settings for each dataset's table.
+        sorted_config: False for a run that began before the mappings in `config` were sorted. `umbel.job.load` then
+            keeps their order.
     """
 
     uid: str
@@ -44,7 +53,10 @@ class RunFacts:
 
 
 class RunDirectory:
-    """``<path>/{job.yaml, run.json, ca, server, silos/<name>, server.log, model.safetensors, report.html}``."""
+    """The directory of one run or simulation, with the path of each file in it.
+
+    It holds job.yaml, run.json, ca, server, silos/<name>, server.log, model.safetensors and report.html.
+    """
 
     def __init__(self, path: Path, facts: RunFacts) -> None:
         self.path = path
@@ -82,7 +94,7 @@ class RunDirectory:
             raise CliError(f"{path} cannot be made: {error.strerror}; choose another with --out") from error
         files, rules = ({name: str(p.resolve()) for name, p in of.items()} for of in (data, eligibility or {}))
         run = cls(path.resolve(), RunFacts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
-        run.facts.versions, run.facts.tables = versions.installed(), dict(tables or {})
+        run.facts.versions, run.facts.tables = _installed_versions(), dict(tables or {})
         run.facts.sorted_config = True
         run.save()
         return run
@@ -229,3 +241,12 @@ def fresh_path(job: str, base: Path = Path("runs")) -> Path:
             raise CliError(f"{path} cannot be made: {error.strerror}; choose another with --out") from error
         return path
     raise AssertionError("there is always another number")
+
+
+def _installed_versions() -> dict[str, str]:
+    """Returns the versions of Python, and of those packages that this machine has."""
+    found = {"Python": platform.python_version()}
+    for package in PACKAGES:
+        with contextlib.suppress(metadata.PackageNotFoundError):
+            found[package] = metadata.version(package)
+    return found

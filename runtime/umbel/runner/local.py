@@ -1,4 +1,13 @@
-"""Runs a job with real processes, for `umbel run` and `umbel.run`, and writes its model and report."""
+"""The local runner behind `umbel run` and `umbel.run`: a whole job on one machine, with real processes.
+
+It lets users try a job before it goes to a cluster. So it takes no shortcut: it starts the same server and the same
+clients as pods do, and they connect over TLS with certificates that are made for this run. On this machine, it does the
+work of the operator and of the silos' agents. It issues the certificates, approves the job's privacy terms for each
+silo, and has `supervisor` restart the processes that die.
+
+It promises that the run's directory holds the run's state and results. A run that was stopped or killed can be resumed
+from there, and a run that has ended leaves its model and its report there.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +40,12 @@ from umbel.runner.supervisor import TERMINAL, RunResult, Supervisor
 
 @dataclass(frozen=True, slots=True)
 class RunOutputs:
-    """What a run has left. ``model``: whether there is one. ``best``: round and metric of the best model; empty if none
-    was kept."""
+    """The models that a run has left in its directory.
+
+    Attributes:
+        model: Whether there is a final model.
+        best: The round and the metric of the best model. It is empty if none was kept.
+    """
 
     model: bool
     best: str

@@ -19,11 +19,14 @@ MODULE = "umbel"  # what the processes run, as with `python -m`
 
 @dataclass(frozen=True, slots=True)
 class CommandLines:
-    """The command lines of one run.
+    """The command lines of the server and the clients of one run.
 
-    ``client``: as module:object. ``job``: a manifest for the server; None for the one in the run's directory.
-    ``debugged``: the silo that runs in the terminal; empty if there is none. ``scheme``: grpcs or https.
-    ``privacy``: each silo has a privacy file.
+    Attributes:
+        client: The user's client, as module:object.
+        job: A manifest for the server. None means the one in the run's directory.
+        debugged: The silo that runs in the terminal, or empty.
+        scheme: grpcs or https.
+        privacy: Whether each silo has a privacy file.
     """
 
     run: RunDirectory
@@ -36,7 +39,7 @@ class CommandLines:
     privacy: bool = False
 
     def server(self, port: int) -> list[str]:
-        """``port``: 0 for any free one."""
+        """Returns the server's command line. ``port`` is 0 for any free one."""
         run = self.run
         return [
             *("server", "--job", str(self.job or run.job), "--uid", run.facts.uid),

@@ -24,6 +24,8 @@ NOTHING = (-1, 0)  # comes before every (round, attempt)
 
 
 class Presenter(Protocol):
+    """The interface through which a run or a simulation shows its progress and its messages."""
+
     def note(self, text: str) -> None:
         """Show a message, such as that a process has ended."""
         ...
@@ -36,7 +38,7 @@ class Presenter(Protocol):
 
 
 class QuietPresenter:
-    """Shows only messages."""
+    """A presenter that shows only messages."""
 
     def note(self, text: str) -> None:
         click.echo(text, err=True)
@@ -49,9 +51,10 @@ class QuietPresenter:
 
 
 class PlainPresenter(QuietPresenter):
-    """Shows a line for each round that has ended.
+    """A presenter that shows a line for each round that has ended.
 
-    ``told``: round and attempt of the last one that was shown before the run was resumed.
+    Args:
+        told: The round and the attempt that were shown last before the run was resumed.
     """
 
     def __init__(self, told: tuple[int, int] = NOTHING) -> None:
@@ -63,7 +66,7 @@ class PlainPresenter(QuietPresenter):
 
 
 class ProgramPresenter(QuietPresenter):
-    """Shows what a program says of its progress, at most once in `STEP_SECONDS`."""
+    """A presenter that shows what a program reports of its progress, at most once in `STEP_SECONDS`."""
 
     def __init__(self) -> None:
         self._shown, self._next = "", 0.0
@@ -79,7 +82,7 @@ class ProgramPresenter(QuietPresenter):
 
 
 class NewRounds:
-    """Finds the rounds in a status that were not there before. ``told``: as in `PlainPresenter`."""
+    """A filter for the rounds in a status that have not been shown yet. ``told`` is as in `PlainPresenter`."""
 
     def __init__(self, told: tuple[int, int] = NOTHING) -> None:
         self._last = told
@@ -118,13 +121,13 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
     0.21``."""
     values = sorted(final(history).items(), key=lambda item: item[0] == LOSS)
     shown = [f"{name} {value:.4g}{_noise(history[-1], name)}" for name, value in values]
-    shown += [f"epsilon {it.epsilon:.3g}" for it in history[-1:] if it.epsilon is not None]
+    shown += [f"epsilon {record.epsilon:.3g}" for record in history[-1:] if record.epsilon is not None]
     shown += next((incomplete(record) for record in reversed(history) if record.committed), [])
     return ", ".join([in_rounds(rounds), *(shown or ["final model not evaluated"])])
 
 
 class TerminalPresenter:
-    """Shows a table that is updated in place."""
+    """A presenter that shows a table and updates it in place."""
 
     def __init__(self, job: str, console: Console) -> None:
         self._job = job

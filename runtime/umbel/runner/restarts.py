@@ -14,7 +14,7 @@ STEADY_SECONDS = 60.0  # after this time alive, the number of starts begins agai
 
 @dataclass(frozen=True, slots=True)
 class RestartLater:
-    """The process is started again at ``at``. ``why``: how it ended."""
+    """The decision to start a process again at the time ``at``. ``why`` says how it ended."""
 
     at: float
     why: str
@@ -22,12 +22,12 @@ class RestartLater:
 
 @dataclass(frozen=True, slots=True)
 class WorkDone:
-    """The process has done its work."""
+    """The decision that a process has finished its work and needs no restart."""
 
 
 @dataclass(frozen=True, slots=True)
 class GaveUp:
-    """The process is not started again. ``reason``: for the user."""
+    """The decision not to start a process again. ``reason`` explains it to the user."""
 
     reason: str
     misconfigured: bool = False
@@ -37,7 +37,7 @@ Decision = RestartLater | WorkDone | GaveUp
 
 
 class Restarts:
-    """Counts the starts of one process. ``done``: the exit codes that mean that its work is done."""
+    """The restart policy of one process, with a count of its starts. The exit codes in ``done`` mean success."""
 
     def __init__(self, done: frozenset[int]) -> None:
         self._done = done

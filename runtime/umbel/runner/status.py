@@ -30,8 +30,9 @@ class Endpoints:
 class Status:
     """The status of a server.
 
-    ``deadline``: seconds until the deadline of the open round; None while no round is open. ``best``: round, path,
-    metric and value of the best model; empty if none is kept.
+    Attributes:
+        deadline: The seconds until the deadline of the open round. None while no round is open.
+        best: The round, path, metric and value of the best model. It is empty if none is kept.
     """
 
     phase: str
@@ -82,7 +83,7 @@ def read_endpoints(path: Path) -> Endpoints | None:
 
 
 class StatusReader:
-    """Keeps a connection to the admin port of the server."""
+    """A reader of the server's status, which keeps its connection to the admin port open."""
 
     def __init__(self, credentials: Credentials, server_name: str) -> None:
         self._credentials = credentials

@@ -45,7 +45,12 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 @dataclass(frozen=True, slots=True)
 class RunResult:
-    """How a run ended. ``outcome``: Complete, Failed, Stopped or Misconfigured. ``status``: the server's last one."""
+    """The way in which a run has ended.
+
+    Attributes:
+        outcome: Complete, Failed, Stopped or Misconfigured.
+        status: The server's last status.
+    """
 
     outcome: str
     reason: str
@@ -53,9 +58,15 @@ class RunResult:
 
 
 class Supervisor:
-    """``silos``: the dataset of each silo. ``port``: the server's port for clients; 0 for any free one.
-    ``awaited``: the silos that the server waits for while their first process lives. ``deadline``: the job's
-    ``activeDeadlineSeconds``. ``fork_servers``: None to start every process as a new Python."""
+    """The parent of a run's server and clients. It starts them, restarts them, and finds out how the job has ended.
+
+    Args:
+        silos: The dataset of each silo.
+        port: The server's port for clients, or 0 for any free one.
+        awaited: The silos that the server waits for as long as their first process lives.
+        deadline: The job's ``activeDeadlineSeconds``.
+        fork_servers: The servers that fork the processes. With None, each is started as a new Python.
+    """
 
     def __init__(
         self,
@@ -106,7 +117,9 @@ class Supervisor:
         self._run.endpoints.unlink(missing_ok=True)
         due = self._identities.issue()
         self._list_awaited()
-        watchers = [asyncio.create_task(it) for it in (self._poll(), self._renew(due), self._note_slow_start())]
+        watchers = [
+            asyncio.create_task(watcher) for watcher in (self._poll(), self._renew(due), self._note_slow_start())
+        ]
         server = asyncio.create_task(self._keep_server())
         clients = [asyncio.create_task(self._keep_client(name)) for name in self._silos]
         try:

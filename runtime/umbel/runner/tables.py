@@ -12,7 +12,7 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.read import mapping
 
-Tables = dict[str, dict[str, Any]]  # by the name of the data set
+Tables = dict[str, dict[str, Any]]  # by the name of the dataset
 
 
 def from_options(job: FederatedJob, files: Sequence[str], names: Sequence[str]) -> Tables:
@@ -31,9 +31,9 @@ def for_all(job: FederatedJob, table: Mapping[str, Any] | None) -> Tables:
 
 
 def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
-    """Values for one data set come last, and so override those for all."""
+    """Values for one dataset come last, and so override those for all."""
     known = sorted({silo.dataset for silo in job.spec.silos})
-    for value in sorted(values, key=lambda it: "=" in it):
+    for value in sorted(values, key=lambda option: "=" in option):
         dataset, named, rest = value.partition("=")
         if named and dataset not in known:
             raise CliError(f"{option} {value}: no silo's dataset is called {dataset!r}; use one of {', '.join(known)}")
@@ -48,11 +48,11 @@ def checked(job: FederatedJob, tables: Tables, option: str) -> Tables:
     from umbel.analytics.tables.settings import TableSettings  # other runs do not need the package
 
     try:
-        read = {dataset: TableSettings.model_validate(it) for dataset, it in tables.items()}
+        read = {dataset: TableSettings.model_validate(table) for dataset, table in tables.items()}
     except ValidationError as error:
         first = error.errors()[0]
         raise CliError(f"{option}: {'.'.join(map(str, first['loc']))}: {first['msg']}; see docs/tables.md") from None
-    return {dataset: it.model_dump(by_alias=True, exclude_unset=True) for dataset, it in read.items()}
+    return {dataset: table.model_dump(by_alias=True, exclude_unset=True) for dataset, table in read.items()}
 
 
 def of_dataset(tables: Tables, dataset: str) -> dict[str, Any]:

@@ -67,14 +67,18 @@ class Buffer:
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
-    """An array of the model that no silo trains. It does not travel: each silo makes its own with `initial`."""
+    """An array of the model that no silo trains. It is never sent: each silo makes its own with `initial`."""
 
     array: Any
 
 
 class Tensors(dict[str, Any]):
-    """An adapter's initial model. ``tied``: the groups of names that stand for one tensor each. ``addresses``: where
-    the framework keeps each tensor's values."""
+    """An adapter's initial model, as arrays by name.
+
+    Attributes:
+        tied: The groups of names that stand for one tensor each.
+        addresses: The memory address at which the framework keeps each tensor's values.
+    """
 
     tied: Sequence[Sequence[str]] = ()
     addresses: Mapping[str, int]

@@ -39,12 +39,15 @@ def _epochs(passes: Sequence[Iterable[Batch]], progress: Progress) -> Iterator[B
 
 
 class Batches(Generic[Batch]):
-    """One epoch of a loader. It counts steps and ends early when the round is about to close.
+    """One epoch of a loader, which counts steps and ends early when the round is about to close.
 
     In all other respects it behaves like the loader, even for a library that checks the loader's type.
-    ``other_steps``: the number of optimiser steps, if an adapter can count them. ``at_stop``: called when the training
-    has to stop and batches are read by index, where nothing else would end the epoch. ``at_start``: called when a loop
-    over the batches begins.
+
+    Attributes:
+        other_steps: The number of optimizer steps, if an adapter can count them.
+        at_stop: Called when the training has to stop while batches are read by index, since nothing else would end such
+            an epoch.
+        at_start: Called when a loop over the batches begins.
     """
 
     def __init__(self, source: Iterable[Batch], progress: Progress) -> None:
@@ -88,7 +91,7 @@ class Batches(Generic[Batch]):
         self._progress.sites.add(site)
 
     def __getitem__(self, index: Any) -> Any:
-        """Reads from a loader that is a list. The batches count as steps, unless the optimiser's can be counted."""
+        """Reads from a loader that is a list. The batches count as steps, unless the optimizer's can be counted."""
         found, progress = self._loader[index], self._progress  # type: ignore[index]
         if self._whole:
             self._read_whole()
@@ -142,7 +145,7 @@ class Batches(Generic[Batch]):
 
 
 def unwrapped(loader: Any) -> Any:
-    """Returns the user's own loader or data set."""
+    """Returns the user's own loader or dataset."""
     return loader._loader if type(loader) is Batches else loader
 
 

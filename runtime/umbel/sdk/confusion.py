@@ -21,7 +21,7 @@ BLOCK = 2**16  # voxels
 
 
 class NotAClass(UmbelError, ValueError):
-    """A label or prediction is not one of the expected integers. ``finite``: false for NaN and infinity."""
+    """The error for a label or prediction that is not a valid class. ``finite`` is false for NaN and infinity."""
 
     def __init__(self, finite: bool) -> None:
         super().__init__()
@@ -68,6 +68,8 @@ def overlaps(labels: Array, predictions: Array, classes: int) -> Floats:
             count_pairs(array, array, classes)  # a wrong index would otherwise just belong to no class
     columns = []
     for index in range(classes):
-        actual, predicted = (it[index] if len(it) == classes else it[0] == index for it in (labels, predictions))
+        actual, predicted = (
+            mask[index] if len(mask) == classes else mask[0] == index for mask in (labels, predictions)
+        )
         columns.append(totals_by_class(count_pairs(actual, predicted, 2))[:, 1])
     return np.stack(columns, axis=1)

@@ -12,11 +12,16 @@ from typing import Any
 
 @dataclass
 class GradientTerms:
-    """``anchor``: the model towards which the proximal term pulls; None: the received one. ``correction``: what is
-    added to each gradient. Both are arrays by name. ``plain_rate``: the learning rate, if the algorithm is right only
-    for plain SGD. ``used``: whether the client's code has read the terms. ``after_step``: gets the
-    tensors after each step, and returns whether it has written to them. ``corrected``: the names of the tensors
-    whose gradients have got their ``correction``."""
+    """The terms that an algorithm asks a client to add to its gradients, and a record of whether the client did.
+
+    Attributes:
+        anchor: The model towards which the proximal term pulls, as arrays by name. None means the received model.
+        correction: What is added to each gradient, as arrays by name.
+        plain_rate: The learning rate, if the algorithm is correct only for plain SGD.
+        used: Whether the client's code has read the terms.
+        after_step: A function that gets the tensors after each step, and returns whether it has written to them.
+        corrected: The names of the tensors whose gradients have received their ``correction``.
+    """
 
     anchor: Mapping[str, Any] | None = None
     correction: Mapping[str, Any] | None = None

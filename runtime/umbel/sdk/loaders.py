@@ -12,7 +12,7 @@ IN_ORDER = ("NoneType", "SequentialSampler", "_InfiniteConstantSampler")  # the 
 
 
 class WholeDataset(tuple[Any, ...]):
-    """All examples at once, as (inputs, targets)."""
+    """A silo's examples all at once, as (inputs, targets), in place of a loader."""
 
 
 def is_whole(loader: Any) -> bool:
@@ -33,8 +33,10 @@ def length_of(loader: Iterable[Any]) -> int | None:
 
 
 class BatchWindow:
-    """``steps`` batches of a loader, from batch ``start`` on. At its end the loader begins again.
-    ``repeats``: an earlier round may have had the same batches."""
+    """A run of ``steps`` batches of a loader, from batch ``start`` on. At its end, the loader starts again.
+
+    ``repeats`` is true if an earlier round may have had the same batches.
+    """
 
     def __init__(self, loader: Iterable[Any], steps: int, start: int = 0, repeats: bool = False) -> None:
         self.loader, self._steps, self._start, self.repeats = loader, steps, start, repeats

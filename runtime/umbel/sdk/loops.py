@@ -35,6 +35,8 @@ Site = tuple[tuple[str, CodeType, int], ...]  # file, function and line of each 
 
 
 class Loop(IntEnum):
+    """The kinds of training loop, by whether the loop can end before or after its batches do."""
+
     PLAIN = 0  # `for` loops that end only when their batches do
     LIMITED = 1  # it may end earlier
     OPEN = 2  # a `while` loop: it may also ask for batches for ever
@@ -61,8 +63,11 @@ def loop_at(site: Site) -> Loop:
 
 @lru_cache(maxsize=1024)
 def _loop(file: str, code: CodeType, line: int, read: frozenset[str]) -> Loop:
-    """``code`` keeps the cache apart for the versions of a file that is edited. ``read``: the functions whose source is
-    searched too, such as a generator around the batches."""
+    """Returns the kind of the loop at a line of the user's code.
+
+    ``code`` keeps the cache apart for the versions of a file that is edited. ``read``: the functions whose source is
+    searched too, such as a generator around the batches.
+    """
     linecache.checkcache(file)
     try:
         with PARSING:
@@ -97,8 +102,8 @@ def _may_end_early(loop: ast.For, function: ast.AST, line: int, read: frozenset[
 def _maker(node: ast.expr, function: ast.AST) -> str:
     """Returns the name of the function that makes a loop's items from its arguments; empty if there is none."""
     if isinstance(node, ast.Name):
-        assigned = (it for it in ast.walk(function) if isinstance(it, ast.Assign) and _ends_before(it, node))
-        values = [it.value for it in assigned if node.id in map(ast.unparse, it.targets)]
+        assigned = (part for part in ast.walk(function) if isinstance(part, ast.Assign) and _ends_before(part, node))
+        values = [assignment.value for assignment in assigned if node.id in map(ast.unparse, assignment.targets)]
         return _maker(values[-1], function) if values else ""
     if not isinstance(node, ast.Call) or not node.args:
         return ""
@@ -127,7 +132,10 @@ def _is_caught(node: ast.Try | ast.With) -> bool:
     """Whether the function may go on after an exception has ended the loop. Any context manager may suppress one."""
     if isinstance(node, ast.With):
         managers = [item.context_expr for item in node.items]
-        return any(_last_name(it.func if isinstance(it, ast.Call) else it) not in PASSING for it in managers)
+        return any(
+            _last_name(manager.func if isinstance(manager, ast.Call) else manager) not in PASSING
+            for manager in managers
+        )
     leaves = any(_leaves(part, planned=False) for part in (*node.handlers, *node.finalbody))
     return leaves or any(not isinstance(handler.body[-1], ast.Raise) for handler in node.handlers)
 
@@ -149,7 +157,7 @@ def _is_limited(function: ast.AST, line: int) -> bool:
         names.update(name for part in parts if not names.isdisjoint(_changed(part)) for name in _names(_head(part)))
     related = [node for part in parts if not names.isdisjoint(_names(_head(part))) for node in _head(part)]
     calls = [node for node in related if isinstance(node, ast.Call)]
-    return any(_last_name(it.func) in LIMITING and not ast.unparse(it).endswith(".parameters())") for it in calls)
+    return any(_last_name(call.func) in LIMITING and not ast.unparse(call).endswith(".parameters())") for call in calls)
 
 
 def _parts(function: ast.AST) -> list[ast.stmt | ast.expr]:

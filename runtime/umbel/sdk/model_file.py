@@ -16,13 +16,15 @@ from umbel.tensors.layout import Array
 
 
 class ModelFileError(UmbelError, ValueError):
-    """A model's file cannot be read, or does not fit the model."""
+    """The error for a model's file that cannot be read, or that does not fit the model."""
 
 
 class ModelFile:
-    """A job's ``model.safetensors``. Raises ModelFileError.
+    """A job's ``model.safetensors``, read into memory. The constructor raises ModelFileError.
 
-    ``arrays``: its tensors by name. ``frozen``: the digests of the frozen weights, which are not in the file.
+    Attributes:
+        arrays: The file's tensors by name.
+        frozen: The digests of the frozen weights, whose values are not in the file.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:

@@ -40,9 +40,11 @@ Floats = NDArray[np.float64]
 
 
 class Pooled(float):
-    """A metric of the pooled data, as one silo has measured it. As a float it is the value on that silo's data, or NaN.
+    """One silo's contribution to a metric of the pooled data. As a float, it is the value on that silo's data, or NaN.
 
-    ``cells`` is empty for a mean without values. ``coarse``: binning the scores can have changed the value.
+    Attributes:
+        cells: The counts and sums that the silo sends. It is empty for a mean without values.
+        coarse: Whether binning the scores may have changed the value.
     """
 
     kind: str
@@ -67,7 +69,7 @@ class Pooled(float):
         if kind in ERRORS:
             sums = {**sums, 2: sums[2] / sums[0], 3: sums[3] - sums[2] ** 2 / sums[0]}
         made = cls.of(kind, {key: float(number) for key, number in sums.items()})
-        made.coarse = any(_tied_share(*ranked(it)[1:]) / 2 > TOLERANCE for it in histograms(kind, sums))
+        made.coarse = any(_tied_share(*ranked(histogram)[1:]) / 2 > TOLERANCE for histogram in histograms(kind, sums))
         return made
 
 
@@ -80,7 +82,11 @@ def classes_of(kind: str) -> int:
 def _check(kind: str, cells: Cells) -> None:
     counts = list(cells.values())
     if kind in ERRORS:
-        valid = cells.keys() == {0, 1, 2, 3} and all(abs(it) < 1e150 for it in counts) and min(cells[1], cells[3]) >= 0
+        valid = (
+            cells.keys() == {0, 1, 2, 3}
+            and all(abs(count) < 1e150 for count in counts)
+            and min(cells[1], cells[3]) >= 0
+        )
         counts = [cells.get(0, 0)]
     elif kind == MEAN:
         valid = cells.keys() == {0, 1, 2, 3} and math.isfinite(cells[1]) and cells[2] + cells[3] <= cells[0]
@@ -90,7 +96,7 @@ def _check(kind: str, cells: Cells) -> None:
     else:
         lowest = -(CLASSES**2) if kind in CURVES else 0
         valid = bool(kind in CURVES or BY_CLASS.fullmatch(kind)) and all(lowest <= key < CLASSES**2 for key in cells)
-    if not (valid and counts and all(1 <= it < 2**53 and it == int(it) for it in counts)):
+    if not (valid and counts and all(1 <= count < 2**53 and count == int(count) for count in counts)):
         raise ValueError(f"these are not the cells of a metric {kind}")
 
 
@@ -100,7 +106,8 @@ def is_possible(kind: str, sums: Sums) -> bool:
         return bool(sums[0] > 0 <= sums[1])
     if kind == MEAN:
         return bool(sums[0] > 0 <= min(sums[2], sums[3]) and abs(sums[1] / sums[0]) <= sys.float_info.max)
-    return len({sum(it.values()) for it in histograms(kind, sums)}) <= 1  # each class's histogram has all examples
+    # Each class's histogram has all examples.
+    return len({sum(histogram.values()) for histogram in histograms(kind, sums)}) <= 1
 
 
 def terms(kind: str, cells: Cells) -> Sums:
@@ -123,7 +130,7 @@ def value_of(kind: str, sums: Sums) -> float:
     if kind in CURVES:
         return of_ranks(kind, *ranked(sums)[1:])
     if classes_of(kind):
-        return one_vs_rest(kind, [ranked(it)[1:] for it in histograms(kind, sums)])
+        return one_vs_rest(kind, [ranked(histogram)[1:] for histogram in histograms(kind, sums)])
     if kind == MEAN:
         return float(sums[1] / sums[0]) + (math.inf if sums[2] else 0) - (math.inf if sums[3] else 0)
     if kind == "rmse":
@@ -194,7 +201,9 @@ def one_vs_rest(kind: str, classes: Sequence[tuple[Floats, Floats]]) -> float:
     name, average, _ = kind.split(":")
     occurring = [(negatives, positives) for negatives, positives in classes if positives.any()]
     weights = [positives.sum() if average == "weighted" else 1 for _, positives in occurring]
-    return float(np.average([of_ranks(name, *it) for it in occurring], weights=weights)) if occurring else math.nan
+    return (
+        float(np.average([of_ranks(name, *ranks) for ranks in occurring], weights=weights)) if occurring else math.nan
+    )
 
 
 def of_ranks(kind: str, negatives: Floats, positives: Floats) -> float:

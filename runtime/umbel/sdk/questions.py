@@ -94,7 +94,7 @@ class Refusal(UmbelError):
             raise ValueError(f"{reason!r} is no reason code; write one word in CamelCase, like MissingColumn")
         super().__init__(reason, detail, text)
         self.reason, self.text = reason, text
-        self.detail = "".join(it if it.isprintable() else " " for it in detail[:MAX_DETAIL])
+        self.detail = "".join(char if char.isprintable() else " " for char in detail[:MAX_DETAIL])
 
     @property
     def public(self) -> str:
@@ -235,7 +235,7 @@ class Silos(Protocol):
 
 
 class ProgramStorage(Protocol):
-    """What keeps a program's work."""
+    """The place where a `ProgramContext` stores the program's state, files and progress."""
 
     journaling: bool
     warning: str

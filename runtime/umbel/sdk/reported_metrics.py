@@ -34,7 +34,7 @@ Ranges = Mapping[str, tuple[float, float]]  # (min, max) by name; infinite where
 
 
 class Remark(NamedTuple):
-    """``about`` is the same for every repetition of a remark, whatever the value was."""
+    """A notice for the silo's log. ``about`` identifies it, so that it is shown once even if its numbers change."""
 
     about: str
     text: str
@@ -45,13 +45,13 @@ NOTHING = Remark("nothing", "there are no metrics, so nothing is evaluated; retu
 
 
 class WithRemarks(dict[str, Any]):
-    """Metrics by name, with an adapter's ``remarks`` about them, which stay in the silo."""
+    """A dict of metrics by name, with an adapter's ``remarks`` about them. The remarks stay in the silo."""
 
     remarks: tuple[Remark, ...] = ()
 
 
 class NotANumber(UmbelError, ValueError):
-    """The value is not a number. The text continues a sentence that begins with the metric's name."""
+    """The error for a metric that is not a number. Its text continues a sentence that begins with the metric's name."""
 
 
 def as_float(value: Any) -> float:
@@ -144,7 +144,9 @@ def valid_metrics(returned: Any, ranges: Ranges, method: str = "") -> tuple[dict
         remarks += (remark for name in plain for remark in _beyond(name, found[name], ranges[name]))
     if method == "evaluate":
         remarks += _no_means(plain)
-        remarks += (it for name, value in found.items() if isinstance(value, Pooled) for it in _of_pooled(name, value))
+        remarks += (
+            remark for name, value in found.items() if isinstance(value, Pooled) for remark in _of_pooled(name, value)
+        )
     sent = {name: value for name, value in found.items() if _is_sent(name, value, ranges)}
     for name in _too_large(sent):
         del sent[name]

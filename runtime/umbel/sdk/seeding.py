@@ -114,8 +114,8 @@ def while_importing() -> Iterator[None]:
 
 
 class _TorchSeeder:
-    """Seeds torch as soon as the user's module has imported it. Importing it beforehand would cost every other client
-    seconds."""
+    """An import hook that seeds torch as soon as the user's module has imported it. Importing torch beforehand would
+    cost every other client seconds."""
 
     _searching = False
 

@@ -41,7 +41,7 @@ RUNNING_WORKERS = Remark(
 
 
 class TimeUp(ReturnError):
-    """Ends a loop that keeps asking for batches after the deadline."""
+    """The exception that ends a loop which keeps asking for batches after the deadline."""
 
     def __init__(self) -> None:
         super().__init__("the round is closing, but the loop keeps asking for batches; add `if ctx.should_stop: break`")
@@ -112,7 +112,7 @@ class Progress:
 
     def note_workers(self, loader: Any) -> None:
         """Gives a notice if the persistent workers of a DataLoader were started in an earlier call."""
-        if not any(loader is it for it in self._with_workers):
+        if not any(loader is known for known in self._with_workers):
             self._with_workers.append(loader)
             if getattr(loader, "_iterator", None) is not None:
                 self.remarks += (RUNNING_WORKERS,)
@@ -209,7 +209,7 @@ class Progress:
             self.remarks += () if self.delegated or self.stops_early else (NO_PLAN,)
 
     def recount(self, steps: int) -> None:
-        """Settles the counts in an optimiser's ``steps``, of which a batch may give several or a part of one."""
+        """Settles the counts in an optimizer's ``steps``, of which a batch may give several or a part of one."""
         self.close()
         if self.done and not self.reported:
             planned = max(steps + self.cut, round(self.planned * steps / self.done))

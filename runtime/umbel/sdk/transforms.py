@@ -29,7 +29,7 @@ def seed_transforms(loader: Any, seed: int, round_: int, silo: str, done: dict[i
     if (monai := sys.modules.get(MONAI)) is None:
         return
     seeds: dict[bytes | int, int] = {}
-    for transform in [it for it in _find(loader, monai.Randomizable, set()) if id(it) not in done]:
+    for transform in [found for found in _find(loader, monai.Randomizable, set()) if id(found) not in done]:
         if transform not in _first_states:
             own = vars(transform).get("R")
             _first_states[transform] = None if own is None else pickle.dumps(own.get_state())
@@ -41,7 +41,7 @@ def seed_transforms(loader: Any, seed: int, round_: int, silo: str, done: dict[i
 
 def _find(holder: Any, kind: type, seen: set[int]) -> Iterator[Any]:
     """Yields the objects of this kind among the attributes and items of a loader, in a fixed order. A transform seeds
-    the transforms within it; a data set does not."""
+    the transforms within it; a dataset does not."""
     if id(holder) in seen or isinstance(holder, type | ModuleType | FunctionType) or hasattr(type(holder), "shape"):
         return
     if isinstance(holder, dict | list | tuple):

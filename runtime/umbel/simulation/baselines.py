@@ -32,7 +32,7 @@ MODEL = "model"  # its name in the state of a client that trains alone
 
 
 class Baseline(ABC):
-    """Can be used like a `Simulator`. ``model``: the newest one."""
+    """A training without federation, with the interface of a `Simulator`. ``model`` is its newest model."""
 
     trained_by = 1  # how many clients train in a round
 
@@ -99,7 +99,7 @@ class Baseline(ABC):
         for place in (place for place, gradients in enumerate(trained.gradients) if gradients):
             before, after = self.layout.views(row(work.model, place)), self.layout.views(trained.models[place])
             rate = strategy.parameters.get("serverLearningRate", 1.0)
-            for name in (it.name for it in self.layout.tensors if not it.buffer and it.dtype in FLOATS):
+            for name in (tensor.name for tensor in self.layout.tensors if not tensor.buffer and tensor.dtype in FLOATS):
                 after[name][...] = before[name].astype(float) - rate * after[name].astype(float)
 
     def _evaluate(self, record: RoundRecord) -> None:
@@ -160,7 +160,7 @@ class Baseline(ABC):
 
 
 class CentralBaseline(Baseline):
-    """Trains on the data set that has all clients' data. One machine does everybody's work."""
+    """The baseline in which one machine trains on the dataset that has all clients' data."""
 
     _state: State | None = None
 
@@ -186,7 +186,7 @@ class CentralBaseline(Baseline):
 
 
 class LocalBaseline(Baseline):
-    """Each client that evaluates also trains, a model of its own and alone. ``models``: keeps them."""
+    """The baseline in which each evaluating client trains a model of its own, alone. ``models`` stores these models."""
 
     def __init__(
         self, plan: SimulationPlan, clients: Clients, model: Bytes, complain: Callable[[str], None], models: ClientStore
@@ -210,7 +210,7 @@ class LocalBaseline(Baseline):
         self._models.commit()
 
     def states(self, silos: Sequence[str]) -> list[State]:
-        return [{name: it for name, it in state.items() if name != MODEL} for state in self._models.of(silos)]
+        return [{name: value for name, value in state.items() if name != MODEL} for state in self._models.of(silos)]
 
     def seconds(self) -> list[float]:
         return [self.plan.typical_seconds * work for work in self._devices.work(self.panel)]

@@ -25,6 +25,8 @@ MOST = 256
 
 
 class BatchedClients(OneByOne):
+    """The virtual clients of a job whose client has ``fit_many``, and so trains many of them in one call."""
+
     batched = True
 
     def __init__(self, app: ManyClients, plan: SimulationPlan, job: JoinedJob) -> None:
@@ -63,7 +65,9 @@ class BatchedClients(OneByOne):
         self.measured(work.silos[0], "fit_many", metrics[0])  # all have the same names
         states = [*work.states] or [{}] * count
         if private:
-            states = [{**it, **{name: rows[n, ...] for name, rows in private.items()}} for n, it in enumerate(states)]
+            states = [
+                {**state, **{name: rows[n, ...] for name, rows in private.items()}} for n, state in enumerate(states)
+            ]
         uncorrected = dict.fromkeys(range(count), terms.uncorrected) if terms.uncorrected else {}
         return TrainedBatch(models, done, planned, metrics, [False] * count, states, uncorrected=uncorrected)
 

@@ -17,7 +17,7 @@ UNCHANGING = frozenset({int, float, str, bytes, bool, type(None)})
 OF_COPIES = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")  # that a class may have changed
 ONLY_FOR_COPIES = ("__copy__", "__deepcopy__", "__setstate__", "__getnewargs__", "__getnewargs_ex__")
 
-# A class refers to its module's variables, such as a data set, so the cache must not keep it alive.
+# A class refers to its module's variables, such as a dataset, so the cache must not keep it alive.
 _plain: WeakKeyDictionary[type, bool] = WeakKeyDictionary()
 
 

@@ -15,9 +15,13 @@ GB = 1e9
 
 
 class ClientStore:
-    """``first``: the state of every client that has not trained. ``folder``: for the file, if the plan wants one.
+    """The states of all virtual clients, such as their private parameters.
 
-    Raises ClientError as soon as the size of one state shows that all may need more than the settings allow.
+    It raises ClientError as soon as the size of one state shows that all together may exceed the settings' limit.
+
+    Args:
+        first: The state of every client that has not trained yet.
+        folder: The folder for the file, if the states are kept on disk.
     """
 
     def __init__(self, plan: SimulationPlan, first: State, folder: Path) -> None:

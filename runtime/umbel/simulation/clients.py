@@ -22,12 +22,16 @@ Answers = Generator[tuple[TaskBatch, list[Measurement | str]], None, None]
 
 
 class ClientError(UmbelError):
-    """The user's code cannot be simulated. The text is one line that names the method and the fault."""
+    """The error for user code that cannot be simulated. Its text is one line that names the method and the fault."""
 
 
 class Clients(ABC):
-    """All virtual clients of a job, wherever they train. ``batch``: how many are trained in one call.
-    ``partitions``: the digests that the dry run has returned."""
+    """The virtual clients of a job, wherever they train.
+
+    Attributes:
+        batch: How many clients are trained in one call.
+        partitions: The digests of the data's partitions, which the dry run has returned.
+    """
 
     batch = 1
     partitions: Sequence[str] = ()

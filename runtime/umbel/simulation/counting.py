@@ -15,7 +15,12 @@ WATCHED = 200  # clients
 
 
 class ExampleCounter:
-    """``count``: asks one client. ``repeatable``: every call gets a new client object."""
+    """A caller of `num_examples` for many clients, which seeds the random generators only if that is needed.
+
+    Args:
+        count: A function that asks one client for its number of examples.
+        repeatable: Whether every call gets a new client object, so that a count can be repeated.
+    """
 
     def __init__(self, count: Callable[[str], int], seed: int, *, repeatable: bool) -> None:
         self._count = count

@@ -36,10 +36,13 @@ NOT_PRIVATE = "NOT PRIVATE: a simulation draws its noise from the job's seed; on
 def create_simulator(
     app: Client, plan: SimulationPlan, folder: Path, complain: Callable[[str], None], machines: Machines = ALONE
 ) -> Simulator | Baseline:
-    """``folder``: for what clients keep on disk. ``complain``: called with each fault in a client's code. ``machines``:
-    where the clients train.
+    """Makes the simulator or the baseline for a plan. Raises ClientError, InitialModelError, ModelUriError or
+    LayoutError.
 
-    Raises ClientError, InitialModelError, ModelUriError or LayoutError.
+    Args:
+        folder: The folder for what the clients keep on disk.
+        complain: A function that gets the text of each fault in a client's code.
+        machines: Where the clients train.
     """
     allocator.keep_freed_for_training()
     spec = plan.job.spec

@@ -49,6 +49,6 @@ def _tested(simulator: Simulator | Baseline, complain: Callable[[str], None]) ->
         for name, value in released.values.items():
             values[name].append(value)
     return {
-        "test": {name: sum(it / len(each) for it in each) for name, each in values.items()},
+        "test": {name: sum(value / len(each) for value in each) for name, each in values.items()},
         "testExamples": examples,
     }

@@ -1,6 +1,6 @@
 """Tries one virtual client before the first round. Nothing of its training counts.
 
-A numbered client is made anew for each call, so whatever it keeps on its object would be lost in silence. To find that
+A numbered client is a new object in each call, so whatever it keeps on its object would be lost silently. To find that
 out, it trains two rounds with one object, and the second round again with a new one. A cache gives the same update both
 times; momentum or a counter does not.
 """
@@ -55,9 +55,9 @@ def _lost_state(clients: OneByOne, work: TaskBatch) -> str:
         second = replace(work, round=work.round + 1, states=first.states)
         new = OneByOne(clients.app, lasting.plan, clients.job)
         for result in (_metrics, _result) if clients.plan.job.spec.evaluation.every_rounds else (_result,):
-            kept, anew = result(lasting, second), result(new, second)
+            kept, fresh = result(lasting, second), result(new, second)
             # The last call rules out code that never gives the same twice, as on some GPUs.
-            if kept is not None and kept != anew and anew == result(new, second):
+            if kept is not None and kept != fresh and fresh == result(new, second):
                 return ON_OBJECT
         return ""
 

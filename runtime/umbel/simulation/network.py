@@ -17,8 +17,13 @@ from umbel.tensors.difference import Difference
 
 @dataclass(frozen=True, slots=True)
 class ReceivedReplies:
-    """``replies``: one row for each client. ``examined``: the outcome of the server's checks for each row.
-    ``errors``: what `codecs.decode` returns for each row."""
+    """The replies of a batch of clients, as the server has received them.
+
+    Attributes:
+        replies: One row for each client.
+        examined: The outcome of the server's checks for each row.
+        errors: What `codecs.decode` returns for each row.
+    """
 
     work: TaskBatch
     trained: TrainedBatch
@@ -28,8 +33,14 @@ class ReceivedReplies:
 
 
 class VirtualNetwork:
-    """``down``, ``up``: the bytes of one broadcast and of one reply. ``sent``, ``accepted``: replies since the last
-    record."""
+    """The network of a simulation. It encodes models and updates as a real one would, and counts their bytes.
+
+    Attributes:
+        down: The bytes of one broadcast.
+        up: The bytes of one reply.
+        sent: The number of replies since the last round's record.
+        accepted: How many of these were accepted.
+    """
 
     def __init__(self, job: FederatedJob, model: GlobalModel) -> None:
         self._model, self._query = model, model.query
@@ -71,7 +82,9 @@ class VirtualNetwork:
         if replies is None:
             replies = layout.rows(len(work.silos))
             self._difference.rows(trained.models, work.model, trained.gradients, replies, buffer_values=True)
-        errors = [codecs.as_sent(self._codec, layout, it) for it in replies] if self._codec else [0.0] * len(replies)
+        errors = (
+            [codecs.as_sent(self._codec, layout, reply) for reply in replies] if self._codec else [0.0] * len(replies)
+        )
         return ReceivedReplies(work, trained, replies, self._model.examine(replies), errors)
 
     def charge(self, record: RoundRecord) -> None:

@@ -37,7 +37,14 @@ MOST = 64
 
 
 class OneByOne(Clients, UserCodeCaller):
-    """``lasting``: numbered clients keep their objects too. ``batched``: one call of the user's code trains many."""
+    """The virtual clients of a job, trained one after the other in this process.
+
+    Args:
+        lasting: Whether numbered clients keep their objects between calls, as the manifest's silos do.
+
+    Attributes:
+        batched: True in a subclass in which one call of the user's code trains many clients.
+    """
 
     batched = False
 
@@ -114,9 +121,9 @@ class OneByOne(Clients, UserCodeCaller):
     def measure(self, work: TaskBatch) -> list[Measurement | str]:
         with self._algorithm_faults():
             found = self._participant.evaluate(work)
-        for place, it in enumerate(found if self._remarks else ()):
-            if isinstance(it, Measurement):
-                found[place], self._remarks = it._replace(remarks=self._remarks), []
+        for place, answer in enumerate(found if self._remarks else ()):
+            if isinstance(answer, Measurement):
+                found[place], self._remarks = answer._replace(remarks=self._remarks), []
         return found
 
     @property

@@ -17,7 +17,7 @@ from umbel.simulation.population.devices import Participation
 
 @dataclass(frozen=True, slots=True)
 class SimulatedTask:
-    """``model``: the model with which the clients begin, and its version."""
+    """A request to train in one attempt at a round, with the ``model`` to start from and its ``version``."""
 
     round: int
     attempt: int
@@ -27,8 +27,10 @@ class SimulatedTask:
 
 @dataclass(frozen=True, slots=True)
 class PendingTask:
-    """One client's work on a task. ``number``: counts the tasks. Of two clients that answer at the same time, the
-    one that was invited first comes first."""
+    """One client's unfinished work on a task.
+
+    ``number`` counts the tasks. If two clients answer at the same time, the one that was invited first comes first.
+    """
 
     visit: Participation
     task: SimulatedTask
@@ -36,9 +38,14 @@ class PendingTask:
 
 
 class PendingTasks:
-    """``prepare``: creates the work of some clients. ``train``: does pieces of work, and returns what the server gets.
-    ``batch``: how many clients are trained in one call. ``ahead``: for how many answers the clients are trained at a
-    time."""
+    """The tasks whose answers are still to come in buffered mode, in the order of their arrival.
+
+    Args:
+        prepare: A function that creates the work of some clients.
+        train: A function that does pieces of work, and returns what the server receives.
+        batch: How many clients are trained in one call.
+        ahead: For how many of the next answers the clients are trained at a time.
+    """
 
     def __init__(
         self,
@@ -61,7 +68,11 @@ class PendingTasks:
     def add(self, task: SimulatedTask, visits: Iterable[Participation]) -> None:
         for visit in visits:
             self._given += 1
-            insort(self._waiting, PendingTask(visit, task, self._given), key=lambda it: (it.visit.at, it.number))
+            insort(
+                self._waiting,
+                PendingTask(visit, task, self._given),
+                key=lambda pending: (pending.visit.at, pending.number),
+            )
 
     def cancel(self, silo: str) -> None:
         self._waiting = [pending for pending in self._waiting if pending.visit.silo != silo]

@@ -12,21 +12,22 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Any
 
 import yaml
-from pydantic import Field, ValidationError
+from pydantic import ValidationError
 
 from umbel.job import FederatedJob, JobError, resolve
 from umbel.manifest import checks, compatibility, rules
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.config import Settings as Config
-from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, Text, tidy
+from umbel.manifest.fields.scalars import tidy
 from umbel.manifest.read import mapping
 from umbel.manifest.resolve import usual_quorum
 from umbel.manifest.traits import Trait
 from umbel.manifest.translate import faults_of
 from umbel.sdk.context import Dataset
+from umbel.simulation.fields import MAX_COHORT, Device, SimulationSettings
 from umbel.simulation.population.trace import Trace, TraceError
 from umbel.simulation.population.trace import read as read_trace
 
@@ -36,100 +37,21 @@ CENTRAL = "(central)"  # the name of the one client that trains on all data; no 
 TEST = "(test)"  # likewise, the one that evaluates on the central test set
 BASELINES = ("central", "local")
 OPTIONS = ("population", "cohort", "dataset", "data", "seed")  # the settings that the command line has too
-MAX_POPULATION = 10**10
-MAX_COHORT = 100_000
 MOST_COUNTED = 100_000  # clients whose examples are counted before the first round, if they are selected by them
-
-
-Share = Annotated[Real, Field(ge=0, le=1)]
-FileName = Annotated[Text, Field(min_length=1)]
-
-
-class Device(Part):
-    """How virtual devices behave, in virtual time."""
-
-    seconds: Real = Field(default=0.0, ge=0, le=10**7, description="What a training takes on a typical device.")
-    examples: Real | None = Field(
-        default=None, gt=0, description="The seconds are for one epoch over so many examples, and grow with the work."
-    )
-    epochs: Text | None = Field(
-        default=None, description="With examples: the key of app.config that has the epochs. Default: epochs, or 1."
-    )
-    spread: Real = Field(
-        default=0.0, ge=0, le=5, description="How unlike devices are: sigma of the lognormal distribution of speeds."
-    )
-    trace: FileName | None = Field(
-        default=None, description="A CSV file of measured devices, in place of seconds and spread."
-    )
-    drop_out: Real = Field(default=0.0, ge=0, lt=1, description="Share of trainings that a device breaks off.")
-    mbit: Real = Field(
-        default=0.0, ge=0, le=10**6, description="Mbit/s of a typical device's connection. 0: transfers take no time."
-    )
-    eligible: tuple[Share, ...] | None = Field(
-        default=None,
-        min_length=24,
-        max_length=24,
-        description="Share of the devices that may train, for each hour of the day, beginning at midnight.",
-    )
-    rest_hours: Real = Field(default=0.0, ge=0, le=8760, description="Hours before a device is selected again.")
-
-
-class ClientStateSettings(Part):
-    """Where a simulation keeps what belongs to single clients, such as private parameters."""
-
-    storage: Literal["Memory", "Disk"] = Field(default="Memory", description="Disk: a file in the run's directory.")
-    max_gb: Real = Field(default=2.0, gt=0, le=10**5, alias="maxGB", description="The most that all clients may need.")
-    folders: Flag = Field(default=False, description="Each numbered client that is called gets a ctx.state_dir.")
-    check: Flag = Field(default=True, description="Refuse a client that keeps state which would be lost.")
-    write: tuple[Text, ...] = Field(default=(), description="Clients whose own last and best models are written.")
-
-
-class SimulationSettings(Part):
-    """The fields of simulation.yaml."""
-
-    population: Integer | None = Field(
-        default=None, ge=1, le=MAX_POPULATION, description="Virtual clients. Default: the silos of the manifest."
-    )
-    dataset: Text | None = Field(
-        default=None, description="Name of each client's dataset, like digits-{client}-of-{population}."
-    )
-    data: dict[Text, FileName] | None = Field(
-        default=None, description="Path of each dataset, by its name or by the pattern in `dataset`."
-    )
-    central: Text | None = Field(
-        default=None, description="Name of the dataset that has all clients' data, for the baseline `central`."
-    )
-    test: Text | None = Field(
-        default=None, description="Name of a central test set, on which models are evaluated too."
-    )
-    metric_spread: Flag | None = Field(
-        default=None, description="Record how metrics vary over the clients. Default: with 10 or more evaluators."
-    )
-    cohort: Integer | None = Field(
-        default=None, ge=1, le=MAX_COHORT, description="Updates wanted in a round. Default: spec.rounds.updates."
-    )
-    evaluators: Integer | None = Field(
-        default=None, ge=1, le=MAX_COHORT, description="Clients that evaluate. Default: all silos, or the cohort."
-    )
-    evaluator_seed: Integer | None = Field(
-        default=None, ge=0, le=2**32 - 1, description="Seed that chooses the evaluators. Default: seed."
-    )
-    seed: Integer | None = Field(default=None, ge=0, le=2**32 - 1, description="Default: spec.seed.")
-    device: Device = Field(default_factory=Device, description="How devices behave.")
-    client_state: ClientStateSettings = Field(
-        default_factory=ClientStateSettings, description="Where the clients' own state is kept."
-    )
 
 
 @dataclass(frozen=True)
 class SimulationPlan:
     """A job that is ready to be simulated.
 
-    ``job``: resolved, with the cohort, quorum and seed of the simulation. ``silos``: the dataset of each silo in the
-    manifest, by name. ``names``: their names in the same order. Both are empty if the clients are numbered; then
-    ``dataset`` is the pattern for the names of their datasets. ``baseline``: one of `BASELINES` that is trained instead
-    of the federation, or empty. ``trace``: the devices in the file that ``device`` names. ``folder``: holds the
-    ``ctx.state_dir`` of each client; None if they have none.
+    Attributes:
+        job: The resolved job, with the cohort, quorum and seed of the simulation.
+        dataset: For numbered clients, the pattern for the names of their datasets.
+        silos: The dataset of each silo in the manifest, by the silo's name. It is empty if the clients are numbered.
+        names: The names of these silos, in the same order.
+        baseline: One of `BASELINES`, which is trained instead of the federation, or empty.
+        trace: The devices in the file that ``device`` names.
+        folder: The folder that holds each client's ``ctx.state_dir``. None if they have none.
     """
 
     job: FederatedJob
@@ -215,7 +137,9 @@ def read(folder: Path) -> dict[str, Any]:
     if isinstance(device := found.get("device"), dict) and isinstance(device.get("trace"), str):
         device["trace"] = str(folder / Path(device["trace"]).expanduser())
     if isinstance(data := found.get("data"), dict):
-        data |= {name: str(folder / Path(it).expanduser()) for name, it in data.items() if it and isinstance(it, str)}
+        data |= {
+            name: str(folder / Path(path).expanduser()) for name, path in data.items() if path and isinstance(path, str)
+        }
     return found
 
 
@@ -245,7 +169,7 @@ def prepare(
         settings = SimulationSettings.model_validate(_merged(beside, plain(given)))
     except ValidationError as error:
         found = faults_of(error, SimulationSettings)
-        raise JobError([Fault(field(it.field), it.fault, it.remedy) for it in found]) from None
+        raise JobError([Fault(field(fault.field), fault.fault, fault.remedy) for fault in found]) from None
     if settings.data:  # workers and resumed runs may have another working directory
         paths = {name: str(Path(path).expanduser().absolute()) for name, path in settings.data.items()}
         settings = settings.model_copy(update={"data": paths})
@@ -257,8 +181,8 @@ def prepare(
             raise JobError([Fault(f"{field('device.trace')}: {file}", *error.args)]) from None
     faults = [
         *(
-            Fault(field(it.field), it.fault, it.remedy)
-            for it in (*_misfits(plan), *_beside_trace(plan), *_beside_pool(plan))
+            Fault(field(fault.field), fault.fault, fault.remedy)
+            for fault in (*_misfits(plan), *_beside_trace(plan), *_beside_pool(plan))
         ),
         *_unsupported(plan),
     ]
@@ -321,7 +245,7 @@ def baseline_of(plan: SimulationPlan, baseline: str) -> SimulationPlan:
 
 
 def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -> SimulationPlan:
-    """``quorum``: the one that the manifest gives."""
+    """Makes the plan from valid settings. ``quorum`` is the one that the manifest gives."""
     spec, rounds = job.spec, job.spec.rounds
     silos = {} if settings.population else {silo.name: silo.dataset for silo in spec.silos}
     population = settings.population or len(silos)

@@ -1,8 +1,12 @@
-"""Runs a job with the real coordinator in virtual time.
+"""The simulator, which runs a job with the real coordinator in virtual time.
 
-The engine decides everything as it does for real silos: which clients are invited, which updates count, when a round
-closes, and when the job ends. The simulator is its host and storage. When no client has anything to send, the clock
-jumps to the next time at which the engine wants to be called.
+A simulation is useful only if it predicts the real job. So it has no round logic of its own. The server's round engine
+decides which clients are invited, which updates count, when a round closes and when the job ends, and the server's code
+sums the updates. The simulator replaces only what surrounds them: the clock, the network and the storage.
+
+It promises that the result does not depend on how fast the machine is. So nothing here reads a real clock. The devices'
+settings and the seed decide when each client answers, and the answers are handled in that order. When no client has
+anything to send, the clock jumps to the next time at which the engine wants to be called.
 """
 
 from __future__ import annotations
@@ -42,8 +46,14 @@ T = TypeVar("T")
 
 
 class Simulator:
-    """Simulates one job. ``model``: the newest committed model. ``complain``: called with each fault in a client's
-    code."""
+    """The simulation of one job. It is the coordinator's host and its storage.
+
+    Args:
+        complain: A function that gets the text of each fault in a client's code.
+
+    Attributes:
+        model: The newest committed model.
+    """
 
     def __init__(
         self,
@@ -232,7 +242,9 @@ class Simulator:
         round, attempt, size = tasks[0].round, tasks[0].attempt, self.clients.batch
         batches = ([task.silo for task in tasks[start : start + size]] for start in range(0, len(tasks), size))
         parameters = self._server.strategy.parameters
-        works = (TaskBatch(self._received, round, round, it, (), parameters, self._store.of(it)) for it in batches)
+        works = (
+            TaskBatch(self._received, round, round, silos, (), parameters, self._store.of(silos)) for silos in batches
+        )
         for work, answers in self.clients.evaluate_each(works):
             for silo, found in zip(work.silos, answers, strict=True):
                 if isinstance(found, str):

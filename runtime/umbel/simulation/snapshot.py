@@ -21,7 +21,7 @@ STATE, STORE = "state.pickle", "client-states"
 
 
 def write(folder: Path, state: object, outside: Mapping[str, object]) -> None:
-    """``outside``: objects of this process that are not written, by name. `read` gets their successors."""
+    """Writes the state. The objects in ``outside`` are written only as their names, and `read` gets new ones."""
     with (folder / STATE).open("wb") as file:
         _Pickler(file, folder, outside).dump(state)
 
@@ -32,10 +32,12 @@ def read(folder: Path, outside: Mapping[str, object]) -> Any:
 
 
 class _Pickler(pickle.Pickler):
+    """A pickler that refers to the outside objects by name, and copies the file of the clients' states."""
+
     def __init__(self, file: IO[bytes], folder: Path, outside: Mapping[str, object]) -> None:
         super().__init__(file, pickle.HIGHEST_PROTOCOL)
         self._folder = folder
-        self._names = {id(it): name for name, it in outside.items()}
+        self._names = {id(value): name for name, value in outside.items()}
 
     def persistent_id(self, obj: Any) -> str | None:
         if type(obj) is not ScratchFile:
@@ -62,6 +64,8 @@ def _view(owner: Any, shape: tuple[int, ...], dtype: Any, offset: int, strides: 
 
 
 class _Unpickler(pickle.Unpickler):
+    """The reader for what `_Pickler` has written."""
+
     def __init__(self, file: IO[bytes], folder: Path, outside: Mapping[str, object]) -> None:
         super().__init__(file)
         self._folder = folder

@@ -21,7 +21,7 @@ def spreads(
     if not (plan.evaluators >= TEN if wanted is None else wanted):
         return {}
     return {
-        metric.name: _spread(metric, [it[metric.name] for it in clients if metric.name in it])
+        metric.name: _spread(metric, [values[metric.name] for values in clients if metric.name in values])
         for metric in plan.job.spec.metrics
         if metric.name in released
     }

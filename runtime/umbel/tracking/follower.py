@@ -28,9 +28,13 @@ Tell = Callable[[str], object]
 
 
 class Trackers:
-    """Does nothing without ``spec.tracking``. Raises JobError if a tracker's package is missing.
+    """The experiment trackers of one job. Without ``spec.tracking`` there are none.
 
-    ``tell`` gets one line for each outage, from another thread. ``more``: settings beside those of the job.
+    The constructor raises JobError if a tracker's package is missing.
+
+    Args:
+        tell: A function that gets one line for each outage. It is called from another thread.
+        more: Settings to record besides those of the job.
     """
 
     def __init__(
@@ -86,6 +90,8 @@ def _require(field: str, library: Callable[[], object], package: str) -> None:
 
 
 class _Follower(threading.Thread):
+    """A thread that passes the new rounds in the history on to one tracker."""
+
     def __init__(self, field: str, make: Callable[[], Tracker], history: Path, tell: Tell) -> None:
         super().__init__(name=f"spec.tracking.{field}", daemon=True)
         self._make = make

@@ -32,6 +32,8 @@ def library() -> Any:
 
 
 class MlflowTracker:
+    """A tracker that records a job as a run in MLflow."""
+
     def __init__(self, url: str, experiment: str, run: TrackedRun) -> None:
         self._entities = library().entities
         self._client = client = library().MlflowClient(url)

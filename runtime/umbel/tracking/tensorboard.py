@@ -21,7 +21,7 @@ def library() -> Any:
 
 
 class TensorBoardTracker:
-    """A restarted server writes the file again from its beginning, so no round is in it twice."""
+    """A tracker that writes an event file. After a restart it rewrites the file, so that no round is in it twice."""
 
     def __init__(self, directory: str, run: TrackedRun) -> None:
         import fsspec

@@ -16,7 +16,7 @@ MODEL = "model.safetensors"
 
 
 class TrackedRun(NamedTuple):
-    """``uid`` stays the same when a server restarts."""
+    """A job as trackers record it. Its ``uid`` stays the same when the server restarts."""
 
     job: str
     uid: str
@@ -28,7 +28,7 @@ class TrackedRun(NamedTuple):
 
 
 class TrackedRound(NamedTuple):
-    """The values of one committed round. ``time``: Unix time."""
+    """The values of one committed round, with its Unix ``time``."""
 
     round: int
     time: float
@@ -36,12 +36,15 @@ class TrackedRound(NamedTuple):
 
 
 class Tracker(Protocol):
-    """After an exception or a restart, a new object gets all rounds again. None of them may then appear twice."""
+    """A service or a file that records a job's metrics.
+
+    After an exception or a restart, a new object gets all rounds again. It must not record any of them twice.
+    """
 
     def log(self, points: Sequence[TrackedRound]) -> None: ...
 
     def finish(self, outcome: str, model: Path | None) -> None:
-        """``outcome``: Complete, Failed or Stopped."""
+        """Records the end of the job. ``outcome`` is Complete, Failed or Stopped."""
 
 
 def run_of(job: FederatedJob, uid: str, more: Mapping[str, Any]) -> TrackedRun:
@@ -58,7 +61,7 @@ def _flat(settings: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, 
 
 
 def point_of(record: Mapping[str, Any]) -> TrackedRound:
-    """``record``: a line of the history. A value that was withheld is not in it."""
+    """Returns the values in a line of the history. A value that was withheld is not among them."""
     seconds = sum(record["seconds"].values())
     values = {f"{phase}/{name}": value for phase in ("train", "evaluate") for name, value in record[phase].items()}
     values |= {f"round/{name}": record[name] for name in COUNTS if record.get(name) is not None}

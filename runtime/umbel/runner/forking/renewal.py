@@ -16,10 +16,11 @@ ARGUMENTS_START, ARGUMENTS_END = 45, 46  # of the fields after the name in /proc
 
 
 class ForkRequest(NamedTuple):
-    """What a fork is to run, as ``python -m module arguments`` would in ``directory``.
+    """A request to run a fork as ``python -m module arguments`` would run in ``directory``.
 
-    ``numbers``: those that the descriptors get which came with the request. ``group``: the process group to join; 0 for
-    a new one.
+    Attributes:
+        numbers: The numbers to give to the file descriptors that came with the request.
+        group: The process group to join, or 0 for a new one.
     """
 
     module: str

@@ -24,9 +24,15 @@ SLOW_LINK = 100e6 / 8  # bytes per second: 100 Mbit/s, as a hospital may have
 
 @dataclass(frozen=True, slots=True)
 class ModelSize:
-    """``whole``: bytes of the model, and ``down`` as it is sent to the silos. ``up``: bytes of an update, and ``sent``
-    as it is encoded on the network. ``stays``: bytes of the tensors that never leave a silo, because they are frozen or
-    private."""
+    """The size of a model and of what is sent of it.
+
+    Attributes:
+        whole: The bytes of the model.
+        down: The bytes of the model as it is sent to the silos.
+        up: The bytes of an update.
+        sent: The bytes of an update as it is encoded on the network.
+        stays: The bytes of the tensors that never leave a silo, because they are frozen or private.
+    """
 
     tensors: int
     values: int

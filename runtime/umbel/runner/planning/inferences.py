@@ -30,7 +30,7 @@ SHOWN = 3  # silos, and names of tensors
 def inferences(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> list[str]:
     """Returns the lines; none if the client is not made by `federate`, since it then declares all this itself.
 
-    ``folder``: that of the manifest. ``data``: the path of each data set.
+    ``folder``: that of the manifest. ``data``: the path of each dataset.
     """
     with tempfile.TemporaryDirectory() as scratch:
         request, out = Path(scratch) / "request.json", Path(scratch) / "lines.txt"
@@ -51,7 +51,7 @@ def inferences(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> lis
 
 
 def describe(app: Adapter, job: FederatedJob, data: Mapping[str, Path], scratch: Path) -> Iterator[str]:
-    """``scratch``: a folder for the silos' state."""
+    """Yields lines on what Umbel infers about the client. The silos' state goes into the folder ``scratch``."""
     yield f"What Umbel takes from {job.spec.app.client}, and how to declare it:"
     for silo in job.spec.silos[:SHOWN]:
         (state := scratch / silo.name).mkdir()
@@ -90,7 +90,7 @@ def _listed(names: Iterable[str]) -> str:
 
 def _main(request: Path, out: Path) -> None:
     given = json.loads(request.read_text("utf-8"))
-    job, data = FederatedJob.model_validate(given["job"]), {name: Path(it) for name, it in given["data"].items()}
+    job, data = FederatedJob.model_validate(given["job"]), {name: Path(path) for name, path in given["data"].items()}
     app = load(job.spec.app.client, [given["folder"]])
     lines = describe(app, job, data, out.parent) if isinstance(app, Adapter) else ()
     out.write_text("\n".join(lines), "utf-8")

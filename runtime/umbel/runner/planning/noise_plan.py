@@ -21,7 +21,12 @@ from umbel.sdk.context import Context, Dataset
 
 
 def noise_plan(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> Iterator[str]:
-    """``folder``: that of the manifest. ``data``: the path of each data set. Raises CliError."""
+    """Yields lines on the noise of a job with differential privacy. Raises CliError.
+
+    Args:
+        folder: The folder of the manifest.
+        data: The path of each dataset.
+    """
     if (terms := noise_of(job)) is None:
         return
     noise, plan = Noise(terms), terms.plan
@@ -72,7 +77,7 @@ def _in_silos(job: FederatedJob, noise: Noise, folder: Path, data: Mapping[str, 
 
 def _high_delta(delta: float, unit: str, sizes: Mapping[str, int]) -> Iterator[str]:
     """Yields a warning if delta is not below one over the number of protected units in the largest silo."""
-    silo, size = max(sizes.items(), key=lambda it: it[1], default=("", 0))
+    silo, size = max(sizes.items(), key=lambda item: item[1], default=("", 0))
     if delta * size >= 1:
         fault = f"{delta:g} allows about {delta * size:,.0f} of the {size:,} {unit.lower()}s of {silo} to be published"
         remedy = f"use a value well below one over their number, such as 1e-{math.ceil(math.log10(size)) + 1}"

@@ -25,7 +25,7 @@ from umbel.simulation.settings import BASELINES, SimulationPlan, baseline_of, pr
 
 @dataclass(frozen=True, slots=True)
 class JobSource:
-    """A job as it was given. ``text``: its manifest, if that was built in Python and is not at ``path``."""
+    """A job as the user gave it. If it was built in Python, its manifest is in ``text`` instead of at ``path``."""
 
     path: Path
     text: bytes | None = None
@@ -33,7 +33,13 @@ class JobSource:
 
 @dataclass(frozen=True, slots=True)
 class PreparedJob:
-    """A job of the comparison. ``text``: its manifest. ``plans``: one for each seed. ``point``: its swept values."""
+    """A job of a comparison that is ready to be simulated.
+
+    Attributes:
+        text: Its manifest.
+        plans: One plan for each seed.
+        point: The values of the swept fields.
+    """
 
     path: Path
     text: bytes
@@ -67,7 +73,7 @@ def read_jobs(
     each = [{**given, "seed": seed} for seed in seeds] or [dict(given)]
     swept = [_read(source, each, points, option) for source in sources]
     jobs: dict[str, PreparedJob] = {}
-    for name, variants in zip(_names_of(sources, [it[0].job.metadata.name for it in swept]), swept, strict=True):
+    for name, variants in zip(_names_of(sources, [jobs[0].job.metadata.name for jobs in swept]), swept, strict=True):
         for variant in variants:
             _add(jobs, f"{name} {label(variant.point)}".strip(), variant)
     jobs = _evaluated_alike(jobs)
@@ -101,11 +107,11 @@ def _read(
     except JobError as error:
         if source.text is not None:
             raise
-        raise JobError([Fault(_in(path, it.field), it.fault, it.remedy) for it in error.faults]) from None
+        raise JobError([Fault(_in(path, fault.field), fault.fault, fault.remedy) for fault in error.faults]) from None
     _check_different(variants)
-    if any(it.job.spec.app.program for it in variants):
+    if any(variant.job.spec.app.program for variant in variants):
         raise CliError("an analysis or a program has no rounds to compare; use `umbel simulate`")
-    for client in dict.fromkeys(it.job.spec.app.client for it in variants):
+    for client in dict.fromkeys(variant.job.spec.app.client for variant in variants):
         _check_loads(client, path)
     return variants
 
@@ -135,15 +141,17 @@ def _check_different(variants: Sequence[PreparedJob]) -> None:
 def _evaluated_alike(jobs: Mapping[str, PreparedJob]) -> dict[str, PreparedJob]:
     """Gives jobs with the same clients the same evaluators: as many as any of them has, by the first one's seed."""
     groups: dict[Hashable, list[str]] = defaultdict(list)
-    for name, it in jobs.items():
-        if not it.job.spec.pool and not it.point.keys() & {"evaluators", "evaluatorSeed"}:
-            groups[_clients(it.plans[0])].append(name)
+    for name, prepared in jobs.items():
+        if not prepared.job.spec.pool and not prepared.point.keys() & {"evaluators", "evaluatorSeed"}:
+            groups[_clients(prepared.plans[0])].append(name)
     alike = dict(jobs)
     for group in groups.values():
         count = max(jobs[name].plans[0].evaluators for name in group)
         for name in group:
             pairs = zip(jobs[name].plans, jobs[group[0]].plans, strict=True)
-            alike[name] = replace(jobs[name], plans=[_evaluated_by(it, count, to.evaluator_seed) for it, to in pairs])
+            alike[name] = replace(
+                jobs[name], plans=[_evaluated_by(plan, count, to.evaluator_seed) for plan, to in pairs]
+            )
     return alike
 
 

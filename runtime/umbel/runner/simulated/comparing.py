@@ -25,9 +25,11 @@ Simulate = Callable[[RunDirectory, SimulationPlan, str], SimulationResult]  # th
 
 
 class ComparisonRunner:
-    """Simulates the jobs, and writes the page again after each simulation.
+    """The runner of a comparison. It simulates the jobs, and rewrites the page after each simulation. Raises CliError.
 
-    ``out``: the comparison's folder. ``local``: as for `check_plan`. Raises CliError.
+    Args:
+        out: The comparison's folder.
+        local: Whether the clients train on this machine, as for `check_plan`.
     """
 
     def __init__(
@@ -39,10 +41,10 @@ class ComparisonRunner:
         self.target = target
         self.folder = _folder(out)
         self.variants = [
-            Variant(name, list(released(it.job.spec)), evaluators=evaluators_of(it.plans[0]))
-            for name, it in jobs.items()
+            Variant(name, list(released(prepared.job.spec)), evaluators=evaluators_of(prepared.plans[0]))
+            for name, prepared in jobs.items()
         ]
-        self.wanted = sum(len(it.plans) for it in jobs.values())
+        self.wanted = sum(len(prepared.plans) for prepared in jobs.values())
 
     def run(self, simulate: Simulate) -> bool:
         """Simulate all jobs with one seed before the next seed, so that a stopped comparison has equally many of each.
@@ -52,7 +54,7 @@ class ComparisonRunner:
         try:
             return all(
                 self._simulate(number, plan, simulate)
-                for plans in zip(*(it.plans for it in self._jobs.values()), strict=True)
+                for plans in zip(*(prepared.plans for prepared in self._jobs.values()), strict=True)
                 for number, plan in enumerate(plans)
             )
         except KeyboardInterrupt:  # outside the rounds of a simulation

@@ -52,11 +52,15 @@ STOPPED = "Stopped"
 
 @dataclass(frozen=True)
 class SimulationResult:
-    """How a simulation ended.
+    """The way in which a simulation has ended.
 
-    ``outcome``: Complete, Failed or Stopped. ``rounds``: number of committed rounds. ``recent``: the last records.
-    ``seconds``: real time. ``simulated``: virtual time in seconds. ``best``: round and metric of the best model; empty
-    if none was kept.
+    Attributes:
+        outcome: Complete, Failed or Stopped.
+        rounds: The number of committed rounds.
+        recent: The records of the last rounds.
+        seconds: The real time that it took.
+        simulated: The virtual time, in seconds.
+        best: The round and the metric of the best model. It is empty if none was kept.
     """
 
     outcome: str
@@ -135,7 +139,7 @@ def _conclude(run: RunDirectory, outcome: str, reason: str) -> None:
 
 
 class _Faults:
-    """Shows faults in the client's code, each of them once."""
+    """A filter that shows each fault in the client's code only once."""
 
     def __init__(self, presenter: Presenter, told: set[str] | None) -> None:
         self._presenter = presenter
@@ -151,7 +155,7 @@ class _Faults:
 
 
 class _Progress:
-    """Runs the simulator, writes each released round to the history, and shows the progress from time to time."""
+    """The loop around the simulator. It writes each released round to the history, and shows the progress."""
 
     def __init__(
         self,

@@ -44,7 +44,11 @@ def plan_to_resume(run: RunDirectory) -> SimulationPlan:
 
 
 class Checkpoints:
-    """``complain``: the simulator's, which is also told if a checkpoint cannot be written."""
+    """The checkpoints of one simulation.
+
+    Args:
+        complain: The simulator's function for faults. It is also told if a checkpoint cannot be written.
+    """
 
     def __init__(self, run: RunDirectory, clients: Clients, complain: Callable[[str], None]) -> None:
         self._run = run
@@ -126,7 +130,9 @@ class Checkpoints:
 def rewound_without_checkpoint(run: RunDirectory) -> Iterator[None]:
     """Removes what the rounds have left if there is no checkpoint, so that the simulation begins at round 1. After an
     exception it is there again."""
-    left = [] if _checkpoints(run) else [it for it in (run.history, *(run.path / n for n in COPIED)) if it.exists()]
+    left = (
+        [] if _checkpoints(run) else [path for path in (run.history, *(run.path / n for n in COPIED)) if path.exists()]
+    )
     with tempfile.TemporaryDirectory(dir=run.server_state) as aside:
         for path in left:
             path.rename(Path(aside, path.name))

@@ -24,7 +24,7 @@ PAIR_BYTES = 16  # Krum holds the distances between all updates in float64, and 
 
 
 def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
-    """``local``: the clients train on this machine, so their data must be here. Raises CliError."""
+    """Raises CliError if the plan cannot be simulated. If the clients are ``local``, their data must be here."""
     spec = plan.job.spec
     if spec.continue_from is not None:
         raise CliError("spec.continueFrom: works only on a cluster; leave it out, or start from spec.model.initial")
@@ -66,7 +66,11 @@ def _paths(plan: SimulationPlan, name: str, path: str) -> list[Path]:
     settings = plan.settings
     if not plan.silos and name == settings.dataset:
         return [found for n in (0, plan.population - 1) if (found := plan.dataset_for(plan.name(n)).path)]
-    known = [it for it in (*(plan.silos.values() or [settings.dataset]), settings.central, settings.test) if it]
+    known = [
+        dataset
+        for dataset in (*(plan.silos.values() or [settings.dataset]), settings.central, settings.test)
+        if dataset
+    ]
     numbered = re.escape(plan.dataset).replace(re.escape(CLIENT), "[1-9][0-9]*")
     if name not in known and (plan.silos or not re.fullmatch(numbered, name)):
         raise CliError(f"data {name}={path}: no client's dataset is called {name!r}; {nearest(name, known)}")

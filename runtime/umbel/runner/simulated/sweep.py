@@ -13,7 +13,8 @@ import yaml
 from umbel.errors import CliError
 from umbel.manifest.errors import nearest
 from umbel.manifest.notation import Loader
-from umbel.simulation.settings import SimulationSettings, plain
+from umbel.simulation.fields import SimulationSettings
+from umbel.simulation.settings import plain
 
 MOST_POINTS = 1000
 CONFIG = ["app", "config"]
@@ -63,7 +64,7 @@ def label(point: Point) -> str:
     """Returns a text like ``mu=0.1 cohort=10``."""
     last = [_keys(field)[-1] for field in point]
     names = last if len(set(last)) == len(last) else list(point)
-    values = (it if isinstance(it, str) else json.dumps(it, separators=(",", ":")) for it in point.values())
+    values = (value if isinstance(value, str) else json.dumps(value, separators=(",", ":")) for value in point.values())
     return " ".join(f"{name}={value}" for name, value in zip(names, values, strict=True))
 
 

@@ -13,6 +13,8 @@ from umbel.tracking.follower import Trackers
 
 
 class HasOutcome(Protocol):
+    """A result that says how a simulation has ended."""
+
     @property
     def outcome(self) -> str: ...
 
@@ -27,7 +29,7 @@ def tracked(
     history: TextIOWrapper,
     rounds: Callable[[TextIOWrapper], Result],
 ) -> Result:
-    """``rounds`` writes the history and the model."""
+    """Calls ``rounds``, which writes the history and the model, while the trackers follow it."""
     settings = {"population": plan.population, "baseline": plan.baseline or "none"}
     trackers = Trackers(plan.job, run.facts.uid, run.history, presenter.note, {"simulation": settings})
     if trackers.active:

@@ -57,7 +57,7 @@ def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) ->
 
 def refuse_proximal(ctx: Context) -> None:
     """Raises Unsupported if the strategy needs the proximal term or another one, because this adapter cannot add it to
-    an optimiser's steps."""
+    an optimizer's steps."""
     if ctx._terms.needed:
         raise Unsupported(
             f"this adapter cannot add to the gradients what {ctx.strategy} needs; write an umbel.Client with "

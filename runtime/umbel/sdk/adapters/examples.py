@@ -22,11 +22,12 @@ Count = Callable[[Any], int] | None  # returns the number of examples in a loade
 log = logging.getLogger("umbel.client")
 
 NO_BATCHES: list[Any] = []  # the held-out data of a silo that has none
-STREAM_SECONDS = 300.0  # for counting the examples of a data set without a length
+STREAM_SECONDS = 300.0  # for counting the examples of a dataset without a length
 
 
 class Examples:
-    """Keeps the result of ``examples(ctx)``, (train_batches, test_batches), as long as the process lives."""
+    """A silo's training and held-out batches. The user's ``examples(ctx)`` is called once in the life of the
+    process."""
 
     def __init__(self, examples: ExamplesOf, applies_hooks: bool = False) -> None:
         self._applies_hooks = applies_hooks  # of a LightningDataModule
@@ -110,7 +111,7 @@ def _read_through(batches: Loader) -> int:
 
 
 def _is_loader(part: Any) -> bool:
-    """Whether this is a loader of batches with a data set behind it, like torch's."""
+    """Whether this is a loader of batches with a dataset behind it, like torch's."""
     return hasattr(part, "dataset") and hasattr(part, "batch_size")
 
 
@@ -147,13 +148,13 @@ def _column_length(part: Any) -> int | None:
 
 
 def _known_length(batches: Loader) -> int | None:
-    """Returns the length of the loader's sampler or data set, or None if neither has one."""
-    if isinstance(rows := getattr(batches, "num_rows", None), int):  # a data set of Hugging Face
+    """Returns the length of the loader's sampler or dataset, or None if neither has one."""
+    if isinstance(rows := getattr(batches, "num_rows", None), int):  # a dataset of Hugging Face
         return rows
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(batches, torch.utils.data.Dataset):
         return length_of(batches)
-    if getattr(batches, "batch_sampler", batches) is None:  # each item of the data set may be a batch
+    if getattr(batches, "batch_sampler", batches) is None:  # each item of the dataset may be a batch
         return None
     sampler: Any = getattr(batches, "sampler", None)  # the length of these two is their number of draws
     if torch is not None and isinstance(sampler, torch.utils.data.WeightedRandomSampler):
@@ -170,7 +171,7 @@ def _known_length(batches: Loader) -> int | None:
 def size_of(batch: Any) -> int:
     """Returns the number of examples in a batch: (inputs, targets, …), a mapping of arrays, or one array of inputs.
 
-    A data set instead of a loader gives single examples, which are single values or have some.
+    A dataset instead of a loader gives single examples, which are single values or have some.
     """
     if _is_single(batch):
         return 1

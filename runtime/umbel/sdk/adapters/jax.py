@@ -117,6 +117,8 @@ def load(initial: Any, path: str | os.PathLike[str]) -> Any:
 
 
 class JaxClient(Adapter):
+    """The client that `umbel.jax.federate` makes."""
+
     how_buffers = "inferred from the names batch_stats, opt_state and BatchStat; declare others by umbel.buffer(array)"
 
     def __init__(
@@ -198,7 +200,7 @@ def _unmarked(tree: Any) -> Any:
 
 
 def _buffers(tree: Any) -> set[str]:
-    """Returns the names of leaves that are not trained: what `umbel.buffer` marks, the state of an optimiser, and the
+    """Returns the names of leaves that are not trained: what `umbel.buffer` marks, the state of an optimizer, and the
     statistics of BatchNorm in Flax."""
 
     def is_buffer(part: Any) -> bool:

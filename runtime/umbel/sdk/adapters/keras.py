@@ -124,7 +124,7 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
 
 
 class ProcessModel:
-    """The only model of this process, once a client has needed it, and the initial state of its optimiser.
+    """The only model of this process, once a client has needed it, and the initial state of its optimizer.
 
     Clients that are copied for several silos share it. To make another takes long, and Keras would number its layers
     differently.
@@ -151,13 +151,15 @@ class ProcessModel:
         self.first = [_value(v) for v in getattr(self.optimizer, "variables", ())]
 
     def reset_optimizer(self) -> None:
-        """Resets the optimiser, unless the user's code compiles the model with another in each round."""
+        """Resets the optimizer, unless the user's code compiles the model with another in each round."""
         if self.optimizer is not None and self.model.optimizer is self.optimizer:
             for variable, value in zip(self.optimizer.variables, self.first, strict=True):
                 variable.assign(value)
 
 
 class KerasClient(Adapter):
+    """The client that `umbel.keras.federate` makes."""
+
     how_frozen = "declared by layer.trainable = False in the factory"
     how_buffers = "declared by add_weight(trainable=False)"
 
@@ -223,7 +225,7 @@ class KerasClient(Adapter):
         return self._made.model
 
     def _reset(self, ctx: Context) -> None:
-        """Resets the optimiser, and seeds the layers' own generators by the round. So a restart does not change a
+        """Resets the optimizer, and seeds the layers' own generators by the round. So a restart does not change a
         round's result."""
         self._made.reset_optimizer()
         for variable in self._made.model.variables:

@@ -86,6 +86,8 @@ def federate(
 
 
 class LightningClient(TrainerClient):
+    """The client that `umbel.lightning.federate` makes."""
+
     def __init__(self, module: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
         def make(module: Any, _: Any, ctx: Context) -> Any:
             return _checked(build(trainer, ctx), module)
@@ -103,7 +105,7 @@ class LightningClient(TrainerClient):
             validates = _has(module, "validation_step") and _takes(module.validation_step, held)
             validates = validates and self._held_out_count(held) > 0
             trainer.fit(module, self._examples.train(ctx), (_several(held) or held) if validates else None)
-        held_out = {it.meta.name for it in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
+        held_out = {metric.meta.name for metric in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
         logged = _logged(trainer).items()
         return {name: value for name, value in logged if name not in held_out and not name.startswith(("val_", "val/"))}
 
@@ -138,8 +140,10 @@ def _checked(trainer: Any, module: Any) -> Any:
         raise ReturnError("the Trainer has no limit; give it the max_epochs or max_steps of one round")
     if trainer.strategy.launcher is not None and not trainer.strategy.cluster_environment.creates_processes_externally:
         raise ReturnError("the Trainer would start processes of its own; give it devices=1")
-    unasked = [it for it in trainer.checkpoint_callbacks if type(it) is package.callbacks.ModelCheckpoint]
-    for callback in (it for it in unasked if it.dirpath is None and it.monitor is None):
+    unasked = [
+        callback for callback in trainer.checkpoint_callbacks if type(callback) is package.callbacks.ModelCheckpoint
+    ]
+    for callback in (callback for callback in unasked if callback.dirpath is None and callback.monitor is None):
         trainer.callbacks.remove(callback)  # it would leave one more copy of the model in each round
     return trainer
 

@@ -40,6 +40,8 @@ TRAINABLE = "trainable"  # in the silo's state: whether each parameter requires 
 
 
 class TrainerLimits(NamedTuple):
+    """The ``max_epochs`` and ``max_steps`` of a Lightning trainer."""
+
     epochs: int
     steps: int
 
@@ -47,9 +49,8 @@ class TrainerLimits(NamedTuple):
         trainer.fit_loop.max_epochs, trainer.fit_loop.epoch_loop.max_steps = self
 
 
-_used: WeakKeyDictionary[Any, TrainerLimits] = (
-    WeakKeyDictionary()
-)  # the trainers that have trained, with their limits then
+# The trainers that have trained, with the limits that they had then.
+_used: WeakKeyDictionary[Any, TrainerLimits] = WeakKeyDictionary()
 
 
 def package_of(module: Any) -> Any:
@@ -136,7 +137,10 @@ class RoundHooks:
         self.undo.enter_context(course.rewound_afterwards(module))
         changes = HookChanges(trainer, module, self._ctx, self._state)
         course.replay(past, module)
-        if not any(isinstance(it, package_of(module).callbacks.StochasticWeightAveraging) for it in trainer.callbacks):
+        if not any(
+            isinstance(callback, package_of(module).callbacks.StochasticWeightAveraging)
+            for callback in trainer.callbacks
+        ):
             self.undo.enter_context(changes.carried(past, end, bool(course.finetuning)))
         self.undo.enter_context(_limits_shown(trainer))
         self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))

@@ -15,7 +15,7 @@ def split(returned: Any, is_model: Callable[[Any], bool]) -> tuple[Any, dict[str
     """Returns (the model among the returned values, or None; the metrics).
 
     ``is_model`` tells whether a value is a model. Beside one, only numbers and metrics by name are read, because a
-    script may return its optimiser too. A checkpoint has all of them by name.
+    script may return its optimizer too. A checkpoint has all of them by name.
     """
     if is_model(returned):
         return returned, {}
@@ -60,7 +60,7 @@ def _is_within(part: Any, is_model: Callable[[Any], bool]) -> bool:
 
 
 def _is_measured(part: Any) -> bool:
-    """Whether this is a number, or a mapping without others in it, as the state of an optimiser has them."""
+    """Whether this is a number, or a mapping without others in it, as the state of an optimizer has them."""
     if isinstance(part, Mapping):
         return not any(isinstance(value, Mapping | list | tuple) for value in part.values())
     return _is_number(part)

@@ -150,6 +150,8 @@ def load(
 
 
 class SklearnClient(Adapter):
+    """The client that `umbel.sklearn.federate` makes."""
+
     how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"
 
     def __init__(

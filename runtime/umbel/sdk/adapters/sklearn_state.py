@@ -211,8 +211,8 @@ def release(model: Any) -> None:
 
 
 def forget_training(estimator: Any) -> None:
-    """Makes a perceptron's next `fit` begin anew from its weights. Otherwise it would compare its loss with that of the
-    inputs that created the arrays, and soon stop because it is not better."""
+    """Makes a perceptron's next `fit` start again from its weights. Otherwise it would compare its loss with that of
+    the inputs that created the arrays, and soon stop because it is not better."""
     progress = vars(estimator)
     if progress.pop("_optimizer", None) is None:
         return

@@ -123,6 +123,8 @@ def federate(
 
 
 class TorchClient(Adapter):
+    """The client that `umbel.torch.federate` makes."""
+
     how_frozen = "declared by requires_grad=False in the factory, and inferred for a buffer with infinities"
     how_buffers = "declared by register_buffer"
     _continues = False  # whether a trainer's schedule goes on over the rounds
@@ -239,7 +241,7 @@ class TorchClient(Adapter):
         mu, terms = float(ctx.strategy_parameters.get("mu", 0.0)), ctx._terms
         terms.used = True
         anchor, correction = (made.by_tensor(arrays or {}) for arrays in (terms.anchor, terms.correction))
-        ctx._progress.after_step = None  # the weights are in the module, and change with each optimiser step
+        ctx._progress.after_step = None  # the weights are in the module, and change with each optimizer step
         after_step = partial(made.show, terms.after_step) if terms.after_step else None
         optimizers, rehearse = self._optimizers(ctx), partial(self._rehearse, parameters, ctx)
         with (
@@ -322,7 +324,7 @@ class TorchClient(Adapter):
             yield
 
     def _remarks(self, made: ManagedModule, seed: int, ctx: Context) -> Iterator[Remark]:
-        """``seed``: that of torch before the training."""
+        """Yields the notices about a training that began with torch's ``seed``."""
         if (own := torch.initial_seed()) != seed:
             if 0 < self._own_seed[0] < ctx.round and self._own_seed[1] == own:
                 yield SAME_SEED

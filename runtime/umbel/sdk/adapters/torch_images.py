@@ -1,7 +1,7 @@
 """Makes convolutional networks of many clients faster under ``torch.func.vmap``. The results stay the same.
 
-On a processor, PyTorch convolves and pools images several times as fast if the channels of a pixel are neighbours in
-memory. `neighbouring_channels` stores a batch in that way. Convolutions and activations keep the order. Max pooling
+On a processor, PyTorch convolves and pools images several times as fast if the channels of a pixel are neighbors in
+memory. `neighboring_channels` stores a batch in that way. Convolutions and activations keep the order. Max pooling
 would undo it, since ``vmap`` moves the clients to the front. So `ForImages` replaces that function.
 """
 
@@ -17,7 +17,7 @@ Pooled = tuple[torch.Tensor, torch.Tensor]  # the largest values, and their plac
 NEED_USUAL_ORDER = (torch.Tensor.view, torch.Tensor.view_as, functional.group_norm)  # the last only in older versions
 
 
-def neighbouring_channels(images: torch.Tensor) -> torch.Tensor:
+def neighboring_channels(images: torch.Tensor) -> torch.Tensor:
     """Returns images with another order in memory: their shape is (clients, images, channels, height, width). Other
     tensors stay as they are."""
     if images.dim() != 5:
@@ -26,7 +26,7 @@ def neighbouring_channels(images: torch.Tensor) -> torch.Tensor:
 
 
 class ForImages(TorchFunctionMode):  # type: ignore[misc]
-    """While it is entered, modules of users can work on such images as on any others."""
+    """A mode in which a user's module can process the images of `neighboring_channels` like any others."""
 
     def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if function is functional.max_pool2d:
@@ -56,6 +56,8 @@ def _max_pool(
 
 
 class _MaxPool(torch.autograd.Function):  # type: ignore[misc]
+    """A max pooling that keeps the channels of a pixel next to each other in memory under ``vmap``."""
+
     @staticmethod
     def forward(images: torch.Tensor, options: Any) -> Pooled:
         found: Pooled = torch.ops.aten.max_pool2d_with_indices(images, *options)
@@ -78,7 +80,7 @@ class _MaxPool(torch.autograd.Function):  # type: ignore[misc]
 
 
 class _Spread(torch.autograd.Function):  # type: ignore[misc]
-    """Gives the gradient of each largest value to its place in the image."""
+    """The backward pass of `_MaxPool`: it puts the gradient of each maximum at that value's place in the image."""
 
     @staticmethod
     def forward(gradient: torch.Tensor, images: torch.Tensor, places: torch.Tensor, options: Any) -> torch.Tensor:

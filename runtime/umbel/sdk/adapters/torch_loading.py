@@ -37,7 +37,9 @@ def load(module: Loaded, path: str | os.PathLike[str]) -> Loaded:
         6.0
     """
     file, plain = ModelFile(path), by_plain_name(module)
-    stored = {name: it for name, it in module.state_dict(keep_vars=True).items() if isinstance(it, torch.Tensor)}
+    stored = {
+        name: value for name, value in module.state_dict(keep_vars=True).items() if isinstance(value, torch.Tensor)
+    }
     tensors = plain | stored
     targets = {n: torch.view_as_real(t.detach()) if t.is_complex() else t.detach() for n, t in tensors.items()}
     file.check({name: tuple(t.shape) for name, t in targets.items()}, "make the module with the job's own factory")

@@ -17,7 +17,7 @@ from torch.func import functional_call, grad, vmap
 from torch.nn import functional
 
 from umbel.sdk.adapters.arguments import build
-from umbel.sdk.adapters.torch_images import ForImages, neighbouring_channels
+from umbel.sdk.adapters.torch_images import ForImages, neighboring_channels
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.context import Context
 from umbel.sdk.many import Cohort, Evaluations, Updates
@@ -70,7 +70,7 @@ def federate_many(
 
 @dataclass(frozen=True)
 class StackedExamples:
-    """Examples of several clients, filled up to the largest number. ``counts``: how many each client has."""
+    """The examples of several clients, padded to the same number. ``counts`` has each client's real number."""
 
     inputs: torch.Tensor
     labels: torch.Tensor
@@ -85,6 +85,8 @@ class StackedExamples:
 
 
 class TorchMany(Client):
+    """The client that `umbel.torch.federate_many` makes."""
+
     def __init__(
         self, module: Callable[..., torch.nn.Module], examples: Callable[[str], tuple[Part, Part]], loss: Loss
     ) -> None:
@@ -160,7 +162,7 @@ class TorchMany(Client):
         rate, clients = float(ctx.config.get("learningRate", 0.1)), torch.arange(len(data.counts))[:, None]
         for (rows, counted), active in steps:
             factors = rate * active
-            inputs = neighbouring_channels(data.inputs[clients, rows])
+            inputs = neighboring_channels(data.inputs[clients, rows])
             with ForImages():
                 found = gradients(weights, inputs, data.labels[clients, rows], counted)
             for name, values in weights.items():
@@ -186,7 +188,7 @@ class TorchMany(Client):
         weights = {name: torch.from_numpy(values) for name, values in parameters.items()}
         module = self._made().eval()
         with torch.no_grad(), ForImages():
-            inputs = neighbouring_channels(data.inputs)
+            inputs = neighboring_channels(data.inputs)
             scores = vmap(lambda each, x: functional_call(module, each, (x,)))(weights, inputs)
             losses = vmap(self._loss)(scores, data.labels)
         there = np.arange(losses.shape[1]) < data.counts[:, np.newaxis]

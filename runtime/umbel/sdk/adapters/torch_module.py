@@ -1,7 +1,7 @@
 """Keeps the silo's one torch module, and moves the model's values into and out of it.
 
 The weights exist once and stay on the device where the user's code has put them. The module and its parameters stay the
-same objects. So an optimiser, a closure or a compiled graph that the script keeps goes on working.
+same objects. So an optimizer, a closure or a compiled graph that the script keeps goes on working.
 """
 
 from __future__ import annotations
@@ -35,7 +35,11 @@ SHARDED = (
 
 
 class ManagedModule:
-    """The silo's torch module, with what is needed to restore it for each call. ``made``: as the factory made it."""
+    """The silo's torch module, together with what is needed to restore it before each call.
+
+    Args:
+        made: The module as the factory has returned it.
+    """
 
     def __init__(self, made: torch.nn.Module) -> None:
         refuse_sharded(made)
@@ -150,7 +154,7 @@ class ManagedModule:
     def refuse_new_layers(self, trained: torch.nn.Module, stepped: set[torch.Tensor]) -> None:
         """Raises ReturnError if a call has added parameters and trained them, since their values would be lost.
 
-        ``stepped``: parameters of the call's own that an optimiser has updated. One may stand for a tensor of the
+        ``stepped``: parameters of the call's own that an optimizer has updated. One may stand for a tensor of the
         module: under the same name, or as its pruned or parametrized form.
         """
         own = set(self._tensors.values())
@@ -175,7 +179,9 @@ class ManagedModule:
 
     def received_names(self, tensors: set[torch.Tensor]) -> set[str]:
         """Returns the names under which these tensors of the module were received."""
-        return {key for name, it in self._tensors.items() if it in tensors and (key := self._keys[name]) is not None}
+        return {
+            key for name, tensor in self._tensors.items() if tensor in tensors and (key := self._keys[name]) is not None
+        }
 
     def show(self, to: Callable[[Mapping[str, Any]], bool], settable: bool) -> None:
         """Passes on the values that `load` has set, and takes them back if they were written to. Unless they are
@@ -217,9 +223,10 @@ class ManagedModule:
 
 
 class OriginalTensor:
-    """Remembers the properties of a tensor when the module was made.
+    """The properties that a tensor had when the module was made.
 
-    It also keeps frozen values. If a script has converted them to another type, no received model would restore them.
+    It also keeps the values of a frozen tensor. If a script converts them to another type, no received model would
+    restore them.
     """
 
     def __init__(self, tensor: torch.Tensor) -> None:
@@ -248,7 +255,7 @@ class OriginalTensor:
 
 
 class FrozenSample:
-    """Some values of a frozen tensor, which show whether somebody has changed it."""
+    """A sample of a frozen tensor's values, which shows whether the script has changed the tensor."""
 
     def __init__(self, tensor: torch.Tensor) -> None:
         self._some = self._of(tensor)

@@ -1,4 +1,4 @@
-"""Watches the steps of whatever optimiser the user's code makes."""
+"""Watches the steps of whatever optimizer the user's code makes."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _is_of_torch(optimizer: torch.optim.Optimizer) -> bool:
 def _closure_in(arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Callable[..., Any] | None:
     """Finds the closure among the arguments of a step. A wrapper takes it as the first of its ``*args``."""
     places = zip(arguments, inspect.signature(type(arguments[0]).step).parameters.values(), strict=False)
-    given = (it for it, place in places if place.name == "closure" or place.kind is place.VAR_POSITIONAL)
+    given = (value for value, place in places if place.name == "closure" or place.kind is place.VAR_POSITIONAL)
     return next(filter(callable, (named.get("closure"), *given)), None)
 
 
@@ -61,14 +61,19 @@ def _on_device(tensors: dict[torch.Tensor, torch.Tensor], parameter: torch.Tenso
 
 
 class OptimizerSteps:
-    """While this context is active, it counts the optimiser steps on a module's parameters, and adds the strategy's
-    terms to the gradients.
+    """A context that counts the optimizer steps on a module, and adds the strategy's terms to the gradients.
 
-    The proximal term is μ·(w − x), where x are the parameters' values at the beginning (Li et al. 2020, arXiv
-    1812.06127), or those of ``anchor``. ``correction``: what is added as it is. ``foreign``: the parameters that were
-    stepped but are not the module's. ``plain_rate``: the learning rate, if the strategy assumes plain SGD.
-    ``after_step``: is called after each step on the module, with whether its weights may be set then, and with False
-    at the end if something else has changed them since the last step.
+    The proximal term is μ·(w − x) (Li et al. 2020, arXiv 1812.06127).
+
+    Args:
+        anchor: The values x. By default they are the parameters' values at the beginning.
+        correction: What is added to the gradients unchanged.
+        plain_rate: The learning rate, if the strategy assumes plain SGD.
+        after_step: A function that is called after each step on the module, and is told whether it may set the weights.
+            It is called with False at the end if something else has changed the weights since the last step.
+
+    Attributes:
+        foreign: The parameters that an optimizer has stepped but that do not belong to the module.
     """
 
     def __init__(
@@ -96,7 +101,7 @@ class OptimizerSteps:
 
     @property
     def deepest(self) -> int:
-        """The most steps on one parameter. Several optimisers may each train a part of the module."""
+        """The most steps on one parameter. Several optimizers may each train a part of the module."""
         return max(self._by_first.values(), default=0)
 
     def __enter__(self) -> OptimizerSteps:
@@ -106,7 +111,7 @@ class OptimizerSteps:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """A clamp or a mask after the optimiser's step is a part of the step that ``after_step`` has not seen."""
+        """A clamp or a mask after the optimizer's step is part of the step that ``after_step`` has not seen."""
         self._during_step.close()
         for handle in self._handles:
             handle.remove()
@@ -115,7 +120,7 @@ class OptimizerSteps:
             self._after_step(False)
 
     def _stepped(self, optimizer: torch.optim.Optimizer, *_: object) -> None:
-        """Other optimisers than torch's may keep weights of their own. Of several, each makes a part of a step."""
+        """Other optimizers than torch's may keep weights of their own. Of several, each makes a part of a step."""
         if not _is_inside_a_step():
             self._during_step.close()
         held = (p for group in optimizer.param_groups for p in group["params"])
@@ -124,7 +129,7 @@ class OptimizerSteps:
             self._after_last_step = {p: p.detach().clone() for p in self._parameters if p.requires_grad}
 
     def _before_step(self, optimizer: torch.optim.Optimizer, arguments: Any, named: Any) -> Any:
-        """Called by torch before each optimiser step. If the step gets a closure, it computes the gradients within the
+        """Called by torch before each optimizer step. If the step gets a closure, it computes the gradients within the
         step, maybe several times. Then the term is added in the closure."""
         if _is_inside_a_step():
             return None
@@ -154,8 +159,8 @@ class OptimizerSteps:
             return None if loss is None else loss + self._mu / 2 * self._distance(changed)
 
         return (
-            tuple(with_terms if it is closure else it for it in arguments),
-            {name: with_terms if it is closure else it for name, it in named.items()},
+            tuple(with_terms if value is closure else value for value in arguments),
+            {name: with_terms if value is closure else value for name, value in named.items()},
         )
 
     def _if_erased(self, parameter: torch.Tensor, gradient: torch.Tensor) -> torch.Tensor:
@@ -189,7 +194,7 @@ class OptimizerSteps:
         return parameter.grad.is_sparse and parameter in self._correction and self._plain_rate is not None
 
     def _add_to(self, gradient: torch.Tensor, parameter: torch.Tensor, scale: torch.Tensor | None) -> None:
-        """``scale``: the factor by which a fused optimiser will divide the gradients."""
+        """Adds the terms to one gradient. A fused optimizer will divide the gradient by ``scale``."""
         terms = [self._mu * self._change(parameter)] if parameter in self._received else []
         if parameter in self._correction:
             terms.append(_on_device(self._correction, parameter))

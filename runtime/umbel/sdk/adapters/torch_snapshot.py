@@ -134,7 +134,11 @@ class SubmoduleSnapshot:
 
     def changed_numbers(self) -> list[str]:
         made = self._made.get
-        numbers = [(n, it) for n, it in vars(self._module).items() if it is not made(n) and type(it) in (int, float)]
+        numbers = [
+            (n, value)
+            for n, value in vars(self._module).items()
+            if value is not made(n) and type(value) in (int, float)
+        ]
         return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(made(name))]
 
 

@@ -57,6 +57,6 @@ def advance(scheduler: Any, position: int, progress: Progress) -> None:
         progress.remarks += (begins_again(scheduler),)
         return
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", UserWarning)  # that the optimiser has not made a step yet
+        warnings.simplefilter("ignore", UserWarning)  # that the optimizer has not made a step yet
         for _ in range(position - getattr(scheduler, "last_epoch", 0)):
             scheduler.step()

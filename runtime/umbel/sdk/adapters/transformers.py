@@ -85,7 +85,7 @@ def federate(
 
 
 class RowExamples(Examples):
-    """A `Trainer` makes the batches, so each item of a data set is one example."""
+    """A `Trainer` makes the batches, so each item of a dataset is one example."""
 
     def _inferred_count(self, batches: Loader) -> int:
         length = length_of(batches)
@@ -93,6 +93,8 @@ class RowExamples(Examples):
 
 
 class TransformersClient(TrainerClient):
+    """The client that `umbel.transformers.federate` makes."""
+
     def __init__(self, model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
         super().__init__(model, trainer, trainer, examples)
         self._examples = RowExamples(examples)
@@ -133,7 +135,9 @@ class TransformersClient(TrainerClient):
     def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
         trainer = self._trainer(module, ctx)
         create = trainer.create_scheduler
-        stopping = [it for it in trainer.callback_handler.callbacks if isinstance(it, EarlyStoppingCallback)]
+        stopping = [
+            callback for callback in trainer.callback_handler.callbacks if isinstance(callback, EarlyStoppingCallback)
+        ]
         ctx._progress.remarks += tuple(map(trainers.begins_again, stopping))
 
         def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:

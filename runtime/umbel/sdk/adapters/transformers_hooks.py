@@ -22,6 +22,8 @@ SEEDS_A_CALL, SEEDS_A_ROUND, SEEDS_A_JOB = 1_009, 1_000_003, 2_654_435_761
 
 
 class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
+    """A callback that counts a trainer's steps, and stops the trainer when the round is about to close."""
+
     def __init__(self, progress: Progress, certain: bool) -> None:
         self._progress, self._certain = progress, certain
 

@@ -22,7 +22,7 @@ _starter = ThreadPoolExecutor(1)  # a process ends with the thread that started 
 
 @dataclass(frozen=True)
 class SharedSetup:
-    """What all work of a simulation shares. ``files``: the modules beside the client's, by their paths."""
+    """The setup that all Dask tasks of a simulation share. ``files`` holds the modules beside the client's, by path."""
 
     simulation: str
     setup: WorkerSetup

@@ -25,8 +25,12 @@ SAME = np.empty(0, np.uint8)  # in place of a model that the process already has
 
 @dataclass(frozen=True)
 class WorkerSetup:
-    """What a process has to know. ``source``: the folder with the client's module. ``log``: the file for the exceptions
-    of the user's code; empty: they are not logged."""
+    """The information that a worker process needs to train virtual clients.
+
+    Attributes:
+        source: The folder with the client's module.
+        log: The file for exceptions of the user's code. If it is empty, they are not logged.
+    """
 
     plan: SimulationPlan
     job: JoinedJob
@@ -42,7 +46,7 @@ def clients_of(app: Client, plan: SimulationPlan, job: JoinedJob) -> OneByOne:
 
 
 class Executor:
-    """Raises ClientError if the user's client cannot be imported."""
+    """The user's client in a worker process. The constructor raises ClientError if it cannot be imported."""
 
     def __init__(self, setup: WorkerSetup) -> None:
         allocator.keep_freed_for_training()
@@ -57,7 +61,7 @@ class Executor:
         self._model: Bytes = SAME
 
     def execute(self, method: str, work: TaskBatch) -> Any:
-        """``method``: `KEEP`, dry_run, count, train or evaluate. Raises ClientError."""
+        """Does one piece of work. ``method`` is `KEEP`, dry_run, count, train or evaluate. Raises ClientError."""
         if method == "dry_run":
             return dry_run(self._clients, work)
         if method == "count":

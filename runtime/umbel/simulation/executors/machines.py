@@ -16,8 +16,14 @@ from umbel.simulation.settings import SimulationPlan
 
 @dataclass(frozen=True)
 class Machines:
-    """``workers``: how many processes of this machine. ``dask``: the address of a scheduler, whose workers train
-    instead. ``source``: the folder with the client's module. ``log``: the file for exceptions of the user's code."""
+    """The processes in which a simulation trains its clients.
+
+    Attributes:
+        workers: The number of processes on this machine.
+        dask: The address of a Dask scheduler, whose workers then train instead.
+        source: The folder with the client's module.
+        log: The file for exceptions of the user's code.
+    """
 
     workers: int = 1
     dask: str = ""
@@ -25,7 +31,7 @@ class Machines:
     log: str = ""
 
     def clients(self, app: Client, plan: SimulationPlan, job: JoinedJob, folder: Path) -> OneByOne | RemoteClients:
-        """``folder``: for the working directories of this machine's workers. Raises ClientError."""
+        """Starts the virtual clients. Local workers get their working directories in ``folder``. Raises ClientError."""
         here = clients_of(app, plan, job)
         setup = WorkerSetup(plan, job, self.source, self.log)
         alone = not here.batched
@@ -48,7 +54,10 @@ ALONE = Machines()
 
 
 def chosen(workers: int, engine: str | None) -> Machines:
-    """``engine``: the URL of a Dask scheduler, or None. Raises ValueError, whose text says what is wrong."""
+    """Returns the machines that the options name. ``engine`` is the URL of a Dask scheduler, or None.
+
+    Raises ValueError, whose text says what is wrong.
+    """
     if engine is None:
         return Machines(workers)
     scheme, separator, address = engine.partition("://")

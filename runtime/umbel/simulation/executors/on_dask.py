@@ -37,9 +37,9 @@ Given = deque[tuple[TaskBatch, Any]]
 
 
 class OnDask(RemoteClients):
-    """``address``: the scheduler's, like tcp://host:8786. The rest is that of `RemoteClients`.
+    """The virtual clients of a job, trained on the Dask cluster at ``address``, such as tcp://host:8786.
 
-    Raises ClientError if there is no scheduler or it has no workers.
+    The constructor raises ClientError if there is no scheduler, or if it has no workers.
     """
 
     def __init__(self, setup: WorkerSetup, address: str, division: DivisionRules) -> None:

@@ -17,9 +17,13 @@ COUNTED = 64  # clients whose examples are counted in one call; that is fast, so
 
 @dataclass(frozen=True)
 class DivisionRules:
-    """How the clients may be divided. ``most``: how many are trained in one call. ``free``: the result is the same with
-    fewer. ``by_silo``: each silo belongs to one process, because the user's client may keep something from round to
-    round."""
+    """The rules for dividing a round's clients among processes.
+
+    Attributes:
+        most: How many clients are trained in one call.
+        free: Whether the result stays the same if a call trains fewer.
+        by_silo: Whether each silo must stay in one process, because its client may keep something between rounds.
+    """
 
     most: int
     free: bool = False
@@ -33,7 +37,11 @@ class DivisionRules:
 
 
 class RemoteClients(Clients):
-    """``pieces``: into how many a round should be divided, as far as ``division`` allows it."""
+    """The virtual clients of a job, trained in other processes.
+
+    Args:
+        pieces: Into how many pieces a round should be divided, as far as ``division`` allows.
+    """
 
     def __init__(self, setup: WorkerSetup, division: DivisionRules, pieces: int) -> None:
         super().__init__(setup.plan, setup.job)

@@ -30,9 +30,13 @@ END_SECONDS = 5.0
 
 
 class WorkerProcess:
-    """One process. It does one piece of work at a time. ``answers``: those that nobody has taken yet.
+    """A worker process, which does one piece of work at a time.
 
-    ``home``: where it gets a working directory, so that its clients do not read what those of another are writing.
+    Args:
+        home: Where it gets a working directory, so that its clients do not read files that another worker is writing.
+
+    Attributes:
+        answers: Its answers that have not been taken yet.
     """
 
     def __init__(self, setup: WorkerSetup, number: int = 0, home: Path | None = None) -> None:
@@ -105,7 +109,7 @@ class WorkerProcess:
 
 
 class Workers(RemoteClients):
-    """``count``: how many processes. The rest is that of `RemoteClients`."""
+    """The virtual clients of a job, trained in ``count`` worker processes on this machine."""
 
     def __init__(self, setup: WorkerSetup, count: int, division: DivisionRules, folder: Path) -> None:
         super().__init__(setup, division, max(PIECES, WAITING * count))

@@ -10,7 +10,7 @@ MOST_IN_A_ROW = 1000  # clients without examples, after which no others are expe
 
 
 class Census:
-    """``complain``: told about clients that are left out."""
+    """A count of the virtual clients' examples. It tells ``complain`` about clients that have none and are left out."""
 
     def __init__(self, clients: Clients, complain: Callable[[str], None]) -> None:
         self._clients = clients

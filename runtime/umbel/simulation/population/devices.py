@@ -15,8 +15,12 @@ Count = Callable[[Sequence[str]], Sequence[int]]
 
 @value
 class Participation:
-    """The part of one client in a round. ``at``: the time of its answer. ``share``: the part of its training that is
-    done by then; 0: the client dropped out and does not answer."""
+    """One client's part in a round.
+
+    Attributes:
+        at: The virtual time of its answer.
+        share: The share of its training that is done by then. 0 means that the client drops out and does not answer.
+    """
 
     at: float
     silo: str
@@ -24,9 +28,15 @@ class Participation:
 
 
 class Devices:
-    """``takes_partial``: a client that is not done shortly before the deadline sends a partial update. ``down``,
-    ``up``: bytes of the model and of an update. ``examples``: counts those of clients; needed with
-    ``device.examples``. ``trainings``: how many the algorithm does for one update."""
+    """The virtual devices on which the clients train. They decide when each client answers, and whether it does.
+
+    Args:
+        takes_partial: Whether a client that is not done shortly before the deadline sends a partial update.
+        down: The bytes of the model.
+        up: The bytes of an update.
+        examples: A function that counts the clients' examples. ``device.examples`` needs it.
+        trainings: How often the algorithm trains for one update.
+    """
 
     def __init__(
         self,
@@ -53,7 +63,7 @@ class Devices:
         if self._plan.typical_seconds == self._device.drop_out == self._device.mbit == 0.0:
             return [Participation(now, task.silo, 1.0) for task in tasks]
         pairs = zip(tasks, self.work([task.silo for task in tasks]), strict=True)
-        return sorted((v for task, work in pairs if (v := self._visit(task, work, now))), key=lambda it: it.at)
+        return sorted((v for task, work in pairs if (v := self._visit(task, work, now))), key=lambda visit: visit.at)
 
     def work(self, silos: Sequence[str]) -> list[float]:
         """Returns how many times each client does the work for which the devices' seconds were measured."""

@@ -13,7 +13,7 @@ from umbel.simulation.population.census import Census
 
 
 def members_of(clients: Clients, clock: Callable[[], float], complain: Callable[[str], None]) -> Membership:
-    """``clock``: returns the virtual time. ``complain``: see `Census`."""
+    """Returns the members of a simulated job. ``clock`` returns the virtual time; for ``complain``, see `Census`."""
     examples = Census(clients, complain).examples
     plan, device, seed = clients.plan, clients.plan.device, clients.plan.job.spec.seed
     presence = Presence(device.eligible or (), device.rest_hours * HOUR, seed=seed, clock=clock)

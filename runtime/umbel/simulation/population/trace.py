@@ -28,13 +28,18 @@ Row = tuple[int, list[str]]  # the number of a line, and its cells
 
 
 class TraceError(UmbelError, ValueError):
-    """The trace cannot be used. The arguments are the fault and the remedy."""
+    """The error for a trace that cannot be used. Its arguments are the fault and the remedy."""
 
 
 @dataclass(frozen=True)
 class Trace:
-    """``seconds`` and ``mbit`` have a value for each device. ``mbit`` is empty if the file has no such column.
-    ``ignored``: the titles of other columns with numbers."""
+    """The measured devices in the file that ``device.trace`` names.
+
+    Attributes:
+        seconds: The training time of each device.
+        mbit: The speed of each device's connection. It is empty if the file has no such column.
+        ignored: The titles of other columns with numbers.
+    """
 
     seconds: Sequence[float]
     mbit: Sequence[float]

@@ -39,7 +39,7 @@ Evaluate = Callable[[Loader], Any]
 
 
 class CountedMetrics(WithRemarks):
-    """Metrics by name, with the number of ``examples`` that were evaluated. The noise is divided by this number."""
+    """A dict of metrics by name that also holds the number of evaluated ``examples``. The noise is divided by it."""
 
     def __init__(self, metrics: Mapping[str, Any], examples: int) -> None:
         super().__init__(metrics)
