@@ -23,7 +23,7 @@ FILES = re.findall(r"^```python\n# (\w+)\.py\n(.*?)^```$", "\n".join(EXAMPLES.va
 
 
 def run_example(name: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Runs one example in a folder with the files of all, and fails if it prints something else than it shows."""
+    """Runs one example in a folder with the files of all, and fails if it prints something other than it shows."""
     for module, source in FILES:
         (folder / f"{module}.py").write_text(source, "utf-8")
         monkeypatch.delitem(sys.modules, module, raising=False)  # other tests have a client.py too

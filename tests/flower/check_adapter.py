@@ -126,7 +126,7 @@ class Replacing(strategies.FedAvg):
         (starting(strategies.DifferentialPrivacyServerSideFixedClipping(Halving(), 1, 1, 3)), "FixedClipping cannot"),
         (starting(Picking()), "Picking overrides aggregate_train of FedAvg"),
         (starting(Excluding()), "Excluding .* treats nodes differently"),
-        (starting(Replacing()), "Replacing .* something else than the global model"),
+        (starting(Replacing()), "Replacing .* something other than the global model"),
         (starting(strategies.FedAdam()), "is not the FedAdam of the Flower app; write .*optimizers:FedAdam"),
         (server(lambda grid, context: grid.send_and_receive([])), "uses grid.send_and_receive itself"),
         (server(lambda grid, context: None), "starts no strategy"),

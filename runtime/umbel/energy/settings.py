@@ -46,7 +46,7 @@ class Energy(Part):
     idle_watts: Real = _watts(40.0, "Power of a client's machine while it waits within a round.")
     server_watts: Real = _watts(100.0, "Power of the server's machine.")
     pue: Real = Field(
-        default=1.56, ge=1, le=10, description="Energy of the server's data centre for each kWh of its machines."
+        default=1.56, ge=1, le=10, description="Energy of the server's data center for each kWh of its machines."
     )
     kwh_per_gb: Real = Field(
         default=0.06, ge=0, le=1000, alias="kwhPerGB", description="Energy of the network for each GB."

@@ -34,7 +34,7 @@ def node_config(ctx: Context) -> dict[str, Any]:
     if found := re.search(r"(\d+)-of-(\d+)$", ctx.dataset.name or "1-of-1"):
         number, total = map(int, found.groups())
         if not 1 <= number <= total:
-            raise FlowerError(f"data set {ctx.dataset.name}: count from 1 to {total}; the first has partition-id 0")
+            raise FlowerError(f"dataset {ctx.dataset.name}: count from 1 to {total}; the first has partition-id 0")
         config |= {"partition-id": number - 1, "num-partitions": total}
     if ctx.dataset.path is not None:
         config["data-path"] = str(ctx.dataset.path)

@@ -165,7 +165,7 @@ class RoundConfigs:
         for message in messages:
             content, plain = message.content, message.metadata.message_type == kind
             if not plain or set(content) != {style.arrays_key, style.config_key} or content[style.arrays_key] != model:
-                self._refuse("sends something else than the global model and a configuration; send only these")
+                self._refuse("sends something other than the global model and a configuration; send only these")
         return [dict(message.content[style.config_key]) for message in messages]
 
     def _ask_legacy(self, kind: str, round_: int, arrays: Arrays) -> list[dict[str, Any]]:
@@ -173,7 +173,7 @@ class RoundConfigs:
         configure = self._strategy.configure_fit if kind == TRAIN else self._strategy.configure_evaluate
         instructions = [each for _, each in configure(round_, copy.deepcopy(model), self._nodes)]
         if any(each.parameters != model for each in instructions):
-            self._refuse("sends something else than the global model; send it unchanged")
+            self._refuse("sends something other than the global model; send it unchanged")
         return [dict(each.config) for each in instructions]
 
     def _refuse(self, words: str) -> NoReturn:

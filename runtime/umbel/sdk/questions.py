@@ -91,7 +91,7 @@ class Refusal(UmbelError):
 
     def __init__(self, reason: str, detail: str = "", text: str = "") -> None:
         if not REASON.fullmatch(reason):
-            raise ValueError(f"{reason!r} is no reason code; write one word in CamelCase, like MissingColumn")
+            raise ValueError(f"{reason!r} is not a reason code; write one word in CamelCase, like MissingColumn")
         super().__init__(reason, detail, text)
         self.reason, self.text = reason, text
         self.detail = "".join(char if char.isprintable() else " " for char in detail[:MAX_DETAIL])

@@ -31,7 +31,7 @@ NO_PLAN = Remark(
 SAME_ROWS = Remark(
     "same rows",
     "each round reads only the first batches, which may be the same ones; give the loader shuffle=True, or shuffle a "
-    "stream anew in each pass",
+    "stream again in each pass",
 )
 RUNNING_WORKERS = Remark(
     "persistent workers",

@@ -146,5 +146,5 @@ def _of_each(metrics: Mapping[str, Any], count: int) -> list[Mapping[str, float]
     try:
         columns = [np.broadcast_to(np.asarray(values, dtype=float), count).tolist() for values in metrics.values()]
     except ValueError as error:
-        raise ClientError(f"a metric has not one number for each client: {error}") from None
+        raise ClientError(f"each metric must have one number for each client: {error}") from None
     return [dict(zip(metrics, values, strict=True)) for values in zip(*columns, strict=True)]

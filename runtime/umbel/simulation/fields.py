@@ -18,20 +18,22 @@ FileName = Annotated[Text, Field(min_length=1)]
 class Device(Part):
     """The behavior of virtual devices, in virtual time."""
 
-    seconds: Real = Field(default=0.0, ge=0, le=10**7, description="What a training takes on a typical device.")
+    seconds: Real = Field(
+        default=0.0, ge=0, le=10**7, description="Seconds that one training takes on a typical device."
+    )
     examples: Real | None = Field(
-        default=None, gt=0, description="The seconds are for one epoch over so many examples, and grow with the work."
+        default=None, gt=0, description="If given, seconds is for one epoch over this many examples."
     )
     epochs: Text | None = Field(
         default=None, description="With examples: the key of app.config that has the epochs. Default: epochs, or 1."
     )
     spread: Real = Field(
-        default=0.0, ge=0, le=5, description="How unlike devices are: sigma of the lognormal distribution of speeds."
+        default=0.0, ge=0, le=5, description="How much devices differ: sigma of the lognormal distribution of speeds."
     )
     trace: FileName | None = Field(
         default=None, description="A CSV file of measured devices, in place of seconds and spread."
     )
-    drop_out: Real = Field(default=0.0, ge=0, lt=1, description="Share of trainings that a device breaks off.")
+    drop_out: Real = Field(default=0.0, ge=0, lt=1, description="Share of trainings that a device abandons.")
     mbit: Real = Field(
         default=0.0, ge=0, le=10**6, description="Mbit/s of a typical device's connection. 0: transfers take no time."
     )
@@ -48,7 +50,9 @@ class ClientStateSettings(Part):
     """The settings for what a simulation keeps for single clients, such as private parameters."""
 
     storage: Literal["Memory", "Disk"] = Field(default="Memory", description="Disk: a file in the run's directory.")
-    max_gb: Real = Field(default=2.0, gt=0, le=10**5, alias="maxGB", description="The most that all clients may need.")
+    max_gb: Real = Field(
+        default=2.0, gt=0, le=10**5, alias="maxGB", description="Limit for all clients' state together."
+    )
     folders: Flag = Field(default=False, description="Each numbered client that is called gets a ctx.state_dir.")
     check: Flag = Field(default=True, description="Refuse a client that keeps state which would be lost.")
     write: tuple[Text, ...] = Field(default=(), description="Clients whose own last and best models are written.")

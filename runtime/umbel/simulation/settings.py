@@ -221,7 +221,7 @@ def _for_population(job: FederatedJob, settings: SimulationSettings) -> Federate
             raise JobError(faults)
         return resolved
     if spec.strategy.weights:
-        fault = "is by the names of silos, but a population has numbered clients"
+        fault = "names silos, but the clients of a population have only numbers"
         raise JobError([Fault("spec.strategy.weights", fault, "leave it out, or simulate the manifest's silos")])
     needed = rules.updates_needed(spec.strategy.name, spec.strategy.parameters)
     most = min(MAX_COHORT, max(rounds.updates or 0, rounds.quorum or 0, spec.privacy.min_cohort, needed))
@@ -298,7 +298,7 @@ def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
     for name in settings.client_state.write:
         if not plan.has_client(name):
             remedy = f"use names from {plan.name(0)} to {plan.name(plan.population - 1)}"
-            yield Fault("clientState.write", f"{name!r} is no client", remedy)
+            yield Fault("clientState.write", f"{name!r} is not the name of a client", remedy)
 
 
 def _beside_trace(plan: SimulationPlan) -> Iterator[Fault]:
@@ -316,7 +316,7 @@ def _beside_pool(plan: SimulationPlan) -> Iterator[Fault]:
     if (cohort := plan.job.spec.rounds.updates or 0) > pool.waiting:
         yield Fault("cohort", f"{cohort} is more than spec.pool.waiting ({pool.waiting})", "lower it, or raise that")
     if plan.settings.evaluators:
-        yield Fault("evaluators", "is given, but in a pool as many evaluate as train", "leave it out")
+        yield Fault("evaluators", "is given, but in a pool the cohort's size sets their number", "leave it out")
     if plan.device.rest_hours:
         yield Fault("device.restHours", "is given, but the job has a pool", "use spec.pool.restSeconds")
 
@@ -326,8 +326,8 @@ def _unsupported(plan: SimulationPlan) -> Iterator[Fault]:
     spec = plan.job.spec
     if spec.rounds.selection == "ByExamples" and plan.population > MOST_COUNTED:
         fault = f"ByExamples needs the examples of every client, and population is {plan.population:,}"
-        remedy = f"use Uniform and a strategy that goes with it, or at most {MOST_COUNTED:,} clients"
+        remedy = f"use Uniform and a strategy that allows it, or at most {MOST_COUNTED:,} clients"
         yield Fault("spec.rounds.selection", fault, remedy)
     yield from compatibility.refusals(spec, simulated=True)  # again, with the simulation's cohort
     if spec.suspend:
-        yield Fault("spec.suspend", "true: nothing would ever begin", "leave it out")
+        yield Fault("spec.suspend", "is true, so the simulation would never start", "leave it out")

@@ -208,7 +208,7 @@ def test_jobs_of_the_same_name_are_told_apart_by_their_files(folder: Path) -> No
         (["--sweep", "rounds.total=1,-1"], "good.yaml: spec.rounds.total: "),
         (["--sweep", "app.config.stp=1,2"], "sweep app.config.stp: the manifest's config has no 'stp'; did you mean"),
         (["--sweep", "silos.0.name=x"], "sweep silos.0.name: what comes before 0 has no fields"),
-        (["--sweep", "seed=1,2"], "sweep seed: a row is the mean over its seeds"),
+        (["--sweep", "seed=1,2"], "sweep seed: seeds cannot be swept"),
         (["--seeds", "2", "--seed", "5"], "--seed gives all simulations the same seed; omit it, or omit --seeds"),
         (["--out", "."], ". is not empty; name a new directory with --out"),
     ],

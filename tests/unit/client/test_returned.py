@@ -253,7 +253,7 @@ def test_a_function_in_place_of_a_loader_is_refused():
 def test_a_stream_without_an_end_is_refused(monkeypatch):
     monkeypatch.setattr(counting, "STREAM_SECONDS", 0.01)
     endless = type("Endless", (), {"__iter__": lambda self: itertools.repeat(ARRAYS)})()
-    with pytest.raises(TypeError, match="give the data set a `__len__`"):
+    with pytest.raises(TypeError, match="give the dataset a `__len__`"):
         umbel.torch.federate(line, stepped, stepped, lambda: (endless, None)).num_examples(Context())
 
 

@@ -53,7 +53,9 @@ def test_a_named_client_is_left_its_last_and_its_best_model(tmp_path: Path, stra
 
 @pytest.mark.parametrize("name", ["client-0", "client-6", "client-01", "3", "silo-1"])
 def test_only_a_client_can_be_named(tmp_path: Path, name: str) -> None:
-    with pytest.raises(JobError, match=r"clientState\.write: .* is no client; use names from client-1 to client-5"):
+    with pytest.raises(
+        JobError, match=r"clientState\.write: .* is not the name of a client; use names from client-1 to client-5"
+    ):
         simulate(manifest(tmp_path), population=5, dataset="part-{client}", clientState={"write": [name]})
 
 

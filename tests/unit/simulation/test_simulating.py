@@ -280,4 +280,4 @@ def test_a_numbered_population_gets_the_common_settings_with_a_warning(tmp_path:
     plan = prepare(settled(), {}, {"population": 8, "dataset": "d-{client}"})
     made, _ = run(tmp_path, plan, READING, notes)
     assert load_file(made.model)["w"].tolist() == [1]
-    assert notes.notes == ["the clients are numbered, so that spec.silos[].config is not used"]
+    assert notes.notes == ["the clients are numbered, so spec.silos[].config is not used"]

@@ -63,7 +63,7 @@ def test_a_trace_is_read_as_people_save_it(tmp_path: Path, content: bytes) -> No
         (b"seconds\n1,5", "line 2 has more cells than the header"),
         (b'seconds\n"1,500"', "line 2: seconds '1,500' is ambiguous; write 1.500 or 1500"),
         (b"seconds,seconds\n1,2", "has two columns seconds"),
-        (b"name,seconds\na,1\nTotal,1", "line 3 is a 'Total', and no device"),
+        (b"name,seconds\na,1\nTotal,1", "line 3 is a 'Total' and not a device"),
         (b"time\n1", "has no column seconds"),
         (b"seconds\n", "has no devices"),
     ],

@@ -46,7 +46,7 @@ def inferences(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> lis
             check=False,
         )
         if not out.exists():
-            return [f"What Umbel infers of the client is not known: its code ended with exit code {child.returncode}"]
+            return [f"Umbel could not inspect the client: its code ended with exit code {child.returncode}"]
         return out.read_text("utf-8").splitlines()
 
 

@@ -88,7 +88,7 @@ def simulate(
     """
     faults = _Faults(presenter, told)
     if not plan.silos and plan.job.spec.settings().own:
-        presenter.note("the clients are numbered, so that spec.silos[].config is not used")
+        presenter.note("the clients are numbered, so spec.silos[].config is not used")
     if plan.trace and plan.trace.ignored:
         faults(f"device.trace: only the columns seconds and mbit are used; ignored: {', '.join(plan.trace.ignored)}")
     for risk in ineffective(plan.job):

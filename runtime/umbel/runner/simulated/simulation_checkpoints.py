@@ -106,7 +106,7 @@ class Checkpoints:
         _mirror(found[-1], self._run.path)
         os.truncate(self._run.history, about["history"])
         if self._plan.silos:
-            self._complain("resumed: as after a restart of real silos, attributes of the clients' objects begin anew")
+            self._complain("resumed: as after a restart of real silos, the clients' objects have lost their attributes")
         return state
 
     def remove(self) -> None:

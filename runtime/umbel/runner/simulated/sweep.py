@@ -48,7 +48,7 @@ def points(sweep: Mapping[str, Iterable[Any]]) -> list[Point]:
         if not isinstance(values, list) or not values:
             raise CliError(f"sweep {field}: {values!r} is not a list of values; write for example [0.1, 0.2]")
         if ["seed"] in map(_keys, field.split("+")):
-            raise CliError(f"sweep {field}: a row is the mean over its seeds; give their number as seeds")
+            raise CliError(f"sweep {field}: seeds cannot be swept; give their number as seeds instead")
     fields = [".".join(_keys(field)) for joined in lists for field in joined.split("+")]
     if twice := [field for field in fields if fields.count(field) > 1]:
         raise CliError(f"sweep {twice[0]}: is given twice; list all its values in one place")

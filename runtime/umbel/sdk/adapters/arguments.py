@@ -26,7 +26,7 @@ def with_context(function: Function, name: str) -> Function:
     arguments.
     """
     if _is_postponed(function):
-        raise TypeError(f"`{name}` is a generator or async, so that a call does nothing; make it a plain function")
+        raise TypeError(f"`{name}` is a generator or async, so calling it does nothing; make it a plain function")
     try:
         parameters = list(inspect.signature(function).parameters.values())
     except (TypeError, ValueError):  # functions written in C may have no signature

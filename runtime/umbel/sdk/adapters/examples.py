@@ -64,7 +64,7 @@ class Examples:
         if length_of(batches) is not None:
             return sum(size_of(batch) for batch in batches)
         if id(batches) not in self._counted:
-            log.info("the data set does not tell its length, so it is read once to count the examples")
+            log.info("the dataset has no length, so it is read once to count the examples")
             self._counted[id(batches)] = _read_through(batches)
         return self._counted[id(batches)]
 
@@ -73,7 +73,7 @@ class Examples:
             returned = self._examples(ctx) if self._takes_context else self._examples()
             train, test = map(_as_whole, _pair(splits_of(returned, self._applies_hooks)))
             if length_of(train) == 0:
-                log.warning("there is not one batch to train on; does the loader drop an incomplete last batch?")
+                log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if _is_iterator(train) or _is_iterator(test):
                 raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
             self._returned, self._loaded = returned, (train, test)
@@ -104,8 +104,8 @@ def _read_through(batches: Loader) -> int:
         counted += size_of(batch)
         if time.monotonic() > ends_at:
             raise TypeError(
-                f"`examples` returned a data set that has not ended after {STREAM_SECONDS:.0f} s of reading; give the "
-                "data set a `__len__`, the number of its examples"
+                f"`examples` returned a dataset that has not ended after {STREAM_SECONDS:.0f} s of reading; give the "
+                "dataset a `__len__`, the number of its examples"
             )
     return counted
 

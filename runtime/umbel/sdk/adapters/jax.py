@@ -150,7 +150,7 @@ class JaxClient(Adapter):
             leaves = _by_name(tree if trained is None else trained)
             if trained is None and all(leaves.get(name) is leaf for name, leaf in before.items()):
                 kind = type(returned).__name__
-                raise ReturnError(f"`train` returned {kind}; return the new parameters, in a tree like that it got")
+                raise ReturnError(f"`train` returned {kind}; return the new parameters, in a tree like the one it got")
             tree = jax.tree_util.tree_unflatten(structure, [leaves[name] for name in names])  # a dict may be frozen
         return Update({n: np.asarray(leaf) for n, leaf in _by_name(tree).items() if n in parameters}, metrics)
 

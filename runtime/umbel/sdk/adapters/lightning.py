@@ -133,7 +133,9 @@ class LightningClient(TrainerClient):
 
 def _checked(trainer: Any, module: Any) -> Any:
     if (package := package_of(module)) is None:
-        raise ReturnError(f"{type(module).__name__} is no LightningModule; use umbel.torch.federate for a plain module")
+        raise ReturnError(
+            f"{type(module).__name__} is not a LightningModule; use umbel.torch.federate for a plain module"
+        )
     if not isinstance(trainer, package.Trainer):
         raise ReturnError(f"`trainer` returned {type(trainer).__name__}; return a {package.__name__}.Trainer")
     if trainer.max_epochs is None and trainer.max_steps < 0:

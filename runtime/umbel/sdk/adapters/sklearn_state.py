@@ -138,7 +138,7 @@ def _within(step: Any) -> Iterator[Any]:
 def _of_model(model: Any) -> dict[str, Any]:
     if isinstance(getattr(type(model), "coef_", None), property):
         raise Unsupported(
-            f"{type(model).__name__} computes its weights from its examples, which must not leave; {CODE}"
+            f"{type(model).__name__} computes its weights from its examples, which must stay in the silo; {CODE}"
         )
     found = {name: np.asarray(getattr(model, name)) for name in LINEAR if hasattr(model, name)}
     for name in LAYERS:

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 Source: TypeAlias = torch.nn.Module | Callable[..., torch.nn.Module]
 
 TRAINER = "transformers.trainer"
-NO_OPTIMIZER = "could not add its term to the gradients; use an optimiser, such as torch.optim.SGD"
+NO_OPTIMIZER = "could not add its term to the gradients; use an optimizer, such as torch.optim.SGD"
 SAME_SEED = Remark(
     "same seed",
     "`train` sets the same seed in each round, so it shuffles the same way each time; remove that line, because Umbel "

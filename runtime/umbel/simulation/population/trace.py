@@ -67,7 +67,7 @@ def read(path: Path) -> Trace:
         if any(cells[len(titles) :]):
             raise TraceError(f"line {line} has more cells than the header", "write numbers with a point, like 1.5")
         if cells[0].lower().rstrip(":") in SUMMARIES:
-            raise TraceError(f"line {line} is a {cells[0]!r}, and no device", "remove the line")
+            raise TraceError(f"line {line} is a {cells[0]!r} and not a device", "remove the line")
     if MBIT not in titles:
         titles = [MBIT if title in MBIT_TITLES else title for title in titles]
     seconds, mbit = (tuple(_column(rows, titles, name)) if name in titles else () for name in (SECONDS, MBIT))
