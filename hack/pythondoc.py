@@ -2,7 +2,7 @@
 """Writes docs/python.md from the signatures and docstrings of the public names.
 
 It reads the sources and imports none of them, so it needs no framework. A docstring has a description, and then the
-sections `Args:`, `Attributes:`, `Raises:` and `Example:`. tests/docs/test_python.py checks them and runs the examples.
+sections `Args:`, `Attributes:`, `Raises:` and `Example:`. tests/unit/sdk/test_public_names.py checks them.
 
 .venv/bin/python hack/pythondoc.py          # prints it
 .venv/bin/python hack/pythondoc.py --write  # replaces docs/python.md
