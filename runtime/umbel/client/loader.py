@@ -8,6 +8,7 @@ import importlib
 import importlib.util
 import os
 import sys
+import traceback
 from collections.abc import Iterable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
@@ -37,6 +38,22 @@ def load(reference: str, paths: Iterable[str] = ()) -> Client:
         remedy = "name the job's function in spec.app.program, and give `umbel client` the option --privacy"
         raise LoadError(f"spec.app.client: {reference} answers questions and does not train; {remedy}")
     raise LoadError(f"spec.app.client: {reference} is a {type(found).__name__}, not an umbel.Client")
+
+
+def load_app(reference: str, paths: Iterable[str]) -> object:
+    """Imports the object that answers the questions of a program, as `load_object` does. Raises LoadError."""
+    found = load_object(reference, paths)
+    if isinstance(found, type):
+        raise LoadError(f"spec.app.client: {reference} is a class; name an instance, as in `app = {found.__name__}()`")
+    if not questions_of(found):
+        raise LoadError(f"spec.app.client: {reference} answers no question; mark its methods with @umbel.question")
+    return found
+
+
+def print_cause(error: LoadError) -> None:
+    """Prints the traceback if the user's module raised while it was imported, because its author needs it."""
+    if error.__cause__ is not None and not isinstance(error.__cause__, ModuleNotFoundError):
+        traceback.print_exception(error.__cause__)
 
 
 def load_object(reference: str, paths: Iterable[str] = ()) -> object:

@@ -40,8 +40,8 @@ def measure(model: Path) -> Measured:
 
 
 def import_program(client: str, program: str) -> int:
-    from umbel.client.loader import LoadError
-    from umbel.programs.loading import load_app, load_program
+    from umbel.client.loader import LoadError, load_app
+    from umbel.programs.loading import load_program
 
     try:
         load_app(client, ())

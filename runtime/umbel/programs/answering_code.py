@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import logging
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from umbel.client import notices
-from umbel.client.usercode.process import CodeFault, DiskFault
+from umbel.client.usercode.process import CodeFault, Died, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
 from umbel.core.questions.answering import MAX_QUESTIONS, Answer
 from umbel.sdk.questions import Refusal
-from umbel.wire.child import Child
 
 log = logging.getLogger("umbel.client")
 
@@ -25,7 +26,7 @@ TRIES = 2
 
 
 class QuestionLog:
-    """A line for each question, which is written before it is answered. The lines are also the count on disk."""
+    """The silo's log of questions. Each gets a line before it is answered, so the lines also count the questions."""
 
     def __init__(self, state: Path) -> None:
         self._path = state / LOG
@@ -50,27 +51,25 @@ class QuestionLog:
 
 
 class AnsweringCode:
-    """``context``: the fields of `QuestionContext` that the job decides; set it before the first question."""
+    """The silo's code that answers questions, as the session sees it. It runs in the user's process.
+
+    ``context`` holds the fields of `QuestionContext` that the job decides. Set it before the first question.
+    """
 
     def __init__(self, setup: ClientSetup) -> None:
         self.context: Mapping[str, Any] = {}
-        self._setup = setup
-        self._log = QuestionLog(Path(setup.state))
+        self._state = Path(setup.state)
+        self._log = QuestionLog(self._state)
         self._turn = asyncio.Lock()
-        self._child: Child | None = None
-        self._has_context = False
+        self._process = Process(replace(setup, answers_questions=True))
+        self._sent_context: Mapping[str, Any] | None = None
 
-    async def load(self) -> Child:
+    async def begin(self) -> None:
         """Imports the user's code. Raises CodeFault."""
-        child = self._child = await Child.start("umbel.programs.in_silo")
-        self._has_context = False
-        child.send(self._setup.to_message())
-        message = await child.receive()
-        if message is None:
-            raise CodeFault(f"spec.app.client: the process that imported it {await child.end()}")
-        if "fault" in message[0]:
-            raise CodeFault(message[0]["fault"])
-        return child
+        try:
+            await self._process.ask({"ask": "begin"}, keep=True)
+        except Died as error:
+            raise CodeFault(f"spec.app.client: the process that imported it {error}") from None
 
     async def answer(self, job: str, name: str, payload: bytes) -> Answer | Refusal:
         """Raises CodeFault."""
@@ -81,25 +80,26 @@ class AnsweringCode:
             except Refusal as refusal:
                 log.error("refused %s: %s; the hub gets %s", name, refusal, refusal.public)
                 if refusal.text:
-                    notices.Notices(Path(self._setup.state)).tell(notices.CODE, refusal.text)
+                    notices.Notices(self._state).tell(notices.CODE, refusal.text)
                 return refusal
 
     async def _answer(self, name: str, payload: bytes) -> Answer:
-        for _ in range(TRIES):
-            child = self._child or await self.load()
-            if not self._has_context:
-                child.send(self.context)
-                self._has_context = True
-            child.send({"name": name}, payload)
-            if (message := await child.receive()) is not None:
-                said, body = message
-                if "refusal" in said:
-                    raise Refusal(*said["refusal"])
-                return Answer.from_bytes(body)
-            how, self._child = await child.end(), None
-            log.error("the process of the client's code %s", how)
-        raise Refusal("ProcessDied", f"{TRIES} times in a row; the silo may be out of memory")
+        try:
+            for _ in range(TRIES):
+                with contextlib.suppress(Died):
+                    return await self._ask(name, payload)
+            raise Refusal("ProcessDied", f"{TRIES} times in a row; the silo may be out of memory")
+        finally:
+            self._process.finished_one()  # also after a refusal, which the program may catch
+
+    async def _ask(self, name: str, payload: bytes) -> Answer:
+        if self._sent_context != (context := self.context):
+            await self._process.ask({"ask": "join", "context": context}, keep=True)
+            self._sent_context = context
+        answer = await self._process.ask({"ask": "answer", "name": name}, payload)
+        if not isinstance(answer, bytes):
+            raise Refusal(*answer)
+        return Answer.from_bytes(answer)
 
     async def close(self) -> None:
-        if self._child is not None:
-            await self._child.end()
+        await self._process.close()

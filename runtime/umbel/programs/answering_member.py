@@ -81,7 +81,7 @@ class AnsweringMember:
     async def run(self) -> str:
         """Returns the job's outcome. Raises Refused, CodeFault, and TransportError if a retry cannot help."""
         try:
-            await self._code.load()
+            await self._code.begin()
             while True:
                 if self._guard is not None:
                     await self._guard.until_eligible()

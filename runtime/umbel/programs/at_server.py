@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import socket
+import sys
 import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from umbel.client.loader import LoadError
-from umbel.common import files
+from umbel.client.loader import LoadError, print_cause
+from umbel.common import files, lifeline
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.asking import AskedSilos, packed_for, reason_of, result_of
 from umbel.programs.journal import ProgramJournal
 from umbel.programs.loading import load_program
 from umbel.sdk.questions import RESULT_FILE, ProgramContext, ProgramError, Refusal, SilosRefused
-from umbel.wire.child import Parent
+from umbel.wire.child import ChildMessage, Parent
 
 
-class OnDisk:
-    """Asks through the server, and keeps the program's work in the server's folder."""
+class ServerLink:
+    """A program's link to the server: it passes questions on, and keeps the program's files in the server's folder."""
 
     def __init__(self, server: Parent, work: Path, results: Path) -> None:
         self.journaling, self.warning = True, ""
@@ -36,7 +40,7 @@ class OnDisk:
             yield
         except OSError as error:
             self._server.send({"is": "disk", "errno": error.errno, "text": error.strerror})
-            self._server.receive()
+            _receive(self._server)
 
     def ask(self, name: str, payload: bytes) -> Answer:
         with self._writing():
@@ -45,11 +49,11 @@ class OnDisk:
             self._server.send({"is": "replayed"})
         else:
             self._server.send({"is": "question", "name": name}, payload)
-            said, total = self._server.receive()
-            if "refusals" in said:
-                raise SilosRefused(name, {silo: Refusal(*why) for silo, why in said["refusals"].items()})
-            if "fault" in said:
-                raise ProgramError(said["fault"])
+            fields, total = _receive(self._server)
+            if "refusals" in fields:
+                raise SilosRefused(name, {silo: Refusal(*why) for silo, why in fields["refusals"].items()})
+            if "fault" in fields:
+                raise ProgramError(fields["fault"])
             if self.journaling:
                 with self._writing():
                     self._journal.append(name, payload, total)
@@ -68,18 +72,34 @@ class OnDisk:
         self._server.send({"is": "progress", "text": str(text)})
 
 
+def _connect() -> Parent:
+    """Ties this process to the server. It ignores INT and TERM, because the server handles them."""
+    lifeline.hold()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: None)  # unlike SIG_IGN, this is not passed on to the code's own children
+    connection = socket.socket(fileno=int(sys.argv.pop()))
+    connection.set_inheritable(False)
+    return Parent(connection)
+
+
+def _receive(server: Parent) -> ChildMessage:
+    """Returns the server's next message. Without a server the process ends, in a way that the program cannot catch."""
+    if (message := server.receive()) is None:
+        os._exit(0)
+    return message
+
+
 def main() -> None:
-    server = Parent()
-    setup, _ = server.receive()
+    server = _connect()
+    setup, _ = _receive(server)
     try:
         program = load_program(setup["program"], setup["paths"], setup["context"]["seed"])
     except LoadError as error:
-        if error.__cause__ is not None and not isinstance(error.__cause__, ModuleNotFoundError):
-            traceback.print_exception(error.__cause__)
+        print_cause(error)
         server.send({"is": "unloadable", "text": str(error)})
     else:
         server.send({"is": "loaded"})
-        keeper = OnDisk(server, Path(setup["work"]), Path(setup["results"]))
+        keeper = ServerLink(server, Path(setup["work"]), Path(setup["results"]))
         context = ProgramContext(keeper, state=keeper.state, **setup["context"])
         try:
             keeper.write(RESULT_FILE, result_of(program, AskedSilos(setup["silos"], keeper.ask), context).encode())
@@ -88,7 +108,7 @@ def main() -> None:
             if error.__cause__ is not None:
                 traceback.print_exception(error.__cause__)
             server.send({"is": "failed", "reason": reason_of(error), "text": str(error)})
-    server.receive()
+    _receive(server)
 
 
 if __name__ == "__main__":

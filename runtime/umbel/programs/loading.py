@@ -1,4 +1,4 @@
-"""Imports a program, and the object that answers its questions."""
+"""Imports a job's program."""
 
 from __future__ import annotations
 
@@ -9,17 +9,7 @@ from typing import cast
 import numpy as np
 
 from umbel.client.loader import LoadError, load_object
-from umbel.sdk.questions import Program, questions_of
-
-
-def load_app(reference: str, paths: Iterable[str]) -> object:
-    """Raises LoadError."""
-    found = load_object(reference, paths)
-    if isinstance(found, type):
-        raise LoadError(f"spec.app.client: {reference} is a class; name an instance, as in `app = {found.__name__}()`")
-    if not questions_of(found):
-        raise LoadError(f"spec.app.client: {reference} answers no question; mark its methods with @umbel.question")
-    return found
+from umbel.sdk.questions import Program
 
 
 def load_program(reference: str, paths: Iterable[str], seed: int) -> Program:

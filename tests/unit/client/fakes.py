@@ -15,12 +15,13 @@ from umbel import Client, Evaluation, Update, buffer
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.session import Member, Timing
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.process import Process, Running, Start
+from umbel.client.usercode.process import Process, Start
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.request_loop import serve
 from umbel.client.usercode.requests import ClientSetup
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
+from umbel.wire.child import StartedProcess
 from umbel.wire.transport import TransportError
 
 ACCEPTED = pb.Ack(code=pb.ACCEPTED)
@@ -219,7 +220,7 @@ def in_a_thread(app: Client) -> Start:
     """Runs the user's side in a thread of this process, so that test and client can share events. Other tests use real
     processes."""
 
-    async def start(silo: str, connection: socket.socket, shared: Shared) -> Running:
+    async def start(setup: ClientSetup, connection: socket.socket, shared: Shared) -> StartedProcess:
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[str] = loop.create_future()
         own = connection.dup()
@@ -234,7 +235,7 @@ def in_a_thread(app: Client) -> Start:
                 loop.call_soon_threadsafe(end, "ended")
 
         threading.Thread(target=work, name="user-code", daemon=True).start()
-        return Running(ended, lambda: end("was killed"))
+        return StartedProcess(ended, lambda: end("was killed"))
 
     return start
 

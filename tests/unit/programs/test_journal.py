@@ -12,7 +12,7 @@ import pytest
 from umbel.aggregation.words import Form
 from umbel.core.questions.answering import Answer
 from umbel.core.questions.packing import pack
-from umbel.programs.at_server import OnDisk
+from umbel.programs.at_server import ServerLink
 from umbel.programs.journal import ProgramJournal
 
 
@@ -50,7 +50,7 @@ def test_the_server_hears_of_each_replayed_sum(tmp_path: Path) -> None:
     with closing(ProgramJournal(tmp_path)) as journal:
         journal.append("a", b"", Answer(Form.from_text("[]"), np.zeros(0, np.uint64)).to_bytes())
     server = Mock()
-    keeper = OnDisk(server, tmp_path, tmp_path / "results")
+    keeper = ServerLink(server, tmp_path, tmp_path / "results")
     with closing(keeper._journal):
         keeper.ask("a", b"")
     server.send.assert_called_once_with({"is": "replayed"})

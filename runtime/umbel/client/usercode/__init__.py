@@ -6,8 +6,9 @@ functions in its main thread. There Umbel has no gRPC, no event loop and no sign
 handlers and whole frameworks behave as usual. If the second process dies, the current task is declined, and the next
 task gets a new one.
 
-Requests and answers are lines of JSON on a socket, one request at a time. Parameters are in memory that both processes
-share. A number in that memory tells a call to stop; the user's loop reads it at each step.
+Requests and answers are the messages of `umbel.wire.child`, one request at a time. Parameters are in memory that both
+processes share. A number in that memory tells a call to stop; the user's loop reads it at each step. In a job with a
+program, the same process answers questions.
 
 memory              memory that two processes share
 control             tells a running call to stop
@@ -15,8 +16,9 @@ requests            the requests and answers
 process             starts the user's process, passes requests to it, and notices its death
 remote              the session's calls, as ordinary methods
 request_loop        the loop in the user's process
+training_requests   what that loop does in a training job
+question_requests   what it does in a job with a program
 private_parameters  passes private parameters between the ranks of a client
-children            ends workers that the user's process has left
 shared_imports      lets the silos of a local run share one import of torch
 breakpoints         replaces `breakpoint()` where nobody can type
 __main__            the start of the user's process

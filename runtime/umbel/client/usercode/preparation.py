@@ -15,4 +15,5 @@ PRIVACY = "privacy"  # a kind of notice
 
 def prepare(setup: ClientSetup) -> None:
     breakpoints.pass_over(setup)
-    opacus.protect(partial(notices.Notices(Path(setup.state)).tell, PRIVACY))
+    if not setup.answers_questions:
+        opacus.protect(partial(notices.Notices(Path(setup.state)).tell, PRIVACY))

@@ -1,36 +1,35 @@
 """Starts the user's process when it is needed, passes requests to it, and starts a new one if it has died.
 
-Requests are answered one after the other. If a caller is cancelled, its request continues, and the next one waits for
-it. If the process dies, only the current request is lost. A new process first gets the requests that prepared the old
-one.
+A silo's code may crash at any moment, for example when it runs out of memory. That must cost no more than the current
+task or question, and the session with the server must go on. Training and programs both get this from `Process`, which
+adds the following to the child process of `umbel.wire.child`.
+
+Requests are answered one after the other. If a caller is canceled, its request continues, and the next one waits for
+it. If the process dies, only the current request is lost: a new process first gets the requests that prepared the old
+one. If several processes die in a row, the client gives up and says how the last one ended.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import json
 import logging
 import os
-import signal
 import socket
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any
 
-from umbel.client.usercode import children
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message
 from umbel.errors import UmbelError
 from umbel.wire import forks
-from umbel.wire.spawn import Command, spawn
+from umbel.wire.child import FIXED_HASHES, Child, StartedProcess, start_process
+from umbel.wire.spawn import Command
 
 log = logging.getLogger("umbel.client")
 
 MAX_DEATHS = 5  # in a row
 END_SECONDS = 3.0  # for exit handlers of the user's code
-ANSWER_BYTES = 1 << 24
 
 
 class CodeFault(UmbelError):
@@ -45,105 +44,30 @@ class Died(UmbelError):
     """The user's process ended before it answered. The text says how it ended."""
 
 
-@dataclass(frozen=True, slots=True)
-class Running:
-    """``ended``: describes how the process ended, once it has."""
-
-    ended: asyncio.Future[str]
-    kill: Callable[[], None]
-
-
 # Before a batch scheduler ends a job, it signals every process of the job's group. The user's code learns of this from
 # its context instead. So under a scheduler it gets a group of its own, which the scheduler ends with the job. At a
 # terminal it stays in this group, because only one group can read there.
 SCHEDULERS = ("SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID", "SGE_TASK_ID", "_CONDOR_SLOT")
 
-Start = Callable[[str, socket.socket, Shared], Awaitable[Running]]
+Start = Callable[[ClientSetup, socket.socket, Shared], Awaitable[StartedProcess]]
 
 
-async def start(silo: str, connection: socket.socket, shared: Shared) -> Running:
-    """Starts the process. Its output goes to the same place as this process's."""
-    others = children.adopt()
+async def start(setup: ClientSetup, connection: socket.socket, shared: Shared) -> StartedProcess:
+    """Starts the user's process. Its output goes to the same place as this process's."""
     descriptors = (connection.fileno(), *shared)
     command = Command(
         "umbel.client.usercode",
-        (silo, ",".join(map(str, descriptors))),
-        os.environ,
+        (setup.silo, ",".join(map(str, descriptors))),
+        {**os.environ, **FIXED_HASHES} if setup.answers_questions else os.environ,
         descriptors=descriptors,
         own_group=any(name in os.environ for name in SCHEDULERS) and not os.isatty(0),
     )
-    process = await spawn(command, forks.for_user_code())
-
-    async def ended() -> str:
-        code = await process.wait()
-        children.end(others)  # workers that the user's process has left
-        return _describe_end(code)
-
-    def kill() -> None:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-
-    return Running(asyncio.ensure_future(ended()), kill)
-
-
-def _describe_end(code: int) -> str:
-    """Describes how a process with this exit code ended."""
-    if code >= 0:
-        return f"ended with exit status {code}"
-    name = signal.Signals(-code).name if -code in set(signal.Signals) else str(-code)
-    hint = "; the machine may be out of memory" if -code == signal.SIGKILL else ""
-    return f"was killed by {name}{hint}"
-
-
-class _Child:
-    """One process and the socket to it."""
-
-    def __init__(self, running: Running, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._running = running
-        self._reader = reader
-        self._writer = writer
-        self.doomed = False
-
-    @classmethod
-    async def start(cls, start: Start, setup: ClientSetup, shared: Shared) -> _Child:
-        ours, theirs = socket.socketpair()
-        with theirs:
-            running = await start(setup.silo, theirs, shared)
-        child = cls(running, *await asyncio.open_connection(sock=ours, limit=ANSWER_BYTES))
-        child.say(setup.to_message())
-        return child
-
-    def say(self, message: Message) -> None:
-        self._writer.write(json.dumps(message).encode() + b"\n")
-
-    async def answer(self) -> Message | None:
-        """Returns the next answer, or None if the process has ended."""
-        line = asyncio.ensure_future(self._reader.readline())
-        # The process's own children may keep the socket open after it has died, so both are waited for.
-        either: set[asyncio.Future[Any]] = {line, self._running.ended}
-        await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-        if line.done() and line.exception() is None and line.result():
-            answer: Message = json.loads(line.result())
-            return answer
-        line.cancel()
-        return None
-
-    def kill(self) -> None:
-        self.doomed = True
-        self._running.kill()
-
-    async def end(self) -> str:
-        """Ends the process, and kills it if that takes too long. Returns how it ended."""
-        self._writer.close()
-        await asyncio.wait({self._running.ended}, timeout=END_SECONDS)
-        self._running.kill()
-        with contextlib.suppress(OSError):
-            await self._writer.wait_closed()
-        return await self._running.ended
+    # A fork would have the hash seed of the fork server.
+    return await start_process(command, None if setup.answers_questions else forks.for_user_code())
 
 
 class Process:
-    """The user's process. Starts a new one when needed."""
+    """The process in which a silo's code runs. A new one is started whenever it is needed."""
 
     def __init__(self, setup: ClientSetup, start: Start = start) -> None:
         self.shared = Shared.create()
@@ -152,16 +76,16 @@ class Process:
         self._start = start
         self._known: list[Message] = []  # requests that a new process gets first
         self._turn = asyncio.Lock()
-        self._child: _Child | None = None
+        self._child: Child | None = None
         self._deaths = 0
         self._closed = False
 
-    async def ask(self, request: Message, *, keep: bool = False) -> Any:
+    async def ask(self, request: Message, body: bytes = b"", *, keep: bool = False) -> Any:
         """Returns the answer to a request. Raises CodeFault, and Died if no answer will come.
 
-        ``keep``: the request is repeated to every later process.
+        The answer is a JSON value, or bytes. With ``keep``, every later process gets the request too, without a body.
         """
-        asking = asyncio.ensure_future(self._ask(request, keep))
+        asking = asyncio.ensure_future(self._ask(request, body, keep))
         asking.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it for asyncio
         return await asyncio.shield(asking)
 
@@ -179,7 +103,7 @@ class Process:
         self.control.drop(call)
 
     def finished_one(self) -> None:
-        """Notes that a task was finished. Resets the count of deaths."""
+        """Notes that a task or a question was finished. Resets the count of deaths."""
         self._deaths = 0
 
     def kill(self) -> None:
@@ -191,36 +115,37 @@ class Process:
         """Ends the process, after a short time for exit handlers of the user's code."""
         self._closed = True
         if self._child is not None:
-            await self._child.end()
+            await self._child.end(END_SECONDS)
 
-    async def _ask(self, request: Message, keep: bool) -> Any:
+    async def _ask(self, request: Message, body: bytes, keep: bool) -> Any:
         async with self._turn:
-            if self._child is not None and self._child.doomed:
-                await self._child.end()
+            if self._child is not None and self._child.killed:
+                await self._child.end(END_SECONDS)
                 self._child = None
             if self._child is None:
-                self._child = await _Child.start(self._start, self._setup, self.shared)
+                self._child = await Child.start(lambda connection: self._start(self._setup, connection, self.shared))
+                self._child.send(self._setup.to_message())
                 for known in self._known:
                     await self._exchange(self._child, known)
-            answer = await self._exchange(self._child, request)
+            answer = await self._exchange(self._child, request, body)
             if keep:
                 self._known.append(request)
             return answer
 
-    async def _exchange(self, child: _Child, request: Message) -> Any:
+    async def _exchange(self, child: Child, request: Message, body: bytes = b"") -> Any:
         if self._closed:
             raise Died("was ended with the client")
-        child.say(request)
-        answer = await child.answer()
-        if answer is None:
+        child.send(request, body)
+        if (message := await child.receive()) is None:
             raise Died(await self._count_death(child))
+        answer = message.fields
         if "fault" in answer:
             raise (DiskFault if "disk" in answer else CodeFault)(answer["fault"])
-        return answer["answer"]
+        return answer.get("answer", message.body)
 
-    async def _count_death(self, child: _Child) -> str:
+    async def _count_death(self, child: Child) -> str:
         """Returns how the process ended. Raises CodeFault if too many have died in a row."""
-        how = await child.end()
+        how = await child.end(END_SECONDS)
         if self._closed:
             return "was ended with the client"
         self._child = None

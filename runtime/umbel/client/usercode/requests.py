@@ -16,13 +16,14 @@ Message = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class ClientSetup:
-    """The first message: which client to run, and where.
+    """The first message to the user's process: which client to run, and where.
 
     ``client``: module:object. ``paths``: come first on the import path. ``data``: where the silo keeps the data set, or
     None. ``place``: the fields of a `Place`, for a client with several ranks. ``rendezvous``: an address for their
     libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
     ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
-    `umbel.client.privacy_file` reads; empty if there is none.
+    `umbel.client.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and does
+    not train.
     """
 
     client: str
@@ -36,6 +37,7 @@ class ClientSetup:
     workdir: str = ""
     algorithm: str = ""
     privacy: str = ""
+    answers_questions: bool = False
 
     def to_message(self) -> Message:
         return asdict(self)

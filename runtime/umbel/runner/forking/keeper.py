@@ -15,9 +15,9 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
-from umbel.client.usercode import children
 from umbel.common import lifeline
 from umbel.runner.forking import renewal
+from umbel.wire import orphans
 
 # Slurm and systemd send these to all processes of a job. The keeper outlasts them, because its end would kill the
 # process before that has saved its work.
@@ -34,7 +34,7 @@ def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> rene
     with connection.makefile("rb") as stream:
         request = renewal.ForkRequest(**json.loads(stream.readline()))
     keeper = os.getpid()
-    children.inherit_orphans(True)
+    orphans.inherit_orphans(True)
     if pid := os.fork():
         for descriptor in passed:
             os.close(descriptor)
@@ -55,7 +55,7 @@ def _keep(pid: int, connection: socket.socket) -> NoReturn:
         code = _wait(pid, connection)
         with contextlib.suppress(ChildProcessError):  # usually there is no child, and then no need to search for any
             os.waitpid(-1, os.WNOHANG)
-            children.end(frozenset())
+            orphans.end(frozenset())
         _send(connection, code=code)
     finally:
         os._exit(0)

@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from umbel.client.loader import LoadError, imports_from
+from umbel.client.loader import LoadError, imports_from, load_app
 from umbel.common import files
 from umbel.core.questions.answering import QUESTION_FAILED
 from umbel.core.questions.asking import reason_of
 from umbel.core.questions.in_process import Outcome, run_in_process
 from umbel.errors import CliError
 from umbel.job import FederatedJob
-from umbel.programs.loading import load_app, load_program
+from umbel.programs.loading import load_program
 from umbel.rounds.reasons import PROGRAM_COMPLETE
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory

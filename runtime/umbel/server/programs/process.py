@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -13,7 +15,8 @@ from umbel.rounds import reasons
 from umbel.sdk.questions import ProgramError, SilosRefused
 from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder
-from umbel.wire.child import Child
+from umbel.wire.child import FIXED_HASHES, Child, StartedProcess, start_process
+from umbel.wire.spawn import Command
 
 LOAD_SECONDS = 600
 MAX_DEATHS = 3
@@ -23,7 +26,15 @@ class ProgramUnloadable(UmbelError):
     """The program cannot be imported. The text says why in one line."""
 
 
+async def _start(connection: socket.socket) -> StartedProcess:
+    descriptor, environment = connection.fileno(), {**os.environ, **FIXED_HASHES}
+    command = Command("umbel.programs.at_server", (str(descriptor),), environment, descriptors=(descriptor,))
+    return await start_process(command)
+
+
 class ProgramProcess:
+    """The child process of the server in which the job's program runs. `umbel.programs.at_server` is its other side."""
+
     def __init__(self, spec: Spec, paths: Sequence[str], folder: ProgramFolder) -> None:
         self._child: Child | None = None
         self._folder = folder
@@ -44,7 +55,7 @@ class ProgramProcess:
 
     async def load(self) -> Child:
         """Raises ProgramUnloadable."""
-        child = self._child = await Child.start("umbel.programs.at_server")
+        child = self._child = await Child.start(_start)
         child.send(self._setup)
         try:
             message = await asyncio.wait_for(child.receive(), LOAD_SECONDS)
@@ -52,8 +63,8 @@ class ProgramProcess:
             raise ProgramUnloadable(f"spec.app.program: its import took longer than {LOAD_SECONDS} s") from None
         if message is None:
             raise ProgramUnloadable(f"spec.app.program: the process that imported it {await child.end()}")
-        if message[0]["is"] != "loaded":
-            raise ProgramUnloadable(message[0]["text"])
+        if message.fields["is"] != "loaded":
+            raise ProgramUnloadable(message.fields["text"])
         return child
 
     async def run(self, driver: QuestionDriver) -> None:
@@ -68,26 +79,26 @@ class ProgramProcess:
             how, self._child = await child.end(), None
         driver.end("Failed", reasons.PROGRAM_FAILED, f"the program's process died {MAX_DEATHS} times; the last {how}")
 
-    async def _handle(self, child: Child, driver: QuestionDriver, said: dict[str, Any], body: bytes) -> None:
-        match said["is"]:
+    async def _handle(self, child: Child, driver: QuestionDriver, fields: dict[str, Any], body: bytes) -> None:
+        match fields["is"]:
             case "question":
-                answers = await driver.ask(said["name"], body)
+                answers = await driver.ask(fields["name"], body)
                 try:
                     child.send({}, answers.total().to_bytes())
                 except SilosRefused as error:
-                    child.send({"refusals": {silo: [it.reason, it.detail] for silo, it in error.refusals.items()}})
+                    child.send({"refusals": {silo: [why.reason, why.detail] for silo, why in error.refusals.items()}})
                 except ProgramError as error:
                     child.send({"fault": str(error)})
             case "replayed":  # or a long replay would look like an endless loop
                 driver.engine.computes(time.monotonic())
             case "progress":
-                driver.engine.progress = said["text"]
+                driver.engine.progress = fields["text"]
             case "complete":
-                driver.end("Complete", reasons.PROGRAM_COMPLETE, said["text"])
+                driver.end("Complete", reasons.PROGRAM_COMPLETE, fields["text"])
             case "failed":
-                driver.end("Failed", said["reason"], said["text"])
+                driver.end("Failed", fields["reason"], fields["text"])
             case "disk":
-                raise OSError(said["errno"], said["text"], str(self._folder.work.parent))
+                raise OSError(fields["errno"], fields["text"], str(self._folder.work.parent))
 
     async def stop(self) -> None:
         if self._child is not None:

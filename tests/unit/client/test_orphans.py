@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from umbel.client.usercode import children
+from umbel.wire import orphans
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="Linux alone hands orphans to another process")
 LEAVING = "import subprocess; print(subprocess.Popen(['sleep', '600'], stdout=subprocess.DEVNULL).pid)"
@@ -19,15 +19,15 @@ def orphan() -> int:
 
 
 def test_orphans_are_inherited_and_killed_until_the_end() -> None:
-    others = children.adopt()
+    others = orphans.adopt()
     left = orphan()
-    assert left in children.adopt() - others
-    children.end(others)
-    assert children.adopt() == others
-    children.end(others)
+    assert left in orphans.adopt() - others
+    orphans.end(others)
+    assert orphans.adopt() == others
+    orphans.end(others)
     left = orphan()
     try:
-        assert left not in children.adopt(), "it has gone to another process before"
+        assert left not in orphans.adopt(), "it has gone to another process before"
     finally:
-        children.end(others)
+        orphans.end(others)
         subprocess.run(["kill", "-9", str(left)], check=True)

@@ -1,4 +1,4 @@
-"""Ends workers that outlive the user's process. They become children of the session's process.
+"""Ends the workers that a child process leaves behind. The kernel hands these orphans to this process.
 
 Only Linux can do this. Elsewhere such workers go on running, as after any script.
 """

@@ -1,0 +1,47 @@
+"""Answers the requests of a job with a program, in the user's process: imports the user's code and calls its
+questions."""
+
+from __future__ import annotations
+
+import traceback
+from pathlib import Path
+from typing import Any
+
+from umbel.client.environment import workdir
+from umbel.client.loader import load_app
+from umbel.client.usercode.requests import ClientSetup
+from umbel.core.questions.answering import QUESTION_FAILED, Respondent
+from umbel.sdk.context import Dataset
+from umbel.sdk.questions import QuestionContext, Refusal
+from umbel.wire.child import ChildMessage
+
+
+class QuestionRequests:
+    """The requests that a silo's process gets in a job with a program. Each public method answers one of them."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._setup = setup
+        self._app: object = None
+        self._respondent: Respondent | None = None
+
+    def begin(self, _: ChildMessage) -> None:
+        """Imports the object that answers questions."""
+        workdir.enter(self._setup.workdir)
+        self._app = load_app(self._setup.client, self._setup.paths)
+
+    def join(self, request: ChildMessage) -> None:
+        """Takes the fields of `QuestionContext` that the job decides."""
+        setup = self._setup
+        dataset = Dataset(setup.dataset, Path(setup.data) if setup.data else None)
+        context = QuestionContext(setup.silo, dataset, state_dir=Path(setup.state), **request.fields["context"])
+        self._respondent = Respondent(self._app, context)
+
+    def answer(self, request: ChildMessage) -> bytes | list[Any]:
+        """Returns the encoded answer to a question, or the arguments of its `Refusal`."""
+        assert self._respondent is not None, "set by join"
+        try:
+            return self._respondent.answer(request.fields["name"], request.body).to_bytes()
+        except Refusal as refusal:
+            if refusal.reason == QUESTION_FAILED and refusal.__cause__ is not None:
+                traceback.print_exception(refusal.__cause__)
+            return [refusal.reason, refusal.detail, refusal.text]

@@ -1,0 +1,84 @@
+"""Answers the requests of a training job, in the user's process."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from umbel.client.checked_client import AppError, CheckedClient, SiloInfo
+from umbel.client.environment import gpus, workdir
+from umbel.client.loader import load
+from umbel.client.ranks.place import Place
+from umbel.client.ranks.points import Points
+from umbel.client.state import ClientFiles
+from umbel.client.usercode import private_parameters, requests
+from umbel.client.usercode.control import Control
+from umbel.client.usercode.memory import Shared
+from umbel.client.usercode.requests import ClientSetup, Message, TaskRequest
+from umbel.core.silo_state import State
+from umbel.core.task_batch import JoinedJob
+from umbel.sdk.api import Client
+from umbel.sdk.context import Dataset
+from umbel.wire.child import ChildMessage
+
+
+class TrainingRequests:
+    """The requests that a silo's process gets in a training job. Each public method answers one of them.
+
+    Only the first rank of a client keeps state. The others receive it with each request.
+    """
+
+    def __init__(self, setup: ClientSetup, shared: Shared, app: Client | None) -> None:
+        self._setup = setup
+        data = Path(setup.data) if setup.data else None
+        self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data), Path(setup.state))
+        self._place = Place(*setup.place)
+        self._shared = shared
+        self._control = Control(shared.control)
+        self._app = app
+        self._client: CheckedClient | None = None
+
+    def begin(self, _: ChildMessage) -> None:
+        """Imports the user's client."""
+        if self._app is None:
+            workdir.enter(self._setup.workdir)
+            self._app = load(self._setup.client, self._setup.paths)
+            gpus.check(Path(self._setup.state))
+
+    def join(self, request: ChildMessage) -> int:
+        """Returns the receipt of the silo's last update."""
+        assert self._app is not None, "set by begin"
+        job = JoinedJob.from_message(request.fields["job"])
+        if ":" in job.algorithm and job.algorithm != self._setup.algorithm:
+            remedy = "allow it in the site file's policy, or start the client with --algorithm"
+            raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}")
+        files = None if self._place.rank else ClientFiles(self._info.state, job.uid)
+        self._client = CheckedClient(
+            self._app, self._info, job, self._shared.buffers(job), files, self._place, self._setup.rendezvous
+        )
+        return files.receipt if files else 0
+
+    def count(self, _: ChildMessage) -> int:
+        return self._joined.count()
+
+    def perform(self, request: ChildMessage) -> Message:
+        call = request.fields["call"]
+        stopped = Points(self._control).stop_here if self._place.size > 1 else lambda: self._control.stopped(call)
+        task, state = TaskRequest(**request.fields["assignment"]), self._state(request)
+        return requests.to_message(self._joined.perform(task, state, stopped, lambda: self._control.dropped(call)))
+
+    def finish(self, request: ChildMessage) -> str:
+        return str(self._joined.finish(TaskRequest(**request.fields["assignment"]), self._state(request)))
+
+    def private(self, request: ChildMessage) -> int:
+        """Puts the state for a task into shared memory, for the other ranks. Returns its size."""
+        return private_parameters.put(self._shared.private, self._state(request))
+
+    def _state(self, request: ChildMessage) -> State:
+        if self._joined.files is None:
+            return private_parameters.take(self._shared.private, request.fields["private"])
+        return self._joined.files.state_for(TaskRequest(**request.fields["assignment"]))
+
+    @property
+    def _joined(self) -> CheckedClient:
+        assert self._client is not None, "set by join"
+        return self._client
