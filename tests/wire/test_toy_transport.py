@@ -20,7 +20,7 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel.client.session import Member
+from umbel.client.training_member import TrainingMember
 from umbel.common import exit_codes
 from umbel.server import app  # the whole process except for its hardening
 from umbel.server.options import Options
@@ -95,7 +95,7 @@ async def take_part(folder: Path, silo: str, client: umbel.Client) -> str:
     state = folder / silo
     state.mkdir()
     transport = registry.transport_for(url)
-    return await Member(user_code(client, state, silo), lambda: transport.connect(url, None, "")).run()
+    return await TrainingMember(user_code(client, state, silo), lambda: transport.connect(url, None, "")).run()
 
 
 @pytest.mark.process

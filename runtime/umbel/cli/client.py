@@ -26,7 +26,8 @@ from umbel.client.protection import Protection
 from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.place import Place, place
-from umbel.client.session import Member, Refused
+from umbel.client.session import RefusedError
+from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
@@ -171,7 +172,7 @@ def client_command(
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.UNUSABLE_DISK
-    except (Refused, CodeFault) as error:
+    except (RefusedError, CodeFault) as error:
         raise CliError(str(error)) from error
     except RankLost as error:
         click.echo(f"umbel: {error}", err=True)
@@ -209,7 +210,7 @@ async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials
 async def _take_part(
     setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: _RunOptions
 ) -> int:
-    member: Member | None = None
+    member: TrainingMember | None = None
 
     async def take_part() -> None:
         nonlocal member
@@ -227,13 +228,13 @@ async def _take_part(
         )
         if options.place.size == 1:
             code = UserCode(Process(setup), state)
-            member = Member(code, connect, guard=options.guard, rest=options.rest, protection=protection)
+            member = TrainingMember(code, connect, guard=options.guard, rest=options.rest, protection=protection)
             outcome = await member.run()
         else:
             shared = _shared(credentials)
             async with leading(setup, options.place, shared, options.rank_host) as leader:
                 code = UserCode(leader, state)
-                member = Member(code, connect, guard=options.guard, rest=options.rest, protection=protection)
+                member = TrainingMember(code, connect, guard=options.guard, rest=options.rest, protection=protection)
                 outcome = await leader.guard(member.run())
         ending.say_ended(outcome, state, code.job_uid, options.reports)
 

@@ -2,7 +2,7 @@
 
 It had if the state folder holds the final model of this job. The folder may also hold the final model of another job.
 Only the server can say which job it serves, so it is asked. If no server answers, the job has ended too: a client that
-kept dialling would never get an answer.
+kept reconnecting would never get an answer.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from umbel.client.ending import final_job
-from umbel.client.messages import hello
+from umbel.client.messages import TRAINING_FEATURES, hello
 from umbel.common.backoff import Backoff
 from umbel.privacy.terms import CARRIES, EXAMPLE_PRIVACY, SECURE_AGGREGATION
 from umbel.wire.transport import Connection, TransportError
@@ -62,7 +62,7 @@ async def _ask_uid(connection: Connection) -> str:
     silo."""
     try:
         session = await connection.session()
-        await session.send(hello((SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY)))
+        await session.send(hello((*TRAINING_FEATURES, SECURE_AGGREGATION, CARRIES, EXAMPLE_PRIVACY)))
         async for message in session:
             return message.welcome.job_uid
         raise TransportError("the server ended the session", retry=True)

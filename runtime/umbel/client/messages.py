@@ -18,6 +18,7 @@ from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Te
 from umbel.wire import umbel_pb2 as pb
 
 PROTOCOL_VERSIONS = (1,)
+TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, ALGORITHMS)  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 
 
@@ -47,15 +48,9 @@ def ranges(welcome: pb.Welcome) -> dict[str, tuple[float, float]]:
     }
 
 
-def hello(features: Sequence[str] = ()) -> pb.ClientMessage:
+def hello(features: Sequence[str] = TRAINING_FEATURES) -> pb.ClientMessage:
     software = f"umbel-python/{metadata.version('umbel')}"
-    return pb.ClientMessage(
-        hello=pb.Hello(
-            protocol_versions=PROTOCOL_VERSIONS,
-            features=[HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, ALGORITHMS, *features],
-            software=software,
-        )
-    )
+    return pb.ClientMessage(hello=pb.Hello(protocol_versions=PROTOCOL_VERSIONS, features=features, software=software))
 
 
 def declare(num_examples: int, receipt: int = 0) -> pb.ClientMessage:

@@ -13,7 +13,8 @@ import xxhash
 
 from umbel import Client, Evaluation, Update, buffer
 from umbel.client.eligibility.guard import EligibilityGuard
-from umbel.client.session import Member, Timing
+from umbel.client.session import Timing
+from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import Process, Start
 from umbel.client.usercode.remote import UserCode
@@ -247,5 +248,5 @@ def user_code(app: Client, state: Path, silo: str = "silo-a") -> UserCode:
 
 def member(
     app: Client, server: FakeServer, state: Path, timing: Timing = EAGER, guard: EligibilityGuard | None = None
-) -> Member:
-    return Member(user_code(app, state), server.connect, timing, guard)
+) -> TrainingMember:
+    return TrainingMember(user_code(app, state), server.connect, timing, guard)

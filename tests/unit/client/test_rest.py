@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from umbel.client.eligibility.rest import Rest
-from umbel.client.session import Member
+from umbel.client.training_member import TrainingMember
 from umbel.wire import umbel_pb2 as pb
 
 from .fakes import EAGER, Adding, FakeServer, user_code
@@ -33,7 +33,9 @@ async def test_a_restart_does_not_end_it(tmp_path: Path, caplog: pytest.LogCaptu
     server = FakeServer({"w": np.zeros(3, np.float32)})
     for now in (0, 100):
         rest = Rest(tmp_path, "a", lambda now=now: now)
-        running = asyncio.create_task(Member(user_code(Adding(), tmp_path), server.connect, EAGER, rest=rest).run())
+        running = asyncio.create_task(
+            TrainingMember(user_code(Adding(), tmp_path), server.connect, EAGER, rest=rest).run()
+        )
         if not now:
             (await server.sessions.get()).say(pb.ServerMessage(refused=pb.Refused(reason=pb.COME_BACK, seconds=600)))
         while f"back in {600 - now} s" not in caplog.text and server.sessions.empty():  # noqa: ASYNC110 - a log

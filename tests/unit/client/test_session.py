@@ -12,9 +12,8 @@ import pytest
 from safetensors.numpy import load_file
 
 from umbel import Client, Evaluation, Update
-from umbel.client import messages
-from umbel.client import session as session_module
-from umbel.client.session import Refused, Timing
+from umbel.client import messages, training_member
+from umbel.client.session import RefusedError, Timing
 from umbel.client.usercode.process import CodeFault
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import TransportError
@@ -552,7 +551,7 @@ async def test_only_a_permanent_refusal_ends_the_client(server, tmp_path):
         session.say(pb.ServerMessage(refused=pb.Refused(**refused, permanent=False)))
         session = await server.sessions.get()
         session.say(pb.ServerMessage(refused=pb.Refused(**refused, permanent=True)))
-        with pytest.raises(Refused, match="SHUTTING_DOWN: the server is stopping"):
+        with pytest.raises(RefusedError, match="SHUTTING_DOWN: the server is stopping"):
             await task
 
 
@@ -576,12 +575,14 @@ async def test_a_server_that_speaks_another_version_is_refused_with_both(server,
         other = server.welcome()
         other.welcome.protocol_version = 3
         session.say(other)
-        with pytest.raises(Refused, match="the server speaks protocol version 3, this client 1; update the older one"):
+        with pytest.raises(
+            RefusedError, match="the server speaks protocol version 3, this client 1; update the older one"
+        ):
             await task
 
 
 async def test_an_older_server_gets_its_own_version_of_the_protocol(server, tmp_path, monkeypatch):
-    for module in (messages, session_module):
+    for module in (messages, training_member):
         monkeypatch.setattr(module, "PROTOCOL_VERSIONS", (1, 2))
     async with running(Adding(), server, tmp_path):
         session = await server.sessions.get()
@@ -598,7 +599,7 @@ async def test_a_process_serves_one_job_only(server, tmp_path):
         other = server.welcome()
         other.welcome.job_uid = "another"
         session.say(other)
-        with pytest.raises(Refused, match="another job"):
+        with pytest.raises(RefusedError, match="another job"):
             await task
 
 

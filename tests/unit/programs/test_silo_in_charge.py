@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from unit.manifest.test_programs import ANALYSIS, manifest
 
-from umbel.client.session import Refused
+from umbel.client.session import RefusedError
 from umbel.job import parse, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
 from umbel.programs import answering_code as code
@@ -43,19 +43,19 @@ def test_both_sides_have_the_columns_in_one_order() -> None:
     ],
 )
 def test_another_job_than_the_approved_one_is_refused(changes: dict[str, Any], field: str) -> None:
-    with pytest.raises(Refused, match=field):
+    with pytest.raises(RefusedError, match=field):
         agreed_context(APPROVED, welcome(**changes))
 
 
 def test_other_settings_than_the_approved_ones_are_refused() -> None:
     served = welcome()
     served.config_json = '{"column": "name"}'
-    with pytest.raises(Refused, match=r"spec\.app\.config"):
+    with pytest.raises(RefusedError, match=r"spec\.app\.config"):
         agreed_context(APPROVED, served)
 
 
 def test_a_job_that_trains_is_refused() -> None:
-    with pytest.raises(Refused, match="asks no questions"):
+    with pytest.raises(RefusedError, match="asks no questions"):
         agreed_context(APPROVED, pb.Welcome(protocol_version=1))
 
 

@@ -21,7 +21,8 @@ from safetensors.numpy import load_file
 from unit.client.fakes import user_code
 
 import umbel
-from umbel.client.session import Member, Timing
+from umbel.client.session import Timing
+from umbel.client.training_member import TrainingMember
 from umbel.wire.registry import transport_for
 
 from ..deployment import PATIENCE, SERVER_NAME, Deployment, deployed, eventually, manifest
@@ -78,7 +79,7 @@ async def take_part(server: Deployment, silo: Silo, port: int) -> str:
     connect = partial(transport_for(url).connect, url, server.credentials(silo.name), SERVER_NAME)
     (state := server.folder / silo.name).mkdir()
     timing = Timing(first_retry=0.2, longest_retry=1.0, farewell=1.0)
-    return await Member(user_code(silo, state, silo.name), connect, timing).run()
+    return await TrainingMember(user_code(silo, state, silo.name), connect, timing).run()
 
 
 async def run_job(server: Deployment, silos: list[Silo], ports: dict[str, int]) -> None:

@@ -1,0 +1,154 @@
+"""The sessions of a silo that trains: joins the job, passes tasks to `TaskRunner`, and stores the final model."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from umbel.aggregation.query import BUFFER_VALUES
+from umbel.client.eligibility.guard import EligibilityGuard
+from umbel.client.eligibility.rest import Rest
+from umbel.client.link import Link
+from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
+from umbel.client.protection import Protection
+from umbel.client.session import Member, RefusedError, Timing
+from umbel.client.tasks import TaskRunner
+from umbel.client.usercode.remote import UserCode
+from umbel.tensors import allocator
+from umbel.tensors.layout import LayoutError
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire.transport import Connection, TransportError
+
+log = logging.getLogger("umbel.client")
+
+STORE_SECONDS = 60.0
+
+
+class TrainingMember(Member):
+    """A silo's part in a training job. A ``guard`` declines tasks while the silo is not eligible."""
+
+    features = TRAINING_FEATURES
+
+    def __init__(
+        self,
+        code: UserCode,
+        connect: Callable[[], Awaitable[Connection]],
+        timing: Timing | None = None,
+        guard: EligibilityGuard | None = None,
+        rest: Rest | None = None,
+        protection: Protection | None = None,
+    ) -> None:
+        super().__init__(connect, timing, rest, protection)
+        self._code = code
+        self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
+
+    async def _begin(self) -> None:
+        allocator.keep_freed()  # for the frames of transfers
+        await self._code.begin()
+
+    def _stop_work(self) -> None:
+        self._tasks.close()
+
+    async def _close(self) -> None:
+        await self._code.close()
+
+    async def leave(self, seconds: float) -> None:
+        """Sends the result of the current task before the process ends. Returns when that is done, the connection is
+        lost, or ``seconds`` have passed."""
+        log.info("told to end; the current work is sent first")
+        leaving, down = asyncio.ensure_future(self._tasks.leave()), asyncio.ensure_future(self._link.until_lost())
+        try:
+            await asyncio.wait({leaving, down}, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            leaving.cancel()
+            down.cancel()
+
+    async def _handle(self, link: Link, message: pb.ServerMessage) -> None:
+        match message.WhichOneof("kind"):
+            case "task":
+                self._tasks.begin(message.task)
+            case "wrap_up":
+                self._tasks.wrap_up(message.wrap_up)
+            case "cancel":
+                self._tasks.cancel(message.cancel)
+
+    def _check_terms(self, welcome: pb.Welcome) -> None:
+        if field := self._protection.disagreement(welcome):
+            raise RefusedError(f"the server's job has another {field} than this silo has approved; nothing is sent")
+
+    async def _declare(self, link: Link, welcome: pb.Welcome) -> None:
+        if not self._code.joined:
+            await self._join(welcome)
+        self._require_same(welcome)
+        self._tasks.check_epoch(welcome.epoch)
+        self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
+        self._protection.declares(self._code.examples)
+        await link.send(declare(self._code.examples, self._code.receipt))
+        log.info("%s: connected, %d examples declared", welcome.job, self._code.examples)
+
+    async def _join(self, welcome: pb.Welcome) -> None:
+        """Joins the job at the first Welcome: prepares buffers and private parameters, and counts the examples. Raises
+        RefusedError and CodeFault."""
+        if welcome.protocol_version not in PROTOCOL_VERSIONS:
+            spoken = " and ".join(map(str, PROTOCOL_VERSIONS))
+            raise RefusedError(
+                f"the server speaks protocol version {welcome.protocol_version}, this client {spoken}; "
+                "update the older one"
+            )
+        try:
+            self._protection.join(welcome.job_uid)
+            await self._code.join(welcome, self._protection.noise)
+        except LayoutError as error:
+            raise RefusedError(f"the server's layouts do not fit this client: {error}") from None
+
+    def _require_same(self, welcome: pb.Welcome) -> None:
+        """Raises RefusedError if the server now serves another job. Buffers and private parameters belong to the first
+        one."""
+        if welcome.job_uid != self._code.job_uid or layout(welcome.model_layout) != self._code.transfer.down:
+            raise RefusedError("another job, or another model, runs at this address now; start the client again")
+
+    async def _finish(self, link: Link, finished: pb.Finished, messages: AsyncIterator[pb.ServerMessage]) -> None:
+        """Stores the final model."""
+        self._tasks.drop()
+        try:
+            async with asyncio.timeout(self._timing.patience):
+                await self._code.idle()
+        except TimeoutError:
+            log.warning("the client's code did not stop when the job ended; a new process stores the final model")
+            self._code.kill()
+            await self._code.idle()
+        if finished.has_model:
+            listening = asyncio.ensure_future(_until_ended(messages))
+            fetching = asyncio.ensure_future(self._tasks.fetch(link, finished.model_version, finished.model_digest))
+            try:
+                await asyncio.wait({listening, fetching}, return_when=asyncio.FIRST_COMPLETED)
+                if not fetching.done():  # the server waits only for members that have a session
+                    listening.result()
+                    raise TransportError("the server ended the session", retry=True)
+                fetching.result()
+                await self._store(link, finished)
+                await asyncio.wait({listening}, timeout=self._timing.farewell)
+            finally:
+                listening.cancel()
+                fetching.cancel()
+                await asyncio.gather(listening, fetching, return_exceptions=True)
+
+    async def _store(self, link: Link, finished: pb.Finished) -> None:
+        """Stores the received model and says so. The server is not kept waiting for a slow `finished` of the user's."""
+        storing = asyncio.ensure_future(self._code.finish(finished))
+        try:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.shield(storing), STORE_SECONDS)
+            with contextlib.suppress(TransportError):  # the server may be gone
+                await link.send(stored())
+            log.info("the final model is in %s", await storing)
+        finally:
+            storing.cancel()
+
+
+async def _until_ended(messages: AsyncIterator[pb.ServerMessage]) -> None:
+    """Keeps the session alive. Raises TransportError if it breaks, which it does sooner than a download."""
+    async for _ in messages:
+        pass
