@@ -32,15 +32,15 @@ BEGINNING = """\
 
 Every field of a manifest, with its default and its bounds. This page is made from the code by `hack/jobdoc.py`.
 
-Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client` or `spec.analysis` must be given.
-Unknown fields are refused, and so are keys given twice; a field given as null counts as absent. A manifest is at most
-1 MiB. What is wrong is said in one line for each fault: the field, the fault, the remedy.
+Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client` or `spec.analysis` are required.
+Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest may have at most
+1 MiB. Each error is reported in one line, which names the field, the fault and the remedy.
 
 ```sh
 .venv/bin/umbel run --dry-run examples/digits/job.yaml   # a job with every default filled in, and warnings
 ```
 
-Fields have to go together too:
+## Rules between fields
 
 - `privacy.minCohort` ≤ `rounds.quorum` ≤ `rounds.updates` ≤ the number of silos.
 - `privacy.minCohort` below 3 needs `privacy.allowSmallCohort: true`.
@@ -53,21 +53,23 @@ Fields have to go together too:
 - `analysis` and `app.program` rule out the settings of training: see [Programs](programs.md#the-manifest).
 - `tracking` names `mlflow`, `tensorboard` or both.
 
-`umbel run`, `umbel simulate` and `kubectl apply` refuse such a combination in the same words. `umbel simulate` accepts
-those that only real silos rule out, such as Median without `privacy.allowIndividualRelease`. The API server differs in
-two ways:
+`umbel run`, `umbel simulate` and `kubectl apply` refuse a manifest that breaks these rules, all with the same message.
+`umbel simulate` skips the rules that concern only real silos: it accepts Median without
+`privacy.allowIndividualRelease`, for example. The API server differs in two ways:
 
-- It has its own words for the fault of a single field: its type, range, pattern or allowed values, an unknown field,
+- It uses its own messages for errors in a single field: its type, range, pattern or allowed values, an unknown field,
   and a duplicate in a list of more than 64 entries or under `--server-side`.
 - It cannot check formulas, filters, a column's `levels`, duplicates among more than 16 columns of a step, or the size
-  of settings. The operator does that before any pod starts: the job is Failed with `InvalidSpec` and the same words.
+  of settings. The operator does that before any pod starts: the job is Failed with `InvalidSpec` and the same message.
 
-`app.config` is for settings of your own: numbers, strings, booleans and null, and lists and mappings of these. The
-client reads them in `ctx.config`. `silos[].config` is merged into them for one silo: two mappings are merged key by
-key, at every depth; any other value, a list too, replaces the one of `app.config`. `kubectl apply` drops keys whose
+## Your own settings
+
+`app.config` is for your own settings: numbers, strings, booleans and null, and lists and mappings of these. The
+client reads them in `ctx.config`. `silos[].config` is merged into them for one silo: mappings are merged key by key,
+at every depth. Any other value, including a list, replaces the one in `app.config`. `kubectl apply` drops keys whose
 value is null, unless you add `--server-side`.
 
-`umbel run`, `simulate` and `build` read a manifest as a cluster does, or warn with the field and what to write:
+`umbel run`, `simulate` and `build` read a manifest as a cluster does. Where they cannot, they warn you:
 
 - Every mapping in `config` reaches your code sorted by its keys. Use a list where the order matters.
 - A whole number in `config` is an integer, even if you write `1.0`. Call `float()` where the type matters.
@@ -86,22 +88,30 @@ spec:
   - {name: silo-3, dataset: ward-3, config: {optimizer: {rate: 0.02}}}   # sgd at 0.02
 ```
 
-A silo is told its own settings and no other's. The first model is made at the server, with those of `app.config`. All
-settings of a job together take at most 16 KiB as JSON; only where there is nothing but numbers, strings and booleans in
-`app.config`, 64 of them may be longer. They are fixed once the job runs; a silo that joins it then brings its own.
+A silo receives its own settings and never those of another silo. The initial model is made at the server, with the
+settings of `app.config`. Settings cannot change once the job runs, but a silo that is added later brings its own.
 
-A metric counts as it was measured, unless its entry has a `min` or a `max`: a value beyond that counts as the end that
-it passed. That is said in the silo's log and on the console of `umbel run`, and counted as `clipped` in the round's
-record. A range also bounds what one silo's odd value can do to a mean. What is no finite number is dropped, and its
-name said in the same places; the silo's other metrics count.
+All settings of a job together may take at most 16 KiB as JSON. The one exception is a job whose only settings are up to
+64 numbers, strings and booleans directly in `app.config`: these may be longer.
 
-A job is Failed with `Diverged` when the new model is not finite, or when in ten evaluations in a row the loss was
-infinite or far above the best one. Far means: higher by more than ten times the best loss (or at the `max` of `loss`),
-and higher than at the first evaluation.
+## Metrics and divergence
 
-`umbel run` and `umbel server` read the fields that only a cluster needs (`app.image`, `model.credentialsSecret`,
-`model.retain`, `silos[].resources`, `server`, `ttlSecondsAfterFinished`, `managedBy`), check them, and do nothing with
-them. `umbel run` starts a process for each of `silos`, so it refuses a `siloSelector`.
+A metric is used as it was measured, unless its entry has a `min` or a `max`. A value outside that range is clipped to
+it, which also limits how far one silo can move the mean. Clipping is reported in the silo's log and on the console of
+`umbel run`, and counted as `clipped` in the round's record. A value that is not a finite number is dropped, and
+reported in the same log and console. The silo's other metrics still count.
+
+A job fails with `Diverged` when the new model is not finite, or when the loss was infinite or far above the best one in
+ten evaluations in a row. A loss is far above the best one if both of these hold:
+
+- It exceeds the best loss by more than ten times that loss, or it has reached the `max` of `loss`.
+- It is higher than the loss of the first evaluation.
+
+## Fields for clusters only
+
+`umbel run` and `umbel server` check these fields, and otherwise ignore them: `app.image`, `model.credentialsSecret`,
+`model.retain`, `silos[].resources`, `server`, `ttlSecondsAfterFinished` and `managedBy`. `umbel run` starts a process
+for each entry of `silos`, so it refuses a `siloSelector`.
 """
 
 RULES = """\
@@ -114,11 +124,11 @@ RULES = """\
 """
 LISTS = (
     (
-        "A strategy that is right only under certain settings sets them by default, and refuses others:",
+        "Some strategies are correct only with certain settings. They use these by default, and refuse other values:",
         "forces",
     ),
     (
-        "A strategy whose authors used an unusual setting has it as its default, which you may override:",
+        "Some strategies default to the setting that their authors used. You may override it:",
         "prefers",
     ),
 )

@@ -22,7 +22,7 @@ spec:
       additionalPrinterColumns:
         - name: State
           type: string
-          description: Where the job stands, or what it waits for.
+          description: The job's state, or what it waits for.
           jsonPath: .status.conditions[?(@.type=="Progressing")].reason
         - name: Round
           type: string
@@ -30,7 +30,7 @@ spec:
           jsonPath: .status.round.progress
         - name: Silos
           type: string
-          description: Silos that are ready, of all.
+          description: Silos that are ready, out of all.
           jsonPath: .status.silos.summary
         - name: Age
           type: date
@@ -68,7 +68,7 @@ spec:
               type: object
               properties:
                 name:
-                  description: Name of the job, a DNS label; short, as names of other objects are made from it.
+                  description: Name of the job, a DNS label. It must be short, because the names of other objects are derived from it.
                   type: string
             spec: {}  # generated
             status:
@@ -81,7 +81,7 @@ spec:
                   format: int64
                   minimum: 0
                 startTime:
-                  description: When the operator took the job up.
+                  description: When the operator started the job.
                   type: string
                   format: date-time
                 originalUid:
@@ -130,14 +130,14 @@ spec:
                   format: date-time
                 conditions:
                   description: >-
-                    Progressing (its reason is where the job stands), Complete, Failed, ServerReady, SilosReady, Suspended,
+                    Progressing (its reason is the job's state), Complete, Failed, ServerReady, SilosReady, Suspended,
                     OutputWritten, SettingsAtRisk, SpecAccepted, Reconciled.
                   type: array
                   maxItems: 32
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
-                    description: One thing that is so, is not so, or is not known.
+                    description: One aspect of the job's state.
                     type: object
                     required: [type, status, reason, message, lastTransitionTime]
                     properties:
@@ -179,7 +179,7 @@ spec:
                       format: int64
                       minimum: 0
                     total:
-                      description: Rounds that the job wants.
+                      description: The number of rounds to commit, from spec.rounds.total.
                       type: integer
                       format: int64
                       minimum: 0
@@ -208,7 +208,7 @@ spec:
                         format: int64
                         minimum: 0
                       attempt:
-                        description: Its attempt.
+                        description: The number of the attempt.
                         type: integer
                         format: int64
                         minimum: 0
@@ -240,17 +240,17 @@ spec:
                             format: int64
                             minimum: 0
                           full:
-                            description: Whole updates.
+                            description: Updates whose training ran to its end.
                             type: integer
                             format: int64
                             minimum: 0
                           partial:
-                            description: Updates of unfinished work.
+                            description: Updates whose training was cut short.
                             type: integer
                             format: int64
                             minimum: 0
                           declined:
-                            description: Members that had nothing to bring.
+                            description: Members that declined the task.
                             type: integer
                             format: int64
                             minimum: 0
@@ -273,7 +273,7 @@ spec:
                               format: int64
                               minimum: 0
                       examples:
-                        description: Examples behind the round, where they may be released.
+                        description: Examples behind the round, if they may be released.
                         type: integer
                         format: int64
                         minimum: 0
@@ -292,15 +292,15 @@ spec:
                             format: int64
                             minimum: 0
                           examples:
-                            description: Their examples, where they may be released.
+                            description: Their examples, if they may be released.
                             type: integer
                             format: int64
                             minimum: 0
                       updateNorm:
-                        description: Norm of the change of the model, where it may be released.
+                        description: Norm of the change of the model, if it may be released.
                         type: number
                       metrics:
-                        description: The round's metrics, where they may be released.
+                        description: The round's metrics, if they may be released.
                         type: array
                         maxItems: 34
                         x-kubernetes-list-type: map

@@ -115,17 +115,17 @@ spec:
 - rule: >-
     !has(self.privacy.secureAggregation)
     || size(self.silos) == size(oldSelf.silos) && size(oldSelf.silos + self.silos) == size(self.silos)
-  message: cannot change under spec.privacy.secureAggregation; delete the job and apply it anew
+  message: cannot change under spec.privacy.secureAggregation; delete the job and apply it again
   fieldPath: .silos
   reason: FieldValueForbidden
 - rule: >-
     !has(self.analysis) && !has(self.app.program)
     || size(self.silos) == size(oldSelf.silos) && size(oldSelf.silos + self.silos) == size(self.silos)
-  message: cannot change under spec.analysis or spec.app.program; delete the job and apply it anew
+  message: cannot change under spec.analysis or spec.app.program; delete the job and apply it again
   fieldPath: .silos
   reason: FieldValueForbidden
 - rule: "!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total"
-  message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply it anew
+  message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply it again
   fieldPath: .rounds.total
   reason: FieldValueForbidden
 # What stopWhen says of a metric; loss is one without being listed.

@@ -31,10 +31,12 @@ time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
             severity="critical",
             summary=f"A round of {JOB} is past its deadline",
             description=(
-                f"The open round of {JOB} should have closed {{{{ $value | humanizeDuration }}}} ago. A round always "
-                "closes at its deadline: its server hangs."
+                f"The open round of {JOB} should have closed {{ $value | humanizeDuration }} ago. "
+                "Rounds always close at their deadline, so its server must be hanging."
             ),
-            parameters={"graceSeconds": (60, "After the deadline, for the sum and the checkpoint.")},
+            parameters={
+                "graceSeconds": (60, "Time allowed after the deadline for the aggregation and the checkpoint.")
+            },
         ),
         Alert(
             name="UmbelRoundsAbandoned",
@@ -47,10 +49,13 @@ unless {PER_JOB.replace("by", "on")}
             hold="0m",
             severity="critical",
             summary=f"{JOB} abandons its rounds",
-            description=f"{{{{ $value }}}} rounds of {JOB} in a row were abandoned; the model does not move.",
+            description=f"{{ $value }} rounds of {JOB} in a row were abandoned; the model is not being updated.",
             parameters={
-                "rounds": (3, "In a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third."),
-                "endedSeconds": (3600, "How long it is still told of a job that has ended."),
+                "rounds": (
+                    3,
+                    "Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.",
+                ),
+                "endedSeconds": (3600, "How long the alert keeps firing after the job has ended."),
             },
         ),
         Alert(
@@ -86,7 +91,7 @@ max by (fl_namespace, fl_job, reason) (
             hold="15m",
             severity="warning",
             summary=f"No round of {JOB} can open",
-            description=f"{JOB} has waited for its silos for long: {{{{ $labels.reason }}}}.",
+            description=f"{JOB} has been waiting for its silos for a long time: {{ $labels.reason }}.",
         ),
         Alert(
             name="UmbelCheckpointOld",
@@ -122,7 +127,7 @@ unless {PER_JOB.replace("by", "on")}
             severity="critical",
             summary=f"{JOB} has failed",
             description=f"{JOB} has ended as Failed: {{{{ $labels.reason }}}}.",
-            parameters={"endedSeconds": (3600, "How long it is told.")},
+            parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has failed.")},
         ),
         Alert(
             name="UmbelServerNotReady",
@@ -134,7 +139,7 @@ and {PER_JOB.replace("by", "on")}
             hold="10m",
             severity="critical",
             summary=f"The server of {JOB} cannot be reached",
-            description=f"The operator does not reach the server of {JOB}; the job stands still.",
+            description=f"The operator cannot reach the server of {JOB}; the job makes no progress.",
         ),
     ],
 )
@@ -157,7 +162,7 @@ and {PER_JOB.replace("by", "on")}
                 f"{{{{ $value | humanize1024 }}}}B of single updates are in the memory of {JOB}'s server while no "
                 "round is open. They should have been overwritten when the round closed."
             ),
-            parameters={"bytes": (0, "That may be held.")},
+            parameters={"bytes": (0, "Bytes of updates that an idle server may hold.")},
         ),
         Alert(
             name="UmbelMetricsWithheld",
@@ -175,8 +180,11 @@ unless {PER_JOB.replace("by", "on")}
                 "the reasons."
             ),
             parameters={
-                "rounds": (10, "In a row; at most 20, as many as a job's status keeps."),
-                "endedSeconds": (3600, "How long it is still told of a job that has ended."),
+                "rounds": (
+                    10,
+                    "Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.",
+                ),
+                "endedSeconds": (3600, "How long the alert keeps firing after the job has ended."),
             },
         ),
     ],
@@ -198,7 +206,15 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
                 f"The first certificate of {JOB} ends in {{{{ $value | humanizeDuration }}}}. It should have been "
                 "renewed at two thirds of its life."
             ),
-            parameters={"hours": (CERTIFICATE_HOURS, "Left; less than the third of a life that renewal has.")},
+            parameters={
+                "hours": (
+                    CERTIFICATE_HOURS,
+                    (
+                        "Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is "
+                        "renewed."
+                    ),
+                )
+            },
         ),
         Alert(
             name="UmbelAuthorityExpires",
@@ -208,7 +224,12 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
             severity="warning",
             summary="The hub's CA expires soon",
             description="The CA that signs for all silos and servers expires in {{ $value | humanizeDuration }}.",
-            parameters={"days": (CA_DAYS, "Left: long enough to rotate it in every silo.")},
+            parameters={
+                "days": (
+                    CA_DAYS,
+                    "Remaining validity at which it fires. It should be enough to rotate the CA in every silo.",
+                )
+            },
         ),
     ],
 )
@@ -227,7 +248,10 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
             severity="warning",
             summary="The operator cannot reconcile {{ $labels.kind }}s",
             description="{{ $value | humanize }} reconciles failed in <<window>>: {{ $labels.reason }}.",
-            parameters={"errors": (5, "That may happen: each is tried again."), "window": ("15m", "In which.")},
+            parameters={
+                "errors": (5, "Number of errors that are tolerated; each failed reconcile is retried."),
+                "window": ("15m", "In which."),
+            },
         ),
         Alert(
             name="UmbelSiloUnknown",
@@ -237,7 +261,7 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
             severity="warning",
             summary="Silos are Unknown",
             description="The agents of {{ $value }} silos do not report. `kubectl get silos` names them.",
-            parameters={"silos": (0, "That may be Unknown.")},
+            parameters={"silos": (0, "Number of silos that may be Unknown.")},
         ),
         Alert(
             name="UmbelOperatorDeaf",
@@ -247,7 +271,9 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
             severity="critical",
             summary="The operator does not hear the hub's API",
             description="The operator last saw its own heartbeat on a watch {{ $value | humanizeDuration }} ago.",
-            parameters={"seconds": (HEARTBEAT_SECONDS, "Since its last heartbeat came back.")},
+            parameters={
+                "seconds": (HEARTBEAT_SECONDS, "Time since the operator last saw its own heartbeat on a watch.")
+            },
         ),
         Alert(
             name="UmbelOperatorAbsent",

@@ -221,7 +221,10 @@ def _servers() -> Sequence[Panel]:
         ),
         graph(
             "Updates held",
-            "Bytes of single updates in memory, as of the last release or flush. Not zero while idle is a fault.",
+            (
+                "Bytes of single updates in memory, as of the last release or flush. It should be zero while the "
+                "server is idle."
+            ),
             "bytes",
             Query(by_job("fl_server_update_buffer_bytes"), A_JOB),
             link=to_job(),

@@ -195,14 +195,17 @@ def _server() -> Sequence[Panel]:
     return [
         graph(
             "How long an update is held",
-            "From its first byte until it is folded into the sum and overwritten.",
+            "Time from an update's first byte until it is added to the sum and overwritten.",
             "s",
             Query(_quantile(0.5, "fl_update_residency_seconds"), "median"),
             Query(_quantile(0.99, "fl_update_residency_seconds"), "99 %"),
         ),
         graph(
             "Updates held",
-            "Bytes of single updates in memory, as of the last release or flush. Not zero while idle is a fault.",
+            (
+                "Bytes of single updates in memory, as of the last release or flush. It should be zero while the "
+                "server is idle."
+            ),
             "bytes",
             Query(by_job("fl_server_update_buffer_bytes"), "held"),
         ),

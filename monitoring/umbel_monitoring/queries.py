@@ -28,7 +28,10 @@ class Line:
 
 @dataclass(frozen=True)
 class Source:
-    """``url``: the address of Prometheus; ``start``, ``end``: Unix time; ``step``: seconds between two points."""
+    """A Prometheus server, and the time range to query it for.
+
+    ``url``: the address of Prometheus; ``start``, ``end``: Unix time; ``step``: seconds between two points.
+    """
 
     url: str
     start: float

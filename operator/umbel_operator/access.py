@@ -43,13 +43,17 @@ EXEC_SECONDS = 60
 
 
 class AccessError(UmbelError):
-    """The message is one line that names the file, what is wrong with it, and what would be right."""
+    """Raised when a kubeconfig cannot be used. The message is one line that names the file, what is wrong with it, and
+    what would be right."""
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """``authorities``: PEM, None for the system's. ``certificate``, ``key``: PEM of a client certificate.
-    ``namespace``: the default namespace. ``proxy``: URL of the proxy that leads to the server."""
+    """The address of a Kubernetes API server, and the credentials for it.
+
+    ``authorities``: PEM, None for the system's. ``certificate``, ``key``: PEM of a client certificate. ``namespace``:
+    the default namespace. ``proxy``: URL of the proxy that leads to the server.
+    """
 
     server: str
     authorities: str | None = None
@@ -111,7 +115,7 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
         chosen = config.named("contexts", context or config.current)
         cluster, user = config.named("clusters", chosen["cluster"]), config.named("users", chosen["user"])
         if foreign and (reaching := next((key for key in REACHING if {**cluster, **user}.get(key)), None)):
-            words = "may run no program here and name no file; have the hub's administrator send one with all in it"
+            words = "must not run programs or refer to files; ask the hub's administrator for a self-contained one"
             raise AccessError(f"{told}: {reaching}: the hub's kubeconfig {words}")
         server = cluster["server"].rstrip("/")
         return Access(
@@ -135,7 +139,7 @@ def kubeconfig(paths: Path | Sequence[Path], context: str | None = None, *, fore
 
 
 class _Config:
-    """The merged content of the files."""
+    """The merged content of all kubeconfig files."""
 
     def __init__(self) -> None:
         self.current = ""

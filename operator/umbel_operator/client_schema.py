@@ -136,7 +136,7 @@ class ServerModel(HubModel):
 
 
 class SpecModel(HubModel):
-    """What the hub asks the silo to do."""
+    """The spec of a FederatedClient: what the hub asks the silo to do."""
 
     job: JobModel = Field(json_schema_extra=_immutable("job"), description="The FederatedJob that it belongs to.")
     silo: SiloName = Field(json_schema_extra=_immutable("silo"), description="Name of the silo.")
@@ -199,7 +199,7 @@ class FinalModel(HubModel):
 
 
 class StatusModel(HubModel):
-    """What the silo's agent reports."""
+    """The status of a FederatedClient: what the silo's agent reports."""
 
     observed_generation: Integer | None = Field(
         default=None, ge=0, description="Generation of the FederatedClient that this status is about."

@@ -40,7 +40,7 @@ class Lazy(click.Group):
 
 
 agent = Lazy("agent", "umbel_operator.cli.at_silo.agent:agent", "Run the clients of a hub's jobs in this silo.")
-hub = Lazy("hub", "umbel_operator.cli.hub:hub", "Run and look after the hub.")
+hub = Lazy("hub", "umbel_operator.cli.hub:hub", "Run and maintain the hub.")
 model = Lazy("model", "umbel_operator.cli.results.model:model", "Fetch, list and remove the models of jobs.")
 pool = Lazy("pool", "umbel_operator.cli.pool:pool", "Make the key that all devices of a pool share.")
 silo = Lazy("silo", "umbel_operator.cli.silo:silo", "Invite, list, suspend and remove silos.")

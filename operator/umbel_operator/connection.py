@@ -26,8 +26,10 @@ JSON = "application/json"
 
 
 class HttpClient:
-    """Closes itself after it was retired and its last call has ended. ``api``: for plain requests, and for commands in
-    pods."""
+    """A client for one set of credentials. After it was retired, it closes when its last call has ended.
+
+    ``api``: for plain requests, and for commands in pods.
+    """
 
     def __init__(self, reach: Access) -> None:
         self.api = _client(reach)
@@ -52,7 +54,10 @@ class HttpClient:
 
 
 class ApiConnection:
-    """``read``: returns how to reach the server. It is called again whenever ``changed`` returns another value."""
+    """A connection to an API server that follows changes of the credentials.
+
+    ``read``: returns how to reach the server. It is called again whenever ``changed`` returns another value.
+    """
 
     def __init__(self, read: Callable[[], Access], changed: Callable[[], object]) -> None:
         self._read = read

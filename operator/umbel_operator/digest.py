@@ -19,8 +19,10 @@ FILLED_LATER = frozenset({"PersistentVolumeClaim"})
 
 @dataclass(frozen=True, slots=True)
 class AppliedDigest:
-    """``wanted``: digest of the object that was applied. ``stored``: digest of its content as the API server then had
-    it."""
+    """The two digests that tell whether an applied object has to be applied again.
+
+    ``wanted``: digest of the object that was applied. ``stored``: digest of its content as the API server then had it.
+    """
 
     wanted: str
     stored: str

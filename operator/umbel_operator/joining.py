@@ -20,7 +20,7 @@ from umbel.manifest import document
 from umbel.manifest.text import read_text
 
 JOIN_PATH, RENEW_PATH = "/v1/join", "/v1/renew"
-# The name in the join service's certificate. It does not depend on the address that a silo dials.
+# The name in the join service's certificate. It does not depend on the address that a silo connects to.
 SERVER_NAME = "join.umbel.internal"
 BUNDLE_KIND = "JoinBundle"
 MAX_NAME = 50  # the longest name of a silo, as in the CustomResourceDefinition
@@ -38,13 +38,19 @@ UNAVAILABLE = "Unavailable"
 
 
 class BundleError(UmbelError):
-    """The message is one line that names the file and the field, what is wrong, and what would be right."""
+    """Raised when an invitation bundle cannot be used.
+
+    The message is one line that names the file and the field, what is wrong, and what would be right.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Bundle:
-    """``url``: the address of the join service. ``authorities``: PEM; the silo trusts no others there. ``expires``:
-    when the invitation ends, for people. The hub decides whether it has ended."""
+    """An invitation: what a silo's agent needs to join a hub.
+
+    ``url``: the address of the join service. ``authorities``: PEM; the silo trusts no others there. ``expires``: when
+    the invitation ends, for people. The hub decides whether it has ended.
+    """
 
     silo: str
     url: str

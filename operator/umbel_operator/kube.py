@@ -114,7 +114,7 @@ class ApiError(UmbelError):
 
 
 class Kube:
-    """``read``, ``changed``: as for `ApiConnection`."""
+    """A small asynchronous client for the Kubernetes API. ``read``, ``changed``: as for `ApiConnection`."""
 
     def __init__(self, read: Callable[[], access.Access], changed: Callable[[], object] = lambda: None) -> None:
         self._connection = ApiConnection(read, changed)

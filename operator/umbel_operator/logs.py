@@ -31,7 +31,8 @@ logger = logging.getLogger("umbel.operator")
 
 
 class JsonLines(logging.Formatter):
-    """Lines of other libraries have the name of their logger."""
+    """A formatter that writes each log record as one line of JSON. Lines of other libraries have the name of their
+    logger."""
 
     def format(self, record: logging.LogRecord) -> str:
         moment = datetime.datetime.fromtimestamp(record.created, datetime.UTC)

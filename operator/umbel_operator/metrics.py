@@ -52,7 +52,10 @@ POINTS = tuple(str(place) for place in range(MOST_POINTS))
 
 @dataclass(frozen=True)
 class MetricDeclaration:
-    """``labels``: the possible values of each label; ``()`` if the job defines them."""
+    """The declaration of one Prometheus metric.
+
+    ``labels``: the possible values of each label; ``()`` if the job defines them.
+    """
 
     help: str
     labels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
@@ -143,7 +146,7 @@ class _Jobs(Collector):
 
 
 class HubMetrics:
-    """One registry. Metrics without a value show 0."""
+    """The registry of all metrics of an operator. Metrics without a value show 0."""
 
     def __init__(self, version: str) -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]

@@ -108,7 +108,7 @@ def test_a_short_outage_of_the_controller_is_not_reported(api: Api, cluster: Sit
         until(job.rounds, "it trains: without a controller `srun` could not begin", job.server_log)
         cluster.stop_daemon(CONTROLLER)
         try:
-            said = "the scheduler did not do as it was told"
+            said = "a call to the scheduler has failed"
             until(lambda: said in agent.log(), "the agent notices", agent.log)
             done = job.rounds()
             until(lambda: job.rounds() > done, "rounds go on", job.server_log)
@@ -135,7 +135,7 @@ def test_an_interrupted_submission_causes_no_second_job(api: Api, cluster: Site,
         surroundings = {**cluster.environment, "PATH": f"{shims}:{PATH}"}
         agent = job.add(HPC, site, "--backend=slurm", environment=surroundings)
         job.await_condition(HPC, "Ready", "Running")
-        assert "nobody knows whether a job was submitted" in whole_log(agent)
+        assert "it is not known whether a job was submitted" in whole_log(agent)
         assert len(mine(cluster, agent)) == 1
         assert attempt(agent)["number"] == 1
         assert attempt(agent)["job"] == mine(cluster, agent)[0][0]

@@ -39,9 +39,9 @@ def test_they_can_be_applied_twice_without_a_warning(crds: Api) -> None:
 def test_kubectl_explains_every_field(crds: Api) -> None:
     text = " ".join(crds.kubectl("explain", "fj.spec.rounds").split())
     assert "The rounds of the job." in text
-    assert "quorum <integer> The fewest updates for a commit. Default: 2/3 of `updates`" in text
+    assert "quorum <integer> Minimum number of updates with which a round is committed. Default: 2/3 of" in text
     assert "partialUpdates <string> enum: Rescale, AsIs, Refuse" in text
-    assert "Names in it are ignored" in " ".join(crds.kubectl("explain", "fc.status").split())
+    assert "The hub ignores the names in it" in " ".join(crds.kubectl("explain", "fc.status").split())
     assert "whose jobs it takes part in" in " ".join(crds.kubectl("explain", "silo.spec").split())
 
 

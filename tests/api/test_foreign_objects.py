@@ -58,7 +58,7 @@ def test_a_job_whose_names_are_taken_fails_and_writes_nothing(api: Api, operator
     failed = until(lambda: condition(api, "triton", "Failed"), "failed", told=operator.log)
     assert failed["reason"] == "NameTaken"
     assert "Secret triton-server-tls, Service triton-server" in failed["message"]
-    assert failed["message"].endswith("delete it and apply it anew")
+    assert failed["message"].endswith("delete it and apply it again")
     api.kubectl("delete", "fj", "triton", "--timeout=60s")
     assert [api.client.find(path) for path in paths] == before
     api.kubectl("delete", "svc/triton-server", "secret/triton-server-tls")

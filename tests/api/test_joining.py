@@ -320,8 +320,8 @@ def test_an_agent_in_a_pod_joins_only_once(hub: Hub, silo: str, agent: Agent, tm
             until(lambda: "the agent starts" in agent.log(), "started", told=agent.log)
             until(lambda: hub.condition(silo, "Ready").get("status") == "True", "alive", told=agent.log)
             assert not agent.ended(), agent.log()
-        assert ("the bundle is of another hub" in agent.log()) == (given.name == "other.yaml")
+        assert ("the bundle is for another hub" in agent.log()) == (given.name == "other.yaml")
     assert (agent.membership["key"], counted(hub, joining.TOKEN_USED)) == (key, used)
     assert f"remove {agent.state}/membership.json, and start the agent again" in agent.log()
     told = agent.join(tmp_path / "other.yaml", fails=True)
-    assert f"has joined the hub at {hub.join_url} (umbel.local), and the bundle is of the hub at {other.url}" in told
+    assert f"has joined the hub at {hub.join_url} (umbel.local), so the bundle of the hub at {other.url}" in told

@@ -66,7 +66,7 @@ def test_a_silo_goes_to_another_hub_once_its_membership_is_removed(hub: Hub, sil
     agent.join(hub.invite(silo))
     agent.rewrite(trust_domain="earlier.example.org")
     bundle = hub.invite(silo)
-    assert f"to go there, remove {agent.state / 'membership.json'}" in agent.join(bundle, fails=True)
+    assert f"to switch hubs, remove {agent.state / 'membership.json'}" in agent.join(bundle, fails=True)
     (agent.state / "membership.json").unlink()
     with running(agent, "--join", bundle):
         until(lambda: hub.condition(silo, "Ready").get("status") == "True", "alive", told=agent.log)
@@ -74,7 +74,7 @@ def test_a_silo_goes_to_another_hub_once_its_membership_is_removed(hub: Hub, sil
 
 
 def test_a_bundle_that_was_lost_or_damaged_is_replaced(hub: Hub, silo: str, agent: Agent) -> None:
-    assert "invite again" in hub.umbel("silo", "invite", silo, "-o", agent.folder, fails=True)
+    assert "invite the silo again" in hub.umbel("silo", "invite", silo, "-o", agent.folder, fails=True)
     bundle = hub.invite(silo)
     whole = yaml.safe_load(bundle.read_text())
     bundle.write_text(yaml.safe_dump({name: part for name, part in whole.items() if name != "token"}))
@@ -92,7 +92,7 @@ def test_a_missing_key_is_added_to_the_secret_of_a_data_set(hub: Hub, tmp_path: 
     try:
         hub.umbel(*check, fails=True)
         hub.api.kubectl("patch", "secret", "rows", "--type=merge", "-p", json.dumps({"stringData": {"PASSWORD": "b"}}))
-        assert "a Secret of data set rows: good" in hub.umbel(*check)
+        assert "a Secret of dataset rows: good" in hub.umbel(*check)
     finally:
         hub.api.kubectl("delete", "secret", "rows")
 

@@ -72,7 +72,7 @@ def test_a_running_agent_takes_a_new_bundle(hub: Hub, silo: str, agent: Agent) -
     config["clusters"][0]["cluster"]["server"] = f"https://127.0.0.1:{free_port()}"
     agent.rewrite(kubeconfig=yaml.safe_dump(config))
     with running(agent, "--join", bundle):
-        until(lambda: "the hub is not reached" in agent.log(), "cut off", told=agent.log)
+        until(lambda: "the hub is not reachable" in agent.log(), "cut off", told=agent.log)
         agent.process.send_signal(signal.SIGSTOP)
         try:
             hub.invite(silo)

@@ -75,7 +75,7 @@ def test_an_agent_in_a_pod_waits_for_a_new_bundle(hub: Hub, silo: str, agent: Ag
     cluster, port = hub.api.kubeconfig, free_port()
     hub.api.kubectl("create", "namespace", silo)
     bundle = hub.invite(silo)
-    said = "nothing is done for a hub: the silo is no member"
+    said = "the agent is idle: the silo is not a member of a hub"
 
     def well() -> bool:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/healthz", timeout=60) as answer:

@@ -71,7 +71,7 @@ def test_the_clients_of_selected_silos_are_deleted_with_the_job(api: Api, proxy:
     apply(api, manifest("selected", [], siloSelector=selector, rounds={"total": 1, "quorum": 3}))
     too_few = lambda: condition(api, "selected", "Progressing").get("reason") == "TooFewSilos"  # noqa: E731
     until(too_few, "told that there are too few", told=operator.log)
-    assert "matches 2 silos with that data set; 3 are needed" in condition(api, "selected", "Progressing")["message"]
+    assert "matches 2 silos with that dataset; 3 are needed" in condition(api, "selected", "Progressing")["message"]
     assert not clients(api, "selected")
     apply(api, report("lung-3", "scans", "tables"))
     until(lambda: chosen(api, "selected") == {"lung-1", "lung-2", "lung-3"}, "those", told=operator.log)

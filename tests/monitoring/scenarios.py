@@ -76,8 +76,8 @@ ROUNDS = [
         "a server hangs",
         {DEADLINE: f"{10 * MINUTE}+0x30"},
         "14m",
-        "The open round of oncology/trial should have closed 4m 0s ago. A round always closes at its deadline: its "
-        "server hangs.",
+        "The open round of oncology/trial should have closed 4m 0s ago. Rounds always close at their deadline, so its "
+        "server must be hanging.",
     ),
     silent("UmbelRoundPastDeadline", "within the grace", {DEADLINE: f"{10 * MINUTE}+0x30"}, "11m"),
     silent("UmbelRoundPastDeadline", "no round is open", {DEADLINE: "0+0x60"}, "30m"),
@@ -87,14 +87,14 @@ ROUNDS = [
         "three in a row",
         {ABANDONED: "0 1 2 3 3 3"},
         "3m",
-        "3 rounds of oncology/trial in a row were abandoned; the model does not move.",
+        "3 rounds of oncology/trial in a row were abandoned; the model is not being updated.",
     ),
     fires(
         "UmbelRoundsAbandoned",
         "and the job failed of it",
         {ABANDONED: "0 1 2 3+0x60", COMPLETION: f"_ _ _ {3 * MINUTE}+0x60"},
         "20m",
-        "3 rounds of oncology/trial in a row were abandoned; the model does not move.",
+        "3 rounds of oncology/trial in a row were abandoned; the model is not being updated.",
     ),
     silent("UmbelRoundsAbandoned", "two in a row", {ABANDONED: "0 1 2 2 0 1 2 2"}, "7m"),
     silent(
@@ -115,7 +115,7 @@ ROUNDS = [
         "too few are connected",
         {of("fl_federatedjob_waiting", reason="WaitingForSilos"): "1+0x30"},
         "16m",
-        "oncology/trial has waited for its silos for long: WaitingForSilos.",
+        "oncology/trial has been waiting for its silos for a long time: WaitingForSilos.",
         reason="WaitingForSilos",
     ),
     silent(
@@ -202,7 +202,7 @@ ROUNDS = [
         "a pod that does not start",
         {READY: "0+0x30", **job_in("Progressing")},
         "11m",
-        "The operator does not reach the server of oncology/trial; the job stands still.",
+        "The operator cannot reach the server of oncology/trial; the job makes no progress.",
     ),
     silent("UmbelServerNotReady", "a restart", {READY: "1 0 0 0 1+0x30", **job_in("Progressing")}, "20m"),
     silent("UmbelServerNotReady", "a job that has ended", {READY: "0+0x30", **job_in("Complete")}, "20m"),

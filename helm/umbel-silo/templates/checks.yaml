@@ -29,7 +29,7 @@
 {{- end }}
 {{- range list "clients" "namespaces" "jobs" }}
 {{- if and (eq ($policy.approval | default "Manual") "Auto") (not (hasKey $policy .)) }}
-{{- fail (printf "site.policy has approval Auto and no %s: write out what runs unasked, ['*'] for everything" .) }}
+{{- fail (printf "site.policy has approval Auto and no %s: list what may run without approval, ['*'] for everything" .) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -34,7 +34,10 @@ STUCK_SECONDS = 600.0
 
 @dataclass(frozen=True, slots=True)
 class AgentIdentity:
-    """``namespace``: the silo's namespace at the hub. ``holder``: the name under which the agent holds its Lease."""
+    """The names under which an agent is known at its hub.
+
+    ``namespace``: the silo's namespace at the hub. ``holder``: the name under which the agent holds its Lease.
+    """
 
     namespace: str
     holder: str
@@ -79,7 +82,7 @@ class Agent:
             for task in running:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
-            rest = "the silo is no member any more" if self._removed else "its clients go on"
+            rest = "the silo is no longer a member of the hub" if self._removed else "its clients go on"
             logs.info(f"the agent has stopped; {rest}", silo=self._context.site.silo)
 
     async def _leave_hub(self) -> None:
@@ -246,7 +249,7 @@ class Agent:
         self._context.metrics.heard.set(time.time())
         if self._hub_fault:
             self._hub_fault = ""
-            logs.info("the hub is reached again")
+            logs.info("the hub is reachable again")
 
     def _hub_failed(self, error: kube.ApiError | AccessError) -> None:
         """Logs each kind of fault once, not at every try."""
@@ -257,7 +260,7 @@ class Agent:
             return
         self._hub_fault = fault
         refused = isinstance(error, kube.ApiError) and error.status == 401
-        logs.error(self._tokens.refused if refused else "the hub is not reached", error=str(error))
+        logs.error(self._tokens.refused if refused else "the hub is not reachable", error=str(error))
 
     async def _renew(self) -> None:
         pauses = Backoff(first=5.0, longest=RENEWAL_RETRY_SECONDS)

@@ -15,8 +15,10 @@ GPU, NODES, TASKS = "nvidia.com/gpu", "umbel.dev/nodes", "umbel.dev/tasks"
 
 @dataclass(frozen=True, slots=True)
 class Allocation:
-    """``nodes``: None if the scheduler may spread the tasks. ``memory``: bytes of each node; None for the site's
-    default."""
+    """The share of a batch cluster that one client requests.
+
+    ``nodes``: None if the scheduler may spread the tasks. ``memory``: bytes of each node; None for the site's default.
+    """
 
     tasks: int
     nodes: int | None

@@ -18,7 +18,10 @@ from umbel_operator.agent.policy import Decision
 
 
 class Audit:
-    """``write``: appends one line. A decision is recorded only if it differs from the last one about the client."""
+    """The log of the agent's decisions, as JSON lines.
+
+    ``write``: appends one line. A decision is recorded only if it differs from the last one about the client.
+    """
 
     def __init__(self, write: Callable[[str], None]) -> None:
         self._write = write

@@ -117,8 +117,11 @@ async def keep(silo: kube.Kube, namespace: str, secret: str, text: str) -> None:
 
 
 class TokenSource(Protocol):
-    """Gives an agent its next token. ``refused``: what is logged when the hub does not accept the present one.
-    ``asks_when_refused``: whether to renew the token then, and when the hub is not reached, although it is not due."""
+    """The source of an agent's next token.
+
+    ``refused``: what is logged when the hub does not accept the present one. ``asks_when_refused``: whether to renew
+    the token then, and when the hub is not reached, although it is not due.
+    """
 
     @property
     def refused(self) -> str: ...
@@ -135,8 +138,10 @@ class TokenSource(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RenewedToken:
-    """Renews the token of a silo that was added by hand, using the token itself. ``silo``, ``secret``: the cluster and
-    the name of a Secret that also keeps the token."""
+    """A `TokenSource` for a silo that was added by hand. It renews the token by using the token itself.
+
+    ``silo``, ``secret``: the cluster and the name of a Secret that also keeps the token.
+    """
 
     credentials: HubCredentials
     silo: kube.Kube | None = None

@@ -23,7 +23,11 @@ END_SECONDS = 60.0  # as long as a server waits for its clients to fetch the fin
 
 @dataclass(frozen=True, slots=True)
 class ClientStage:
-    """``runs``: the client is to go on, or to be started. ``again``: seconds after which time alone may change this."""
+    """The stage of a client's life.
+
+    ``runs``: the client is to keep running, or to be started. ``again``: seconds after which the stage may change
+    without any event.
+    """
 
     runs: bool
     finished: Condition

@@ -44,7 +44,7 @@ async def serve(
 
 
 class HealthEndpoint:
-    """What /healthz and /metrics show. An agent that waits to join, or whose silo was removed, is healthy."""
+    """The agent's /healthz and /metrics. An agent that waits to join, or whose silo was removed, is healthy."""
 
     def __init__(self, metrics: AgentMetrics) -> None:
         self.metrics = metrics

@@ -17,7 +17,10 @@ GOING_SECONDS = 2.0  # how often an object that is being deleted is checked
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """``again``: seconds after which time alone may have changed the diagnosis."""
+    """A backend's explanation of why a client runs or does not.
+
+    ``again``: seconds after which it may change without any event.
+    """
 
     ready: Condition
     again: float | None = None

@@ -10,8 +10,11 @@ Object = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class ClientPlan:
-    """``actions``: what the backend is to do, in order. ``status``: the whole status to report to the hub; None if it
-    has not changed. ``again``: seconds until the next reconcile, if nothing changes."""
+    """The result of reconciling one client.
+
+    ``actions``: what the backend is to do, in order. ``status``: the whole status to report to the hub; None if it has
+    not changed. ``again``: seconds until the next reconcile, if nothing changes.
+    """
 
     actions: tuple[object, ...] = ()
     status: Object | None = None
@@ -24,7 +27,8 @@ class ClientPlan:
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """Times that only a running process can know. ``finished_since``: when it first saw that the job has ended."""
+    """The times that only the running agent knows, because they are not stored. ``finished_since``: when it first saw
+    that the job has ended."""
 
     now: float
     finished_since: float | None = None

@@ -52,8 +52,8 @@ WORDS = {
     CLIENT_NOT_ALLOWED: "the silo's policy does not allow this client module",
     NAMESPACE_NOT_ALLOWED: "the silo's policy does not allow jobs of this namespace",
     JOB_NOT_ALLOWED: "the silo's policy does not allow a job of this name",
-    UNKNOWN_DATASET: "the silo has no data set of this name",
-    DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to see this data set",
+    UNKNOWN_DATASET: "the silo has no dataset of this name",
+    DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to see this dataset",
     OVER_CEILING: "the job asks for more than the silo gives one client",
     SINGLE_TASK_ONLY: "the silo runs a client as one pod; take umbel.dev/tasks and umbel.dev/nodes out of the job",
     TOO_LONG: "the job may last longer than the silo's policy allows (spec.activeDeadlineSeconds)",
@@ -62,7 +62,7 @@ WORDS = {
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos are not those whose keys the silo's policy has pinned",
     ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees",
-    BUDGET_SPENT: "the data set's privacy budget has no room for this job, or its ledger is not open",
+    BUDGET_SPENT: "the dataset's privacy budget has no room for this job, or its ledger is not open",
     STATE_LOST: "the client's state is lost, and with it the record of what it has sent; start a new job",
     CONTINUING_NOT_ALLOWED: "the earlier job could use data that this job may not see",
     OTHER_SILO: "it is meant for another silo than this agent's",
@@ -77,8 +77,11 @@ _STANDINGS = {"Denied": DENIED, "Changed": APPROVAL_OUTDATED, "Waiting": APPROVA
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """``reason``: one of the constants above. ``detail``: for the silo only. ``again``: seconds after which the
-    decision may change; it does not count when two decisions are compared. ``pinned``: see `_peers_pinned`."""
+    """The verdict of the site's policy on one FederatedClient.
+
+    ``reason``: one of the constants above. ``detail``: for the silo only. ``again``: seconds after which the decision
+    may change; it does not count when two decisions are compared. ``pinned``: see `_peers_pinned`.
+    """
 
     reason: str
     detail: str = ""
@@ -112,7 +115,7 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
     if client.algorithm and not _matches(client.algorithm, policy.algorithms):  # in a request that was stored earlier
         return Decision(CLIENT_NOT_ALLOWED, f"{client.algorithm} is not in policy.algorithms")
     if policy.require_digest and not _PINNED.search(client.image):
-        return Decision(IMAGE_NOT_PINNED, f"{client.image} may be another image tomorrow")
+        return Decision(IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change")
     refusals = (check(client, site) for check in (_dataset, _earlier_job, _resources, _demands, _terms, _analysis))
     return next(filter(None, refusals), None) or _approval(client, site, answers)
 
@@ -200,7 +203,7 @@ def _peers_pinned(client: FederatedClient, site: SiteFile) -> bool | None:
 
 def _approval(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
     if site.policy.approval == "Auto":
-        return Decision(ALLOWED, "the policy approves by itself", pinned=_peers_pinned(client, site))
+        return Decision(ALLOWED, "the policy approves automatically", pinned=_peers_pinned(client, site))
     stands = approval_state(request_of(client), answers)
     if stands == "Approved":
         return Decision(ALLOWED, f"approved by {answers[client.name].by}", pinned=_peers_pinned(client, site))

@@ -42,7 +42,7 @@ RECORD_UNUSABLE = "AuditRecordUnusable"
 
 @dataclass(frozen=True, slots=True)
 class AgentContext:
-    """What the workers of an agent share."""
+    """The objects that all workers of an agent share."""
 
     hub: kube.Kube
     backend: Backend
@@ -120,13 +120,13 @@ class Worker:
                 again = await self._reconcile_once()
         except (kube.ApiError, AccessError) as error:
             metrics.errors.labels("FederatedClient", "Hub").inc()
-            logs.warning("the hub was not told", client=self.name, error=str(error))
+            logs.warning("the status could not be reported to the hub", client=self.name, error=str(error))
         except BackendError as trouble:
             metrics.errors.labels("FederatedClient", "Silo").inc()
             logs.warning("a reconcile failed", client=self.name, reason=trouble.reason)
         except Exception:
             metrics.errors.labels("FederatedClient", "Program").inc()
-            logs.error("a reconcile failed by a fault of the agent", trace=True, client=self.name)
+            logs.error("a reconcile failed because of a bug in the agent", trace=True, client=self.name)
         else:
             self._pauses.reset()
             return None, again

@@ -21,5 +21,9 @@ def _minor(text: str) -> list[int]:
 
 
 CHART_VERSION = click.option(
-    "--chart-version", default="", callback=_check, expose_value=False, help="Refuse to start under a newer chart."
+    "--chart-version",
+    default="",
+    callback=_check,
+    expose_value=False,
+    help="Version of the chart. The command refuses to start if it is newer.",
 )

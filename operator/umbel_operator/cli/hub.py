@@ -24,7 +24,7 @@ for command in (ca, backup_command, restore_command):
 @KUBECONFIG
 @CONTEXT
 def status(namespace: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Show the state of the operator, the CA, silos and jobs, with warnings about what needs a person."""
+    """Show the state of the operator, the CA, silos and jobs, and warn about what needs attention."""
     seen = with_hub(kubeconfig, context, lambda kube: overview.read_state(kube, namespace))
     for line in overview.lines(seen):
         click.echo(line)

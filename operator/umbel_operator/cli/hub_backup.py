@@ -18,9 +18,9 @@ from umbel_operator.cli.silo import NAMESPACE
 @KUBECONFIG
 @CONTEXT
 def backup_command(file: Path, namespace: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Write the hub's CA, silos and jobs to FILE. Whoever reads the file can pretend to be any silo.
+    """Write the hub's CA, silos and jobs to FILE. Anyone who reads the file can impersonate any silo.
 
-    The content of the model volumes is not in it; back them up with the tools of your storage.
+    The file does not contain the model volumes; back them up with the tools of your storage.
     """
     from umbel_operator.hub.backup import take  # imports pydantic, which --help does not need
 
@@ -45,7 +45,7 @@ def restore_command(
 ) -> None:
     """Write the backup in FILE into a new hub. Stop its operator and restore the model volumes first.
 
-    Running jobs go on from their checkpoints, ended jobs stay ended, and agents keep their keys.
+    Running jobs resume from their checkpoints, ended jobs stay ended, and agents keep their keys.
     """
     from umbel_operator.hub.backup import HubBackup
     from umbel_operator.hub.restore import restore

@@ -30,7 +30,7 @@ def ca() -> None:
 @KUBECONFIG
 @CONTEXT
 def backup(file: Path, namespace: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Write the CA's certificate and key to FILE. Whoever reads the file can pretend to be any silo."""
+    """Write the CA's certificate and key to FILE. Anyone who reads the file can impersonate any silo."""
     keys = with_hub(kubeconfig, context, lambda kube: ca_keys(kube, namespace))[1]
     try:
         with output.writing(file, 0o600) as opened:
@@ -42,12 +42,16 @@ def backup(file: Path, namespace: str, kubeconfig: Path | None, context: str | N
 
 @ca.command("restore")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--replace", is_flag=True, help="Replace another CA, too. Its certificates become invalid.")
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="Replace the hub's CA even if it is a different one. Its certificates become invalid.",
+)
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
 def restore(file: Path, replace: bool, namespace: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Make the CA of FILE the hub's: a backup, or an intermediate CA with its key and its chain."""
+    """Make the CA in FILE the hub's CA. FILE is a backup, or an intermediate CA with its key and its chain."""
     keys = _read(file)
     with_hub(kubeconfig, context, lambda kube: _restore(kube, namespace, keys, replace))
     click.echo(f"the hub's CA is {_name(keys)}")
@@ -66,24 +70,26 @@ def _read(file: Path) -> Keys:
 
 
 @ca.command("rotate")
-@click.option("--to", type=click.Path(path_type=Path), help="The next CA, as for restore. Default: a new root.")
+@click.option(
+    "--to", type=click.Path(path_type=Path), help="File with the next CA, as for restore. Default: a new root."
+)
 @click.option(
     "--overlap",
     "hours",
     type=click.FloatRange(min=0),
     default=rotation.OVERLAP_SECONDS / HOUR,
     show_default=True,
-    help="Hours of each of the two phases.",
+    help="Length of each of the two phases, in hours.",
 )
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
 def rotate(to: Path | None, hours: float, namespace: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Put a new CA in the place of the present one, without a gap.
+    """Replace the hub's CA without interrupting jobs.
 
-    For --overlap hours both are trusted and the present one signs; then the new one signs, and both are trusted for as
-    long again; then the present one goes. Silos that are offline for all that time have to be invited again: with less
-    than 25 hours, also those that only renew in time.
+    There are two phases of --overlap hours each, in which both CAs are trusted. In the first the old CA signs, and in
+    the second the new one. Then the old CA is removed. A silo that is offline during both phases must be invited again.
+    With an overlap below 25 hours, this can also happen to a silo that renews its token on schedule.
     """
     began, following = time.time(), _read(to) if to else None
     with_hub(kubeconfig, context, lambda kube: _rotate(kube, namespace, hours * HOUR, began, following))

@@ -25,13 +25,15 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 
-@click.group("hub", short_help="Run and look after the hub.")
+@click.group("hub", short_help="Run and maintain the hub.")
 def hub() -> None:
-    """Run and look after the hub."""
+    """Run and maintain the hub."""
 
 
 @hub.command("run")
-@click.option("--kubeconfig", type=click.Path(path_type=Path), help="The hub's API; without it, the pod's account.")
+@click.option(
+    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
+)
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
 @click.option(
     "--trust-domain", default="umbel.local", show_default=True, help="The domain in every certificate's SPIFFE id."
@@ -46,9 +48,11 @@ def hub() -> None:
     metavar="FILE",
     help="CAs of --api-url: a PEM file, or `system` for the public ones. Default: those of the operator.",
 )
-@click.option("--analysis-image", default="", metavar="IMAGE", help="Image for analyses that name none.")
+@click.option("--analysis-image", default="", metavar="IMAGE", help="Image for analyses that do not name one.")
 @click.option("--servers", default="", metavar="JSON", help="Settings for the servers of all jobs, as in the chart.")
-@click.option("--submitters-checked", is_flag=True, help="Tell silos who submitted a job. Needs the chart's policy.")
+@click.option(
+    "--submitters-checked", is_flag=True, help="Tell silos who submitted a job. Needs the chart's admission policy."
+)
 @hub_traces_option.options
 @CHART_VERSION
 def run_command(
@@ -102,7 +106,7 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
     if not join:
         for option, given in (("--join-url", url), ("--api-url", api_url), ("--api-ca", api_ca)):
             if given:
-                raise CliError(f"{option}: means nothing without --join")
+                raise CliError(f"{option}: has no effect without --join")
         return None
     for option, given in (("--join-url", url), ("--api-url", api_url)):
         if given and not given.startswith("https://"):
@@ -115,7 +119,9 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
 
 
 @hub.command("uninstall")
-@click.option("--kubeconfig", type=click.Path(path_type=Path), help="The hub's API; without it, the pod's account.")
+@click.option(
+    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
+)
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
 @click.option("--deployment", default="umbel-operator", show_default=True, help="The operator's Deployment.")
 @click.option("--keep", is_flag=True, help="Keep jobs and silos for a hub that is installed later; stop the servers.")
@@ -124,10 +130,10 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
 def uninstall_command(
     kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float, release: str
 ) -> None:
-    """Prepare the removal of the hub, so that nothing is left behind that waits for its operator.
+    """Prepare the hub for removal, so that no object is left waiting for the operator.
 
-    Deletes jobs, silos and the certificate authority, or with --keep stops the servers of jobs; stops the operator;
-    takes its finalizers off. The chart runs it before it is uninstalled.
+    The command deletes jobs, silos and the certificate authority; with --keep it only stops the jobs' servers. Then it
+    stops the operator and removes its finalizers. The chart runs this command before it is uninstalled.
     """
     from umbel_operator.helm_release import reason_to_stay
     from umbel_operator.hub.settings import HubSettings
@@ -144,10 +150,13 @@ def uninstall_command(
 
 
 @hub.command("check")
-@click.option("--kubeconfig", type=click.Path(path_type=Path), help="The hub's API; without it, the pod's account.")
+@click.option(
+    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
+)
 @click.option("--namespace", default="umbel-system", show_default=True, help="The operator's own namespace.")
 def check_command(kubeconfig: Path | None, namespace: str) -> int:
-    """Check the kinds of the hub's API, what they accept and refuse, and the operator's heartbeat."""
+    """Check that the hub serves Umbel's resource types, that they accept and refuse the right objects, and that the
+    operator is alive."""
     from umbel_operator.hub.check import check
 
     async def work(kube: Kube) -> bool:

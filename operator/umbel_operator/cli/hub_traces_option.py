@@ -15,8 +15,15 @@ from umbel_operator.hub.settings import TracingSettings
 Command = TypeVar("Command", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
 OPTIONS = (
-    click.option("--traces", default="", metavar="URL", help="Servers of jobs send traces there: OTLP over HTTP."),
-    click.option("--traces-headers", default="", metavar="NAME", help="Secret of a job's namespace with headers."),
+    click.option(
+        "--traces", default="", metavar="URL", help="URL to which the jobs' servers send traces, by OTLP over HTTP."
+    ),
+    click.option(
+        "--traces-headers",
+        default="",
+        metavar="NAME",
+        help="Name of a Secret, in each job's namespace, with HTTP headers.",
+    ),
     click.option("--traces-namespace", default="", metavar="NAME", help="Namespace of the collector. Default: any."),
     click.option("--traces-cidr", multiple=True, metavar="CIDR", help="Addresses of the collector. May be repeated."),
     click.option("--traces-port", multiple=True, type=PORT, help="Port of the collector's pods. Default: the URL's."),
@@ -35,7 +42,7 @@ def read(*, traces: str, **more: Any) -> TracingSettings | None:
     if not traces:
         for name, given in more.items():
             if given:
-                raise CliError(f"--{name.replace('_', '-')}: means nothing without --traces")
+                raise CliError(f"--{name.replace('_', '-')}: has no effect without --traces")
         return None
     if not _is_collector(traces):
         raise CliError("--traces: write http://host:port or https://host:port, without a user's name")

@@ -26,8 +26,11 @@ Objects = Sequence[Object]
 
 @dataclass(frozen=True, slots=True)
 class HubState:
-    """``now``: the time by the hub's clock, because this machine's may be wrong. ``heartbeat``: Unix time; None if no
-    operator has ever run. ``fault``: why ``keys`` could not be read."""
+    """A snapshot of the hub for `umbel hub status`.
+
+    ``now``: the time by the hub's clock, because this machine's may be wrong. ``heartbeat``: Unix time; None if no
+    operator has ever run. ``fault``: why ``keys`` could not be read.
+    """
 
     now: float
     heartbeat: float | None

@@ -32,11 +32,17 @@ def pool() -> None:
     "-o", "--output", required=True, type=click.Path(path_type=Path), help="Folder for tls.crt, tls.key and ca.crt."
 )
 @click.option(
-    "--days", type=click.FloatRange(0, 3650, min_open=True), default=DAYS, show_default=True, help="Life of the key."
+    "--days",
+    type=click.FloatRange(0, 3650, min_open=True),
+    default=DAYS,
+    show_default=True,
+    help="Validity of the key, in days.",
 )
 @click.option("--ca", type=click.Path(path_type=Path), help="Without a hub: the folder with ca.crt and ca.key.")
 @click.option(
-    "--trust-domain", metavar="DOMAIN", help=f"With --ca: that of `umbel server`. Default: {pki.TRUST_DOMAIN}."
+    "--trust-domain",
+    metavar="DOMAIN",
+    help=f"With --ca: the trust domain of `umbel server`. Default: {pki.TRUST_DOMAIN}.",
 )
 @NAMESPACE
 @KUBECONFIG
@@ -53,8 +59,8 @@ def create(
 ) -> None:
     """Write the key of pool NAME, with which its devices take part in jobs that have spec.pool.name: NAME.
 
-    Ship the three files with the app of the devices. Whoever has the key can pretend to be any number of devices. If it
-    gets out, create a pool of another name, and use that in new jobs.
+    Ship the three files with the app of the devices. Anyone who has the key can impersonate any number of devices. If
+    it leaks, create a pool with another name, and use that in new jobs.
 
     If the folder has a key already, its certificate is renewed.
     """

@@ -32,19 +32,23 @@ def silo() -> None:
 
 @silo.command("invite")
 @click.argument("name")
-@click.option("--hub-url", default="", help="URL by which the silo reaches the join service, where it is another.")
-@click.option("-o", "--output", type=click.Path(path_type=Path), help="Write the bundle there; else it is printed.")
+@click.option(
+    "--hub-url",
+    default="",
+    help="URL at which this silo reaches the join service, if it differs from the hub's setting.",
+)
+@click.option("-o", "--output", type=click.Path(path_type=Path), help="File to write the bundle to. Default: print it.")
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
 def invite(
     name: str, hub_url: str, output: Path | None, namespace: str, kubeconfig: Path | None, context: str | None
 ) -> None:
-    """Print the bundle with which silo NAME joins.
+    """Print the invitation bundle with which silo NAME joins.
 
-    Makes the Silo, its namespace and an account that reaches no further, unless they are there. The bundle is a secret:
-    it holds a token that lets one agent join, once, within 24 hours. To invite a silo again revokes the key and the
-    tokens of its earlier agent, and the certificates of that agent's clients.
+    The command creates the Silo, its namespace and an account that is limited to that namespace, unless they exist.
+    Keep the bundle secret: its token lets one agent join, once, within 24 hours. Inviting a silo again revokes the key
+    and the tokens of its earlier agent, and the certificates of that agent's clients.
     """
     if hub_url and not hub_url.startswith("https://"):
         raise CliError(f"--hub-url {hub_url}: write https://host:port")
@@ -56,7 +60,9 @@ def invite(
     try:
         invitations.write(output, bundle.text())
     except OSError as error:
-        raise CliError(f"-o {output}: {error.strerror}; the invitation stands: invite again") from None
+        raise CliError(
+            f"-o {output}: {error.strerror}; the invitation was made but not saved, so invite the silo again"
+        ) from None
     click.echo(f"{output}: silo {name} may join with it, once, until {bundle.expires}")
 
 
@@ -64,7 +70,7 @@ def invite(
 @KUBECONFIG
 @CONTEXT
 def list_command(kubeconfig: Path | None, context: str | None) -> None:
-    """List the silos with their state, backend, data sets and labels."""
+    """List the silos with their state, backend, datasets and labels."""
     silos = with_hub(kubeconfig, context, lambda kube: kube.list(SILO))
     show([["NAME", "STATE", "SINCE", "BACKEND", "VERSION", "DATASETS", "LABELS"], *map(_row, silos)])
 
@@ -93,10 +99,10 @@ def resume(name: str, kubeconfig: Path | None, context: str | None) -> None:
 @KUBECONFIG
 @CONTEXT
 def remove(name: str, timeout: float, kubeconfig: Path | None, context: str | None) -> None:
-    """Remove silo NAME: its access at once, then all that the hub has of it.
+    """Remove silo NAME: revoke its access at once, and then delete its objects at the hub.
 
-    Its jobs go on if the other silos are a quorum, and wait otherwise. Its agent is told, removes its clients and
-    stops.
+    Its jobs continue if the other silos are a quorum, and wait otherwise. Its agent is notified, removes its clients
+    and stops.
     """
     jobs = with_hub(kubeconfig, context, lambda kube: removal.active_jobs(kube, name))
     left = with_hub(kubeconfig, context, lambda kube: removal.remove(kube, name, timeout))
@@ -109,7 +115,7 @@ def remove(name: str, timeout: float, kubeconfig: Path | None, context: str | No
 
 @silo.command("add")
 @click.argument("name")
-@click.option("--hub", "url", help="URL by which the silo reaches the hub's API, where it is not the kubeconfig's.")
+@click.option("--hub", "url", help="URL at which the silo reaches the hub's API, if it differs from the kubeconfig's.")
 @click.option(
     "--hub-ca",
     "authorities",
@@ -120,10 +126,10 @@ def remove(name: str, timeout: float, kubeconfig: Path | None, context: str | No
 @KUBECONFIG
 @CONTEXT
 def add(name: str, url: str | None, authorities: str, kubeconfig: Path | None, context: str | None) -> None:
-    """Print a kubeconfig for the agent of silo NAME, at a hub whose join service silos cannot reach.
+    """Print a kubeconfig for the agent of silo NAME. Use this if silos cannot reach the hub's join service.
 
-    Makes the Silo, its namespace and an account that reaches no further, unless they are there. The token lives for
-    24 hours, and the agent renews it; a silo that was unreachable for longer is added again.
+    The command creates the Silo, its namespace and an account that is limited to that namespace, unless they exist. The
+    token is valid for 24 hours, and the agent renews it. A silo that was offline for longer must be added again.
     """
     _check_name(name)
     trusted = read_ca_bundle("--hub-ca", authorities) if authorities else None

@@ -44,7 +44,10 @@ class Unknown(Unreachable):
 
 
 class Admin:
-    """``context`` returns the current TLS context of the operator. Every method raises Unreachable."""
+    """The operator's client for the admin ports of the jobs' servers.
+
+    ``context`` returns the current TLS context of the operator. Every method raises Unreachable.
+    """
 
     def __init__(self, context: Callable[[], SSLContext]) -> None:
         self._context = context

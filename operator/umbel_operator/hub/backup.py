@@ -16,8 +16,11 @@ METADATA = ("name", "namespace", "labels", "annotations")
 
 
 class HubBackup(BaseModel):
-    """``invitations``: the Secret with the registered key, by silo. ``volumes``: only the claims, not their content.
-    Each job has its uid in its status."""
+    """The content of a hub's backup.
+
+    ``invitations``: the Secret with the registered key, by silo. ``volumes``: only the claims, not their content. Each
+    job has its uid in its status.
+    """
 
     kind: Literal["HubBackup"]
     authority: dict[str, Any]

@@ -18,8 +18,11 @@ from umbel_operator.metrics import HubMetrics
 
 
 class HubContext:
-    """``reconciles``: a semaphore that limits how many reconciles use the API server at the same time. ``polled``: uids
-    of the jobs whose servers are polled."""
+    """The connections, caches and settings that all jobs of an operator share.
+
+    ``reconciles``: a semaphore that limits how many reconciles use the API server at the same time. ``polled``: uids of
+    the jobs whose servers are polled.
+    """
 
     def __init__(
         self,

@@ -1,6 +1,6 @@
 """Writes a backup into a hub whose operator is stopped. A restore that was interrupted may be repeated.
 
-The operator would start a job anew in the moment before it has its status. And while it is stopped no agent gets a
+The operator would start a job again in the moment before it has its status. And while it is stopped no agent gets a
 token, so none sees a hub without its FederatedClients and removes its clients.
 """
 

@@ -9,7 +9,7 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class TracingSettings:
-    """Where the servers of all jobs send one trace per round.
+    """The settings of the collector to which the servers of all jobs send one trace per round.
 
     ``endpoint``: http(s)://host[:port], for OTLP over HTTP. ``headers_secret``: name of a Secret in the job's own
     namespace, whose key ``headers`` holds ``name=value,…``; no headers are sent if it does not exist. ``namespace``,
@@ -26,7 +26,7 @@ class TracingSettings:
 
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
-    """Settings of this cluster for the servers of all jobs.
+    """The settings of this cluster for the servers of all jobs.
 
     ``fixed_user``: as in `restricted.pod`. ``pod_labels``, ``pod_annotations``: added to their pods. The others are for
     Services of type LoadBalancer: ``balancer_annotations``, ``balancer_class`` (empty for the cluster's default), and
@@ -44,10 +44,13 @@ class ServerSettings:
 
 @dataclass(frozen=True, slots=True)
 class HubSettings:
-    """``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the
-    labels of the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates
-    live. ``analysis_image``: for analyses that name no image. ``submitters_checked``: whether an admission policy
-    keeps authors from forging a job's `names.SUBMITTER`."""
+    """The settings of a hub's operator.
+
+    ``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the labels of
+    the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates live.
+    ``analysis_image``: for analyses that name no image. ``submitters_checked``: whether an admission policy keeps
+    authors from forging a job's `names.SUBMITTER`.
+    """
 
     namespace: str = "umbel-system"
     trust_domain: str = "umbel.local"
@@ -61,11 +64,11 @@ class HubSettings:
 
 @dataclass(frozen=True, slots=True)
 class JoinSettings:
-    """Where the join service listens, and what silos are told.
+    """The settings of the join service: where it listens, and which addresses it gives to silos.
 
     ``url``: where silos reach the service. ``api_url``: where they reach the hub's API; empty if they use the
-    operator's own address. ``api_authorities``: PEM of the CAs of that address; None for those that the
-    operator trusts, empty for the public ones.
+    operator's own address. ``api_authorities``: PEM of the CAs of that address; None for those that the operator
+    trusts, empty for the public ones.
     """
 
     host: str

@@ -39,8 +39,11 @@ SERVERS = f"{names.MANAGED_BY}=umbel,{names.JOB_UID}"  # the StatefulSets of all
 
 
 class Uninstall:
-    """``namespace``, ``deployment``: the operator's namespace and Deployment. ``seconds``: the time limit for all waits
-    together, except the one for the operator's pod. ``say``: called with one line for each step."""
+    """The steps that prepare a hub for its removal.
+
+    ``namespace``, ``deployment``: the operator's namespace and Deployment. ``seconds``: the time limit for all waits
+    together, except the one for the operator's pod. ``say``: called with one line for each step.
+    """
 
     def __init__(
         self,

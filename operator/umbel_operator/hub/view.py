@@ -17,8 +17,11 @@ from umbel_operator.hub.silos.participants import SiloStatus
 
 @dataclass(frozen=True, slots=True)
 class JobView:
-    """``url``: the address that silos dial to reach the server; None if there is none yet. ``model``: the newest
-    released model, as the status describes it."""
+    """A job together with everything that one reconcile has derived about it.
+
+    ``url``: the address at which silos reach the server; None if there is none yet. ``model``: the newest released
+    model, as the status describes it.
+    """
 
     obj: Object
     identity: JobIdentity

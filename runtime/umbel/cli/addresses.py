@@ -11,7 +11,7 @@ from umbel.wire.address import MAX_PORT, AddressError, split
 
 
 class Url(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4 only
-    """``grpcs://host:port``. The port may be left out."""
+    """An option's value of the form ``grpcs://host:port``. The port may be left out."""
 
     name = "url"
 
@@ -37,7 +37,7 @@ class Urls(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.
 
 
 class Address(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4 only
-    """``host:port``."""
+    """An option's value of the form ``host:port``."""
 
     name = "host:port"
 

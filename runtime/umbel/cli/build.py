@@ -22,9 +22,15 @@ from umbel.manifest.stored import warn_of_changes
     default="",
     envvar="UMBEL_BASE_IMAGE",
     metavar="IMAGE",
-    help="Umbel's client image. Default: umbel-client of this version, beside the image of --push.",
+    help="Umbel's client image to build on. Default: umbel-client of this version, in the same place as "
+    "the image of --push.",
 )
-@click.option("--builder", "program", type=click.Choice(PROGRAMS), help="Default: the first of them that works.")
+@click.option(
+    "--builder",
+    "program",
+    type=click.Choice(PROGRAMS),
+    help="The program that builds. Default: the first of these that works.",
+)
 @click.option(
     "--build-option",
     "options",
@@ -32,7 +38,9 @@ from umbel.manifest.stored import warn_of_changes
     metavar="OPTION",
     help="An option of the builder's build command, like --platform=linux/amd64; may be repeated.",
 )
-@click.option("--no-check", is_flag=True, help="Do not try the image, on a machine that cannot run containers.")
+@click.option(
+    "--no-check", is_flag=True, help="Skip the test run of the image, for a machine that cannot run containers."
+)
 @click.option("--plain-http", is_flag=True, help="Reach the registry of --push without TLS; for podman and buildah.")
 def build_command(
     path: Path, push: str, base: str, program: str | None, options: tuple[str, ...], no_check: bool, plain_http: bool

@@ -59,9 +59,14 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
 @click.option(
     "--silo", default="", metavar="NAME", help="This silo's name, as in the job. Default: the one in tls.crt."
 )
-@click.option("--dataset", default="", metavar="NAME", help="The data set to train on, by its name in the job.")
-@click.option("--data", type=click.Path(path_type=Path), help="File or folder of the data set on this machine.")
-@click.option("--state", required=True, type=click.Path(path_type=Path), help="Folder that survives a restart.")
+@click.option("--dataset", default="", metavar="NAME", help="The dataset to train on, by its name in the job.")
+@click.option("--data", type=click.Path(path_type=Path), help="File or folder of the dataset on this machine.")
+@click.option(
+    "--state",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="Folder for the client's state. It must survive a restart.",
+)
 @click.option(
     "--path", "paths", multiple=True, metavar="FOLDER", help="Folder to import your modules from; may be repeated."
 )
@@ -83,10 +88,13 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     type=click.FloatRange(0),
     default=STOP_SECONDS,
     show_default=True,
-    help="Time after TERM to end the training early and send the result.",
+    help="After TERM, the time that the client has to cut its training short and send the result.",
 )
 @click.option(
-    "--rank-host", default="", metavar="HOST", help="With several ranks: the address of the first one for the others."
+    "--rank-host",
+    default="",
+    metavar="HOST",
+    help="With several ranks: the address at which the other ranks reach the first.",
 )
 @click.option(
     "--secret-env", multiple=True, metavar="NAME=FILE", help="Set a variable to the content of a file; may be repeated."
@@ -96,7 +104,7 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     default="",
     envvar="UMBEL_ALGORITHM",
     metavar="MODULE:CLASS",
-    help="The job's own umbel.Algorithm, which may run here. Built-in ones always may.",
+    help="A custom umbel.Algorithm that may run here. Built-in algorithms are always allowed.",
 )
 @click.option(
     "--privacy",
@@ -109,8 +117,8 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     "--allow-old-encoding",
     is_flag=True,
     envvar="UMBEL_ALLOW_OLD_ENCODING",
-    help="Under secure aggregation, work with a server or silos of Umbel 0.2, whose encoding reveals more about "
-    "metrics and answers than their sum. Never applies to a model with buffers.",
+    help="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics and "
+    "answers reveals more than the sum. Never applies to a model with buffers.",
 )
 def client_command(
     server: str,
@@ -180,7 +188,10 @@ def client_command(
 
 
 class _RunOptions(NamedTuple):
-    """``rank_host``: the address at which the other ranks reach the first; empty: the name of its host."""
+    """The options of `umbel client` that say how the client runs.
+
+    ``rank_host``: the address at which the other ranks reach the first; empty: the name of its host.
+    """
 
     place: Place
     rank_host: str

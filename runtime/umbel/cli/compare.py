@@ -20,7 +20,9 @@ from umbel.cli.simulate import chosen_machines, given_settings, settings_options
 )
 @click.option("--sweep", multiple=True, metavar="FIELD=A,B", help="Try these values of a field; may be repeated.")
 @click.option("--target", metavar="METRIC=VALUE", help="Also show when the metric reaches this value.")
-@click.option("--baselines", metavar="NAMES", help="Also train the first job's model otherwise: central,local.")
+@click.option(
+    "--baselines", metavar="NAMES", help="Also train the first job's model without federation: central,local."
+)
 @settings_options
 @click.option("--out", type=click.Path(path_type=Path), help="The comparison's folder; default: runs/compare-<time>.")
 @click.option("--quiet", is_flag=True, help="Show only the result, not the progress.")

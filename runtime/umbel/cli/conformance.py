@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 @click.command("conformance", context_settings={"ignore_unknown_options": True})
 @click.argument("job", type=click.Path(path_type=Path))
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@click.option("--transport", type=click.Choice(["grpc", "http"]), default="grpc", help="Default: grpc.")
+@click.option(
+    "--transport", type=click.Choice(["grpc", "http"]), default="grpc", help="The transport to check; default: grpc."
+)
 @click.option("--silo", default="device", help="The silo's name in the client's certificate; default: device.")
 @click.option("--seconds", type=click.FloatRange(1), default=60.0, help="How long a training may take; default: 60.")
 @click.option("--only", metavar="CHECKS", help="Run only these checks, like trains,repeats.")

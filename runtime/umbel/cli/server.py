@@ -50,12 +50,13 @@ EXISTING = click.Path(exists=True, path_type=Path)
 @click.option(
     "--endpoints",
     type=click.Path(path_type=Path),
-    help="File for the addresses, which is written once the ports are open.",
+    help="File to which the server writes its addresses once the ports are open.",
 )
 @click.option(
     "--starting",
     type=click.Path(path_type=Path),
-    help="File with the places in spec.silos, from 0, of silos that are starting. Round 1 waits for them.",
+    help="File that lists the silos that are still starting, by their index in spec.silos, from 0. Round "
+    "1 waits for them.",
 )
 @click.option("--path", "paths", multiple=True, type=EXISTING, help="Folder to import the app's module from.")
 def server_command(

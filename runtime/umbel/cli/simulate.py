@@ -26,7 +26,7 @@ SETTINGS = (
 
 MACHINES = (
     click.option("--workers", type=click.IntRange(1, 1024), default=1, help="Number of processes; default: 1."),
-    click.option("--engine", metavar="URL", help="A Dask cluster that trains instead, as dask://HOST:PORT."),
+    click.option("--engine", metavar="URL", help="Train on a Dask cluster, given as dask://HOST:PORT."),
 )
 
 

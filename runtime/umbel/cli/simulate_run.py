@@ -62,7 +62,7 @@ def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
     """Returns the exit code. Raises JobError or CliError."""
     run = RunDirectory.open(path)
     if load(run.job).spec.app.program:
-        raise CliError(f"{path}: the simulation of a program cannot be continued; start it anew, or use `umbel run`")
+        raise CliError(f"{path}: the simulation of a program cannot be continued; start it again, or use `umbel run`")
     plan = plan_to_resume(run)
     check_plan(plan, local=not machines.dask)
     stop_as_at_ctrl_c()

@@ -24,7 +24,9 @@ FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 @click.command("table")
 @click.argument("path", type=click.Path(path_type=Path), metavar="TABLE")
 @click.option("--job", type=FILE, help="Read the columns that this manifest declares, exactly as the job would.")
-@click.option("--settings", type=FILE, help="A YAML file with what a site file has under a data set's `table`.")
+@click.option(
+    "--settings", type=FILE, help="A YAML file with the settings that a site file has under a dataset's `table`."
+)
 @click.option("--names", metavar="A,B,…", help="The names of all columns, for a file without a header.")
 @click.option("--delimiter", metavar="CHARACTER", help="The character between cells, or `tab`.")
 @click.option("--decimal", type=click.Choice([".", ","]), help="The decimal mark.")

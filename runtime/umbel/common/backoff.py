@@ -30,7 +30,7 @@ class Backoff:
 
     def after(self, seconds: float, least: float = 0.0) -> float:
         """Returns the pause after a try that lasted ``seconds``, at least ``least``. After a long try the pauses start
-        anew."""
+        again."""
         if seconds >= self._longest:
             self.reset()
         return max(self.next(), least * _random.uniform(1.0, 1.5))

@@ -11,7 +11,7 @@ STATE_VARIABLE, JOB_VARIABLE = "UMBEL_EARLIER_STATE", "UMBEL_EARLIER_JOB"
 
 @dataclass(frozen=True, slots=True)
 class EarlierJob:
-    """``state``: its state folder, which is only read."""
+    """The job that this one continues. ``state`` is its state folder, which is only read."""
 
     state: Path
     uid: str

@@ -40,8 +40,8 @@ def without_rest_of(*packages: str) -> None:
 
 
 class AfterImport:
-    """Calls ``then`` with each of the named modules, right after its code has run, and ``first`` right before. It works
-    while it is in ``sys.meta_path``."""
+    """An import hook that calls ``then`` with each of the named modules, right after its code has run, and ``first``
+    right before. It works while it is in ``sys.meta_path``."""
 
     def __init__(self, names: Sequence[str], then: Hook, first: Hook = lambda _: None) -> None:
         self._first = first

@@ -24,7 +24,7 @@ def fingerprint(key: CertificatePublicKeyTypes) -> str:
 
 
 class PinnedKeys:
-    """A silo without a pin may use any certificate with its name."""
+    """The public key with which each silo may call. A silo without a pin may use any certificate with its name."""
 
     def __init__(self) -> None:
         self._pins: Mapping[str, str] = {}

@@ -23,7 +23,10 @@ PROGRAM = "program"
 
 
 class Measured(NamedTuple):
-    """``peak``: the peak memory of `initial`, in bytes. ``values`` and ``size``, in bytes: of the shared model."""
+    """The sizes that were measured by running `initial` in an image.
+
+    ``peak``: the peak memory of `initial`, in bytes. ``values`` and ``size``, in bytes: of the shared model.
+    """
 
     peak: int
     values: int = 0

@@ -22,7 +22,7 @@ from umbel.manifest.traits import Trait
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """Something that a manifest may say. ``title``: its name in the manual. ``holds`` and ``cel``: the same test, in
+    """A setting that a manifest may have. ``title``: its name in the manual. ``holds`` and ``cel``: the same test, in
     Python and in CEL, where ``self`` is the spec."""
 
     title: str
@@ -32,8 +32,11 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """``field``: the path below spec that is blamed. ``fault``: has ``%s`` for the strategy's name. ``simulated``:
-    False if a simulation, which has no real members, can do it all the same."""
+    """A combination of settings that is refused.
+
+    ``field``: the path below spec that is blamed. ``fault``: has ``%s`` for the strategy's name. ``simulated``: False
+    if a simulation, which has no real members, can do it all the same.
+    """
 
     strategies: tuple[str, ...]
     setting: Setting

@@ -64,7 +64,7 @@ class Formula:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """``operator``: one of `COMPARISONS`, ``in`` or ``not in``."""
+    """A comparison in a `where` clause. ``operator``: one of `COMPARISONS`, ``in`` or ``not in``."""
 
     column: str
     operator: str

@@ -53,7 +53,8 @@ class Loader(UniqueKeyLoader):
 
 
 class Dumper(yaml.SafeDumper):
-    """Puts a string in quotes if it would be read as something else, by `Loader`, kubectl or a reader of YAML 1.1."""
+    """A dumper that puts a string in quotes if it would be read as something else, by `Loader`, kubectl or a reader of
+    YAML 1.1."""
 
 
 def scalar(value: Any) -> str:

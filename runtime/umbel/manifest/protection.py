@@ -21,7 +21,10 @@ MOST_MASKED = 128  # silos; each has a key and a mask for every other one
 
 @dataclass(frozen=True, slots=True)
 class Exclusion:
-    """``field``: the path below spec that is blamed. ``why``: continues a sentence that names the protection."""
+    """A setting that is incompatible with secure aggregation or differential privacy.
+
+    ``field``: the path below spec that is blamed. ``why``: continues a sentence that names the protection.
+    """
 
     protection: Setting
     setting: Setting

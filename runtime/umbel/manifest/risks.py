@@ -22,7 +22,10 @@ FEW_UPDATES = 100  # with fewer in a round, noise for members drowns the model u
 
 @dataclass(frozen=True, slots=True)
 class Risk:
-    """``field``: the path of the setting. ``message``: what may happen, and what would be safer."""
+    """A warning about a setting that is valid but risky.
+
+    ``field``: the path of the setting. ``message``: what may happen, and what would be safer.
+    """
 
     field: str
     message: str

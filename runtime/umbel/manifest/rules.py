@@ -20,7 +20,10 @@ LEAST_THRESHOLD = 3  # silos behind a secure sum
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """``allows`` and ``cel``: the same test of a value, which is ``{0}`` in CEL."""
+    """A limit on the value of a strategy's parameter.
+
+    ``allows`` and ``cel``: the same test of a value, which is ``{0}`` in CEL.
+    """
 
     allows: Callable[[float], bool] = field(compare=False)
     cel: str

@@ -9,7 +9,7 @@ from enum import Enum
 
 
 class Trait(Enum):
-    """A value continues a sentence that begins with the strategy's name."""
+    """A property of a strategy. Its value continues a sentence that begins with the strategy's name."""
 
     PLAIN_MEAN = "only averages at the server"
     SINGLE_UPDATES = "looks at single updates"

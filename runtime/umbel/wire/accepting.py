@@ -1,7 +1,7 @@
 """Accepts TLS connections in the order in which they came.
 
 Only some handshakes are under way at a time, and the other callers wait in the kernel's queue. asyncio's own server
-accepts all of them at once. If thousands of devices dial, each handshake then takes as long as all together, and most
+accepts all of them at once. If thousands of devices connect, each handshake then takes as long as all together, and most
 fail because their time is over.
 """
 
@@ -22,7 +22,7 @@ PAUSE_SECONDS = 1.0  # after a failure, such as too many open files
 
 
 class Accepting:
-    """``protocol`` makes the protocol of each connection. Accepts until `stop`."""
+    """A loop that accepts connections on a socket until `stop`. ``protocol`` makes the protocol of each connection."""
 
     def __init__(self, listening: socket.socket, context: ssl.SSLContext, protocol: Callable[[], asyncio.Protocol]):
         listening.setblocking(False)

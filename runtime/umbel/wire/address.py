@@ -1,4 +1,4 @@
-"""Reads and writes addresses to listen at or to dial: a host (a name, IPv4 or IPv6) and a port."""
+"""Reads and writes addresses to listen at or to connect to: a host (a name, IPv4 or IPv6) and a port."""
 
 from __future__ import annotations
 

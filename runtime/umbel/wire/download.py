@@ -12,7 +12,10 @@ from umbel.wire.transport import TransportError
 
 
 class Download:
-    """``held``: how many bytes of this model ``into`` already has, from a transfer that broke off."""
+    """A transfer of a model into a buffer.
+
+    ``held``: how many bytes of this model ``into`` already has, from a transfer that broke off.
+    """
 
     def __init__(self, into: NDArray[np.uint8], held: int) -> None:
         self.received = held  # the header may tell that the data begin earlier

@@ -35,7 +35,7 @@ _DATA_TAG = 0x12  # field 2, length-delimited
 
 
 class FrameError(UmbelError, ValueError):
-    """Bytes that are not a valid frame of the protocol."""
+    """Raised for bytes that are not a valid frame of the protocol."""
 
 
 def varint(number: int) -> bytes:
@@ -128,7 +128,8 @@ def window(members: int) -> int:
 
 
 class FramesOnDemand(Sequence[bytes]):
-    """Frames that are made from the model's own memory each time they are sent, which saves a copy of the model."""
+    """A sequence of frames that are made from the model's own memory each time they are sent, which saves a copy of the
+    model."""
 
     def __init__(self, pieces: Sequence[Bytes]) -> None:
         self._pieces = pieces

@@ -1,7 +1,7 @@
 """A small certificate authority, and functions that read what its certificates say.
 
 Each client certificate names its owner with exactly one URI. A server's certificate also has the one DNS name that its
-clients expect, whatever address they dial. Certificates are not revoked but short-lived. Their keys are ECDSA P-256:
+clients expect, whatever address they connect to. Certificates are not revoked but short-lived. Their keys are ECDSA P-256:
 handshakes are cheap, and with the cipher suites that Umbel leaves enabled, TLS 1.2 is impossible.
 """
 

@@ -115,9 +115,11 @@ def _same(cipher: tuple[str, str, int] | None) -> tuple[str, str, int] | None:
 
 
 class FreshContext:
-    """``context`` is the one to listen with. Each handshake checks whether the files have changed, and uses their
-    current content: a renewed certificate, or another trust bundle. While files are being renewed, the old ones
-    stay in use."""
+    """A server's TLS context that follows its files.
+
+    ``context`` is the one to listen with. Each handshake checks whether the files have changed, and uses their current
+    content: a renewed certificate, or another trust bundle. While files are being renewed, the old ones stay in use.
+    """
 
     def __init__(self, files: Credentials) -> None:
         """Raises OSError (ssl.SSLError is one) if the files cannot be used."""

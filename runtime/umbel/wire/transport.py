@@ -40,7 +40,7 @@ class Refusal(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class Broadcast:
-    """A model that is serialised once for all members: encoded data frames (`frames.payload` returns their data) and
+    """A model that is serialized once for all members: encoded data frames (`frames.payload` returns their data) and
     the XXH3-128 digest of all data."""
 
     version: int
@@ -95,7 +95,7 @@ class Service(Protocol):
 class Listener(Protocol):
     """The server's side of a transport, which accepts connections."""
 
-    address: str  # for clients to dial, with the port that was bound
+    address: str  # for clients to connect to, with the port that was bound
 
     async def stop(self, grace_seconds: float) -> None: ...
 
@@ -161,7 +161,7 @@ class Transport(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a listener needs to know to protect itself against faulty and hostile peers."""
+    """The limits with which a listener protects itself against faulty and hostile peers."""
 
     members: int
     trust_domain: str

@@ -14,7 +14,10 @@ Verdict = Literal["Approved", "Denied"]
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """``by``: a user of the silo. ``at``: RFC 3339. ``note``: the administrator's own words, which stay in the silo."""
+    """An administrator's approval or denial of one request.
+
+    ``by``: a user of the silo. ``at``: RFC 3339. ``note``: the administrator's own words, which stay in the silo.
+    """
 
     fingerprint: str
     verdict: Verdict

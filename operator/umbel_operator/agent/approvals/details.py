@@ -65,4 +65,4 @@ def _earlier_data(request: ApprovalRequest, known: Iterable[ApprovalRequest]) ->
         return f"That state comes from OTHER DATA than {request.dataset}: {', '.join(others)}."
     if uid:
         return "That state may come from other data: this silo has no request of an earlier job (any more)."
-    return f"That state comes from the same data set, {request.dataset}."
+    return f"That state comes from the same dataset, {request.dataset}."

@@ -22,11 +22,13 @@ FIRST_PAUSE, LONGEST_PAUSE = 1.0, 30.0  # seconds after a document could not be 
 
 
 class ApprovalQueue:
-    """``store``: None if nobody has to be asked.
+    """The agent's list of requests for approval, with the administrator's answers.
 
-    The administrator's next answer drops the answers to requests that are gone. So a request stays as long as its
-    FederatedClient. An agent that has just started continues with the requests in the store, and an answered request
-    stays although the policy refuses the client.
+    ``store`` is None if the policy needs no approvals.
+
+    A request stays in the store as long as its FederatedClient exists, because the administrator's next answer drops
+    the answers to all requests that are gone. For the same reason, an agent that has just started continues with the
+    stored requests, and an answered request stays even while the policy refuses its client.
     """
 
     def __init__(self, store: ApprovalStore | None, audit: Audit) -> None:
@@ -121,7 +123,7 @@ class ApprovalQueue:
         try:
             before = read_requests(text)
         except ValueError as error:
-            logs.warning("earlier requests for approval cannot be read, and are written anew", error=str(error))
+            logs.warning("earlier requests for approval cannot be read, and are written again", error=str(error))
             return
         self._requests = {**before, **self._requests}
         if before:

@@ -13,8 +13,11 @@ from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 
 @dataclass(frozen=True, slots=True)
 class ApprovalRequest:
-    """``name``: the FederatedClient's name. The request contains everything that decides what runs, on which data and
-    with how many resources."""
+    """A job's request to run in this silo, as the administrator approves it.
+
+    It contains everything that decides what runs, on which data and with how many resources. ``name`` is the
+    FederatedClient's name.
+    """
 
     name: str
     namespace: str

@@ -14,7 +14,10 @@ MOST = 10_000  # the number of requests that are remembered
 
 
 class ShownRequests:
-    """``folder`` must be writable for the user, which the folder with the requests may not be."""
+    """The record of which requests an administrator was shown, so that an approval applies to exactly those.
+
+    ``folder`` must be writable for the user, which the folder with the requests may not be.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder.expanduser() / "approvals" / "seen.json"

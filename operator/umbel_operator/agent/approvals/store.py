@@ -23,14 +23,14 @@ ADMINISTRATOR = "umbel-administrator"
 
 @dataclass(frozen=True, slots=True)
 class Documents:
-    """The text of both documents; "" for one that does not exist."""
+    """The two stored documents, requests and answers, as text. A document that does not exist is ""."""
 
     requests: str = ""
     answers: str = ""
 
 
 class ApprovalStore(Protocol):
-    """Methods raise OSError, ApiError or AccessError."""
+    """The place where requests and answers are stored. Its methods raise OSError, ApiError or AccessError."""
 
     async def read(self) -> Documents: ...
     async def write_requests(self, text: str) -> None: ...
@@ -44,7 +44,7 @@ class ApprovalStore(Protocol):
 
 
 class FolderStore:
-    """Stores the documents in the agent's state directory."""
+    """An `ApprovalStore` in the agent's state directory."""
 
     def __init__(self, state: Path) -> None:
         self._folder = state.expanduser() / "approvals"
@@ -114,12 +114,13 @@ def as_owner(folder: Path) -> Iterator[None]:
 
 
 class ConfigMapStore:
-    """Stores the documents in two ConfigMaps of the agent's namespace.
+    """An `ApprovalStore` in two ConfigMaps of the agent's namespace.
 
-    ``agent``: name of the Secret with the agent's access to its hub. The ConfigMaps have it in their names, because
-    silos of one name, but of different hubs, may share the namespace. Earlier releases had one pair of ConfigMaps for
-    all of them. These are still read as long as the agent has none of its own, and are used by an agent without such a
-    Secret, or without permission to write others.
+    ``agent`` is the name of the Secret with the agent's access to its hub. It is part of the ConfigMaps' names, because
+    silos with the same name but different hubs may share a namespace.
+
+    Earlier releases had one pair of ConfigMaps for all agents. That pair is still read until the agent has its own. It
+    is also used by an agent that has no such Secret, or no permission to write other ConfigMaps.
     """
 
     def __init__(self, api: kube.Kube, namespace: str, silo: str, agent: str = "") -> None:

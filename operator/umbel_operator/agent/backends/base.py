@@ -27,8 +27,11 @@ class BackendError(UmbelError):
 
 
 class Backend(Protocol):
-    """Every method raises BackendError. `reconcile` decides what to start and stop, and `execute` does it. Clients that
-    an earlier agent has started need no special treatment, because `observe` finds them."""
+    """The interface of a place where clients run: Kubernetes, Slurm or plain processes.
+
+    `reconcile` decides what to start and stop, and `execute` does it. Clients that an earlier agent has started need no
+    special treatment, because `observe` finds them. Every method raises BackendError.
+    """
 
     name: str
 

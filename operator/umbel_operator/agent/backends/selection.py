@@ -29,8 +29,10 @@ from umbel_operator.names import short_hash
 
 @dataclass(frozen=True, slots=True)
 class OpenBackend:
-    """Where the clients run. ``silo``, ``namespace``: the silo's own cluster, if it has one. ``approvals``: the
-    requests for the administrator."""
+    """A backend that is ready for use, with what belongs to it.
+
+    ``silo``, ``namespace``: the silo's own cluster, if it has one. ``approvals``: the requests for the administrator.
+    """
 
     backend: Backend
     approvals: ApprovalStore
@@ -92,7 +94,7 @@ def check_options(name: BackendName, given: Mapping[str, object]) -> None:
     own = ("--state-dir", "--kubeconfig", "--namespace", "--hub-secret") if name == "kubernetes" else ("--state-dir",)
     for option, value in given.items():
         if value and option not in own:
-            raise CliError(f"{option}: means nothing to the backend {name}; leave it out")
+            raise CliError(f"{option}: does not apply to the backend {name}; leave it out")
 
 
 @asynccontextmanager

@@ -60,7 +60,7 @@ async def _call(membership: HubMembership, path: str, body: dict[str, str], now:
     except aiohttp.ClientConnectorCertificateError as error:
         raise _trust_error(membership, error.certificate_error, now) from None
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        words = f"{membership.url}: the hub is not reached ({str(error) or type(error).__name__})"
+        words = f"{membership.url}: the hub is not reachable ({str(error) or type(error).__name__})"
         raise JoinError(words, temporary=True) from None
     if (fault := clock_fault(date, now)) is not None:
         raise JoinError(fault, temporary=True)

@@ -12,8 +12,10 @@ from umbel_operator.joining import Bundle
 
 
 class JoinError(UmbelError):
-    """The message is one line that says what is wrong and what would be right. ``temporary``: a later try may
-    succeed."""
+    """Raised when the agent cannot join its hub.
+
+    The message is one line that says what is wrong and what would be right. ``temporary``: a later try may succeed.
+    """
 
     def __init__(self, message: str, *, temporary: bool = False) -> None:
         super().__init__(message)
@@ -21,7 +23,7 @@ class JoinError(UmbelError):
 
 
 class Removed(JoinError):
-    """The hub has said that this agent does not speak for the silo any more."""
+    """The hub has said that this agent no longer represents the silo."""
 
 
 class AlreadyRemoved(JoinError):
@@ -30,9 +32,11 @@ class AlreadyRemoved(JoinError):
 
 @dataclass(frozen=True, slots=True)
 class HubMembership:
-    """What the agent stores. ``key``: PEM of the private key, which never leaves the silo. ``certificate``,
-    ``kubeconfig``: empty until the hub has admitted the agent. ``token_hash``: the hash of the bundle's token, which is
-    used only once."""
+    """The credentials that an agent stores when it joins a hub.
+
+    ``key``: PEM of the private key, which never leaves the silo. ``certificate``, ``kubeconfig``: empty until the hub
+    has admitted the agent. ``token_hash``: the hash of the bundle's token, which is used only once.
+    """
 
     silo: str
     url: str
@@ -75,8 +79,9 @@ def another_hub(kept: HubMembership, bundle: Bundle, where: str) -> str | None:
     if (kept.url, kept.trust_domain) == (bundle.url, bundle.trust_domain):
         return None
     return (
-        f"this silo has joined the hub at {kept.url} ({kept.trust_domain}), and the bundle is of the hub at "
-        f"{bundle.url} ({bundle.trust_domain}), and not used; to go there, remove {where}, and start the agent again"
+        f"this silo has joined the hub at {kept.url} ({kept.trust_domain}), so the bundle of the hub at "
+        f"{bundle.url} ({bundle.trust_domain}) is not used; to switch hubs, remove {where}, and start the agent "
+        "again"
     )
 
 

@@ -34,8 +34,11 @@ LEFT_SECONDS = 10.0  # how often a removed silo checks for a new bundle
 
 @dataclass(frozen=True, slots=True)
 class HubOptions:
-    """How ``umbel agent run`` was told to reach the hub. ``kubeconfig``: for a silo that was added by hand. ``bundle``:
-    for a silo that was invited. ``secret``: name of a Secret in the silo's cluster that keeps the access."""
+    """The options of ``umbel agent run`` that say how to reach the hub.
+
+    ``kubeconfig``: for a silo that was added by hand. ``bundle``: for a silo that was invited. ``secret``: name of a
+    Secret in the silo's cluster that keeps the access.
+    """
 
     kubeconfig: Path | None = None
     bundle: Path | None = None
@@ -151,7 +154,7 @@ async def _membership(
                 raise CliError(str(error)) from None
             if str(error) != said:
                 said = str(error)
-                logs.warning("nothing is done for a hub: the silo is no member", error=said)
+                logs.warning("the agent is idle: the silo is not a member of a hub", error=said)
             await asyncio.sleep(LEFT_SECONDS)
             continue
         except JoinError as error:
@@ -178,7 +181,7 @@ def _warn_of_another_hub(kept: HubMembership, path: Path | None, store: Membersh
         if path is None or decisions.may_replace(kept, bundle := read_bundle(path)):
             return
         if (other := decisions.another_hub(kept, bundle, store.where)) is not None:
-            logs.warning("the bundle is of another hub", silo=kept.silo, error=other)
+            logs.warning("the bundle is for another hub", silo=kept.silo, error=other)
 
 
 def _bundle(path: Path) -> Bundle:

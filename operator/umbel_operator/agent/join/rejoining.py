@@ -72,7 +72,7 @@ class BundleFile:
         except kube.ApiError as error:
             logs.warning("the Secret with the silo's membership was not read or written", error=str(error))
         except JoinError as error:
-            logs.warning("another bundle was not accepted; the silo goes on as it has joined", error=str(error))
+            logs.warning("the new bundle was not accepted; the silo keeps its present membership", error=str(error))
             if not error.temporary:
                 self._refused.add(bundle)
 

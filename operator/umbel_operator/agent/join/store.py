@@ -41,7 +41,7 @@ class MembershipStore(Protocol):
 
 
 class FileStore:
-    """``folder``: created if it does not exist."""
+    """A store for the agent's membership in ``folder``, which is created if it does not exist."""
 
     def __init__(self, folder: Path, name: str = FILE) -> None:
         self.path = folder.expanduser().absolute() / name

@@ -12,7 +12,10 @@ from umbel_operator.agent.join.store import MembershipStore
 
 
 class JoinedToken:
-    """``credentials``: the kubeconfig that the agent's connection to the hub uses."""
+    """A `TokenSource` for a silo that has joined by invitation.
+
+    ``credentials``: the kubeconfig that the agent's connection to the hub uses.
+    """
 
     refused = "the hub does not accept this silo's token; its join service is asked"
     asks_when_refused = True

@@ -1,1 +1,1 @@
-"""What a silo enforces of a job's privacy: the terms, the keys of its peers, and the budgets of its data sets."""
+"""What a silo enforces of a job's privacy: the terms, the keys of its peers, and the budgets of its datasets."""

@@ -1,4 +1,4 @@
-"""Grants a job with terms its start: debits the data set's ledger, and then makes the client's `PrivacyFile`.
+"""Grants a job with terms its start: debits the dataset's ledger, and then makes the client's `PrivacyFile`.
 
 The client counts what it has released in its state. With a new state it would count from zero, so a grant holds for
 one state only.
@@ -86,7 +86,7 @@ class Claim:
 
     @property
     def _noise_and_budget(self) -> tuple[NoiseTerms, Budget]:
-        assert self.terms.noise is not None, "the policy refuses such a job on a data set with a budget"
+        assert self.terms.noise is not None, "the policy refuses such a job on a dataset with a budget"
         budget = self.site.datasets[self.client.dataset].budget
         assert budget is not None, "only a dataset with a budget has a ledger"
         return self.terms.noise, budget
@@ -111,7 +111,7 @@ async def grant(
         return decision, ""
     try:
         if client.continues is not None and await _was_debited(store, record, client.continues):
-            return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a data set with a budget"), ""
+            return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a dataset with a budget"), ""
         if not client.terms:
             return decision, ""
         claim = Claim(client, job_terms.read(client.terms), site, managed.state_id)

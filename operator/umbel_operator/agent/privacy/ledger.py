@@ -27,7 +27,7 @@ class Record(BaseModel):
 
 
 class Debit(Record):
-    """``job``: namespace/name. ``time``: Unix time."""
+    """The privacy budget that one job has spent. ``job``: namespace/name. ``time``: Unix time."""
 
     job: str
     cost: float = Field(ge=0)
@@ -35,7 +35,8 @@ class Debit(Record):
 
 
 class Ledger(Record):
-    """What jobs have spent of one dataset's budget. ``debits``: by a key that stands for one job with one state."""
+    """The record of what jobs have spent of one dataset's budget. ``debits``: by a key that stands for one job with one
+    state."""
 
     order: float = Field(gt=1)
     debits: dict[str, Debit] = Field(default_factory=dict)
@@ -104,7 +105,10 @@ class Ledger(Record):
 
 
 class Grants(Record):
-    """``ledgers``: by `ledger_name`. ``states``: for each job with terms, the state with which it was started here."""
+    """The silo's privacy records: what each dataset has spent, and which jobs were started.
+
+    ``ledgers``: by `ledger_name`. ``states``: for each job with terms, the state with which it was started here.
+    """
 
     ledgers: dict[str, Ledger] = Field(default_factory=dict)
     states: dict[str, str] = Field(default_factory=dict)

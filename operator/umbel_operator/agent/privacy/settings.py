@@ -22,30 +22,30 @@ def _one_fault(value: object, check: ValidatorFunctionWrapHandler) -> object:
 
 
 class PrivacyMinimum(Part):
-    """The least that a job must declare in its spec.privacy."""
+    """The minimum that a job must declare in its spec.privacy."""
 
     min_cohort: Integer = Field(
-        default=0, ge=0, le=1000, description="The least spec.privacy.minCohort that a job may have."
+        default=0, ge=0, le=1000, description="Minimum spec.privacy.minCohort that a job must have."
     )
-    min_examples: Integer = Field(
-        default=0, ge=0, description="The least spec.privacy.minExamples that a job may have."
-    )
+    min_examples: Integer = Field(default=0, ge=0, description="Minimum spec.privacy.minExamples that a job must have.")
     secure_aggregation: Literal["Quorum", "Everyone"] | None = Field(
-        default=None, description="The least spec.privacy.secureAggregation that a job may have. Default: none."
+        default=None,
+        description="Weakest spec.privacy.secureAggregation that a job may have. Default: none is required.",
     )
     peers: Annotated[Literal["Hub"] | Mapping[SiloName, Fingerprint], WrapValidator(_one_fault)] | None = Field(
         default=None,
-        description="The fingerprint of each other silo's agent by the silo's name, or Hub to trust the hub's CA for "
-        "their keys. It goes with secureAggregation. Default: Hub.",
+        description="Whose keys secure aggregation trusts: the fingerprint of each other silo's agent, by silo "
+        "name, or Hub to rely on the hub's CA. Requires secureAggregation. Default: Hub.",
     )
     declared_loss: Flag = Field(
         default=False,
-        description="Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop Umbel runs.",
+        description="Require that a job with DP-SGD has a client from umbel.torch.federate_loss, where Umbel "
+        "runs the training loop.",
     )
     allow_old_encoding: Flag = Field(
         default=False,
-        description="Whether a client takes part in secure aggregation with a server or silos of Umbel 0.2, whose "
-        "encoding reveals more about metrics and answers than their sum.",
+        description="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics "
+        "and answers reveals more than the sum.",
     )
 
     @model_validator(mode="after")
@@ -53,7 +53,9 @@ class PrivacyMinimum(Part):
         if self.secure_aggregation is not None and self.peers is None:
             raise wrong("has secureAggregation and no peers", "pin the other silos' fingerprints, or write peers: Hub")
         if self.secure_aggregation is None and self.pins is not None:
-            raise wrong("has peers, but lets jobs run without masks", "add secureAggregation: Quorum or Everyone")
+            raise wrong(
+                "has peers, but allows jobs without secure aggregation", "add secureAggregation: Quorum or Everyone"
+            )
         return self
 
     @property
@@ -63,12 +65,12 @@ class PrivacyMinimum(Part):
 
 
 class Budget(Part):
-    """The differential privacy that all jobs together have to keep."""
+    """The differential privacy budget that all jobs on a dataset share."""
 
     unit: Literal["Example", "Person", "Member"] = Field(
-        description="The unit that each job has to protect. A budget for Example also takes jobs for Person."
+        description="The unit that each job must protect. A budget for Example also accepts jobs that protect a Person."
     )
-    epsilon: Real = Field(ge=0.01, le=1000, description="The ε of all jobs together.")
+    epsilon: Real = Field(ge=0.01, le=1000, description="The total ε that all jobs together may spend.")
     delta: Real = Field(ge=1e-15, le=0.1, description="The δ at which that ε holds.")
 
     def accepts(self, unit: str) -> bool:

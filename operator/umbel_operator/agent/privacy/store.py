@@ -22,11 +22,11 @@ KEY, GRANTS = "agent.key", "ledgers.json"
 
 
 class DamagedRecord(UmbelError):
-    """The message names the place and the remedy."""
+    """Raised when a stored privacy record cannot be read. The message names the place and the remedy."""
 
 
 class PrivacyStore(Protocol):
-    """Methods raise OSError, ApiError or AccessError."""
+    """The place where the agent keeps its key and its ledgers. Its methods raise OSError, ApiError or AccessError."""
 
     where: str
 
@@ -64,7 +64,7 @@ async def update_grants(store: PrivacyStore, change: Callable[[Grants], Grants])
 
 
 class DocumentFolder:
-    """Documents as private files in a ``folder`` of the agent's state directory."""
+    """A set of documents, stored as private files in a ``folder`` of the agent's state directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -97,14 +97,14 @@ class DocumentFolder:
 
 
 class PrivacyFolder(DocumentFolder):
-    """The key and the ledgers in the agent's ``state`` directory."""
+    """A `PrivacyStore` in the agent's ``state`` directory."""
 
     def __init__(self, state: Path) -> None:
         super().__init__(state.expanduser() / "privacy")
 
 
 class DocumentSecret:
-    """Documents as the keys of one Secret, which is made with these ``labels`` when the first is stored."""
+    """A set of documents, stored as the keys of one Secret. The first write creates it with these ``labels``."""
 
     def __init__(self, api: kube.Kube, namespace: str, name: str, labels: Mapping[str, str]) -> None:
         self._api, self._namespace, self._name = api, namespace, name
@@ -133,7 +133,10 @@ class DocumentSecret:
 
 
 class PrivacySecret(DocumentSecret):
-    """The agents of one silo in a namespace share it, because they share the data sets. Uninstalling leaves it."""
+    """A `PrivacyStore` in a Secret.
+
+    The agents of one silo in a namespace share it, because they share the datasets. Uninstalling leaves it.
+    """
 
     def __init__(self, api: kube.Kube, namespace: str, silo: str) -> None:
         super().__init__(api, namespace, f"umbel-privacy-{silo}", {})

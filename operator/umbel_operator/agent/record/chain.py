@@ -22,8 +22,11 @@ RESUMED = "resumed"  # the event with which the administrator continues a damage
 
 @dataclass
 class Chain:
-    """What was read of a record. ``entries``: all that match their own hash. ``faults``: the damage since the record
-    was last resumed. ``earlier_faults``: the damage before that."""
+    """The audit record as it was read and checked.
+
+    ``entries``: all that match their own hash. ``faults``: the damage since the record was last resumed.
+    ``earlier_faults``: the damage before that.
+    """
 
     entries: list[Entry] = field(default_factory=list)
     faults: list[str] = field(default_factory=list)

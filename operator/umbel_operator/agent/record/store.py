@@ -15,7 +15,7 @@ ENTRIES = "entries.jsonl"
 
 
 class RecordStore(Protocol):
-    """Methods raise OSError, ApiError or AccessError."""
+    """The place where the audit record is stored. Its methods raise OSError, ApiError or AccessError."""
 
     where: str
 

@@ -12,7 +12,10 @@ from umbel_operator.agent.settings.site_values import EVERY
 
 @dataclass(frozen=True, slots=True)
 class OpenChoice:
-    """``field``: the field of the site file that would limit the choice. ``what``: what the hub may choose."""
+    """A choice that the site file leaves to the hub.
+
+    ``field``: the field of the site file that would limit the choice. ``what``: what the hub may choose.
+    """
 
     field: str
     what: str
@@ -33,14 +36,14 @@ def _unasked(site: SiteFile) -> Iterator[OpenChoice]:
     if "*" in policy.images:
         yield OpenChoice("policy.images", "any image")
     if policy.images and not policy.require_digest:
-        yield OpenChoice("policy.requireDigest", "what a tag stands for, today and tomorrow")
+        yield OpenChoice("policy.requireDigest", "which image a tag stands for, which can change")
     for name, patterns in (("clients", policy.clients), ("namespaces", policy.namespaces), ("jobs", policy.jobs)):
         if "*" in patterns:
             yield OpenChoice(f"policy.{name}", f"any {'client module' if name == 'clients' else name[:-1]}")
     if not policy.privacy.min_cohort:
-        yield OpenChoice("policy.privacy.minCohort", "of how few silos something is released")
+        yield OpenChoice("policy.privacy.minCohort", "the minimum number of silos behind a released value")
     if not policy.privacy.min_examples:
-        yield OpenChoice("policy.privacy.minExamples", "of how few examples something is released")
+        yield OpenChoice("policy.privacy.minExamples", "the minimum number of examples behind a released value")
     yield from _resources(site)
     if everybodys := [name for name, d in site.datasets.items() if d.namespaces == d.jobs == EVERY]:
         yield OpenChoice("datasets.*.namespaces, .jobs", f"which of the jobs allowed above see {', '.join(everybodys)}")

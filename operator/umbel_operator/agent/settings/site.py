@@ -32,30 +32,33 @@ BackendName = Literal["kubernetes", "process", "slurm"]
 
 
 class Policy(Part):
-    """What may run in this silo. Everything else is refused."""
+    """The rules for what may run in this silo. Everything else is refused."""
 
     approval: Literal["Manual", "Auto"] = Field(
         default="Manual",
-        description="Manual: each job waits for umbel agent approve. Auto: what the policy allows runs at once, and "
-        "clients, namespaces and jobs must be given.",
+        description="Manual: each job waits for umbel agent approve. Auto: a job that the policy allows runs at "
+        "once; clients, namespaces and jobs must then be set.",
     )
     images: Patterns = Field(default=(), description="Patterns of images that may run. An empty list allows none.")
     require_digest: Flag = Field(
         default=True, description="Allow only images that are named by digest. Can be false only with approval Auto."
     )
-    clients: Patterns = Field(default=EVERY, description="Patterns of spec.app.client, as module:object.")
-    algorithms: Patterns = Field(
-        default=(), description="Patterns of a user's algorithms, as module:Class, whose client half may run here."
+    clients: Patterns = Field(
+        default=EVERY, description="Patterns of the values of spec.app.client that may run, as module:object."
     )
-    namespaces: Patterns = Field(default=EVERY, description="Patterns of the jobs' namespaces at the hub.")
-    jobs: Patterns = Field(default=EVERY, description="Patterns of the jobs' names.")
+    algorithms: Patterns = Field(
+        default=(), description="Patterns of custom algorithms, as module:Class, whose client-side logic may run here."
+    )
+    namespaces: Patterns = Field(default=EVERY, description="Patterns of the hub's namespaces whose jobs may run.")
+    jobs: Patterns = Field(default=EVERY, description="Patterns of the names of jobs that may run.")
     max_seconds: Integer | None = Field(
         default=None,
         ge=1,
-        description="The longest activeDeadlineSeconds that a job may have, and the longest that its client may stay.",
+        description="Maximum activeDeadlineSeconds of a job. It also limits how long the job's client stays in "
+        "this silo.",
     )
     privacy: PrivacyMinimum = Field(
-        default_factory=PrivacyMinimum, description="The privacy that a job must have at least."
+        default_factory=PrivacyMinimum, description="The minimum privacy settings that a job must have."
     )
 
     @model_validator(mode="after")
@@ -63,7 +66,8 @@ class Policy(Part):
         missing = [name for name in ("clients", "namespaces", "jobs") if name not in self.model_fields_set]
         if self.approval == "Auto" and missing:
             raise wrong(
-                f"has approval Auto and no {', '.join(missing)}", "write out what runs unasked, ['*'] for everything"
+                f"has approval Auto and no {', '.join(missing)}",
+                "list what may run without approval, ['*'] for everything",
             )
         if self.approval == "Manual" and not self.require_digest:
             words = "has requireDigest false under approval Manual: a tag may be another image than the one approved"
@@ -83,7 +87,7 @@ class Toleration(Part):
         default=None, description="The taint's effect. Default: every effect."
     )
     toleration_seconds: Integer | None = Field(
-        default=None, description="How long a pod stays on a node with a NoExecute taint. Default: for ever."
+        default=None, description="How long a pod stays on a node with a NoExecute taint. Default: forever."
     )
 
 
@@ -96,7 +100,7 @@ class Affinity(Part):
 
 
 class Pods(Part):
-    """What the clients' pods need in this cluster."""
+    """The settings that the clients' pods need in this cluster."""
 
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = Field(
         default="IfNotPresent", description="When a node pulls the image."
@@ -121,17 +125,19 @@ class Pods(Part):
         description="Run pods as user and group 65532. Use false if the cluster chooses users, as OpenShift does.",
     )
     labels: Mapping[LabelKey, LabelValue] = Field(
-        default_factory=dict, max_length=16, description="More labels of the pods. Umbel's own labels stay."
+        default_factory=dict,
+        max_length=16,
+        description="Additional labels of the pods. They cannot replace Umbel's own.",
     )
     annotations: Mapping[LabelKey, Text] = Field(
         default_factory=dict, max_length=16, description="Annotations of the pods."
     )
     defaults: Resources = Field(
         default=DEFAULT_RESOURCES,
-        description="Requests and limits where the job gives none. A value here replaces the whole default.",
+        description="Requests and limits for a job that sets none. Setting this replaces the whole built-in default.",
     )
     ceilings: ResourceList = Field(
-        default_factory=dict, description="The most of each resource that one client may ask for."
+        default_factory=dict, description="Maximum of each resource that one client may request."
     )
 
 
@@ -148,7 +154,7 @@ class StateSettings(Part):
 
 
 class Network(Part):
-    """Openings of the clients' NetworkPolicy."""
+    """The exceptions in the clients' NetworkPolicy."""
 
     egress: tuple[Egress, ...] = Field(
         default=(), max_length=32, description="Addresses that clients may reach besides the server and DNS."
@@ -156,16 +162,19 @@ class Network(Part):
 
 
 class ProcessSettings(Part):
-    """How clients run as plain processes."""
+    """The settings for clients that run as plain processes."""
 
-    python: Folder = Field(description="Python of a virtual environment with umbel and what the jobs import.")
+    python: Folder = Field(
+        description="Python of a virtual environment that has umbel and the packages that the jobs import."
+    )
     app_path: tuple[Folder, ...] = Field(default=(), max_length=32, description="Folders that hold the jobs' modules.")
     environment: Mapping[Variable, Text] = Field(
         default_factory=dict, max_length=64, description="Environment variables of clients."
     )
     grace_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=15,
-        description="Time from TERM to KILL for a client. It has two thirds of it to send what it has.",
+        description="Time between TERM and KILL when a client is stopped. The client has two thirds of it to "
+        "send its result.",
     )
 
 
@@ -175,26 +184,29 @@ class SiteFile(Part):
     silo: SiloName = Field(description="Name of the silo, as the hub knows it.")
     policy: Policy = Field(default_factory=Policy, description="What may run here.")
     datasets: Mapping[str, SiteDataset] = Field(
-        default_factory=dict, description="Data sets by name, at most 256. {} makes a data set known by name only."
+        default_factory=dict,
+        description="The silo's datasets by name, at most 256. An empty entry, {}, declares only the name.",
     )
-    pods: Pods = Field(default_factory=Pods, description="What the clients' pods need.")
+    pods: Pods = Field(default_factory=Pods, description="Settings of the clients' pods.")
     state: StateSettings = Field(default_factory=StateSettings, description="Volumes for the clients' state.")
     retain_state: Flag = Field(
         default=True, description="Keep a client's state when its job is deleted, until the administrator removes it."
     )
-    network: Network = Field(default_factory=Network, description="Openings of the clients' NetworkPolicy.")
+    network: Network = Field(default_factory=Network, description="Exceptions in the clients' NetworkPolicy.")
     eligibility: Rules | None = Field(default=None, description="When clients take part. Default: always.")
     process: ProcessSettings | None = Field(
-        default=None, description="Settings of the backend process, which needs them."
+        default=None, description="Settings of the process backend. Required with that backend."
     )
-    slurm: SlurmSettings | None = Field(default=None, description="Settings of the backend slurm, which needs them.")
+    slurm: SlurmSettings | None = Field(
+        default=None, description="Settings of the slurm backend. Required with that backend."
+    )
 
 
 EVERYWHERE = {"defaults", "ceilings"}  # sections of `pods` that apply to all backends
 
 
 class _Names(Part):
-    names: tuple[LabelValue, ...] = Field(default=(), max_length=256, description="Names of data sets.")
+    names: tuple[LabelValue, ...] = Field(default=(), max_length=256, description="Names of datasets.")
 
 
 def load(path: Path, backend: BackendName | None = None) -> SiteFile:
@@ -235,10 +247,10 @@ def _foreign(site: SiteFile, backend: BackendName) -> Iterator[Fault]:
     for other, sections in own.items():
         for section in sections if other != backend else ():
             if section in given:
-                yield Fault(section, f"means nothing to the backend {backend}", "take it out")
+                yield Fault(section, f"does not apply to the backend {backend}", "take it out")
     for name in sorted(site.pods.model_fields_set - EVERYWHERE) if backend != "kubernetes" else ():
         field = Pods.model_fields[name].alias or name
-        yield Fault(f"pods.{field}", f"means nothing to the backend {backend}", "take it out")
+        yield Fault(f"pods.{field}", f"does not apply to the backend {backend}", "take it out")
 
 
 def parse(data: Any) -> SiteFile:
@@ -259,7 +271,7 @@ def parse(data: Any) -> SiteFile:
 
 
 def _datasets(listed: Any, faults: list[Fault]) -> dict[str, SiteDataset]:
-    """Checks each data set on its own, because errors are explained by a model's fields, and the names of data sets are
+    """Checks each dataset on its own, because errors are explained by a model's fields, and the names of datasets are
     not fields."""
     if not isinstance(listed, Mapping):
         return {}

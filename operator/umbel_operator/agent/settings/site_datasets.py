@@ -1,4 +1,4 @@
-"""The section `datasets` of the site file: where a data set is, who may use it, and what its clients get to read it."""
+"""The section `datasets` of the site file: where a dataset is, who may use it, and what its clients get to read it."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ def path_in_container(source: str) -> str:
 
 
 class Egress(Part):
-    """Addresses that clients may reach besides the server and the name service."""
+    """A range of addresses that clients may reach besides the server and DNS."""
 
     cidr: Cidr = Field(description="Range of addresses that clients may reach.")
     ports: tuple[Port, ...] = Field(
-        default=(), max_length=32, description="TCP ports there. An empty list allows all ports."
+        default=(), max_length=32, description="Allowed TCP ports at these addresses. An empty list allows all ports."
     )
 
 
@@ -57,21 +57,24 @@ class SecretVariable(Part):
     @model_validator(mode="after")
     def _one_source(self) -> SecretVariable:
         if (self.secret is None) == (self.file is None):
-            raise wrong("has both or none of secret and file", "give exactly one of the two")
+            raise wrong("has both or neither of secret and file", "give exactly one of the two")
         if self.key is not None and self.secret is None:
             raise wrong("has a key and no secret", "take the key out")
         return self
 
 
 class Volume(Part):
-    """A further volume of a client's container."""
+    """An additional volume of a client's container."""
 
-    mount_path: Folder = Field(description="Where the client sees it.")
+    mount_path: Folder = Field(description="Path at which the client sees the volume.")
     volume_claim: DnsName | None = Field(default=None, description="PersistentVolumeClaim, for pods.")
     secret: DnsName | None = Field(default=None, description="Secret whose keys become files, for pods.")
     path: Folder | None = Field(default=None, description="File or folder of the compute nodes, for Apptainer.")
     sub_path: SubPath | None = Field(default=None, description="Part of the claim or Secret. Default: all of it.")
-    read_only: Flag = Field(default=True, description="Use false for a cache, which all jobs of the data set share.")
+    read_only: Flag = Field(
+        default=True,
+        description="Mount the volume read-only. Use false for a cache, which all jobs on the dataset then share.",
+    )
 
     @model_validator(mode="after")
     def _usable(self) -> Volume:
@@ -89,7 +92,7 @@ class Volume(Part):
 
 
 class SiteDataset(Part):
-    """A data set of this silo. Without a volume or a path only its name is known."""
+    """A dataset of this silo. Without a volume or a path, only its name is known."""
 
     volume_claim: DnsName | None = Field(
         default=None, description="PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data."
@@ -100,31 +103,45 @@ class SiteDataset(Part):
     path: Folder | None = Field(
         default=None, description="Absolute path of the data, for clients that run as processes or Slurm jobs."
     )
-    namespaces: Patterns = Field(default=EVERY, description="Patterns of the hub's namespaces whose jobs may use it.")
-    jobs: Patterns = Field(default=EVERY, description="Patterns of the names of jobs that may use it.")
+    namespaces: Patterns = Field(
+        default=EVERY, description="Patterns of the hub's namespaces whose jobs may use the dataset."
+    )
+    jobs: Patterns = Field(default=EVERY, description="Patterns of the names of jobs that may use the dataset.")
     budget: Budget | None = Field(
-        default=None, description="The differential privacy of all its jobs together. Default: jobs need none."
+        default=None,
+        description="The differential privacy budget that all jobs on the dataset share. Default: jobs need no "
+        "differential privacy.",
     )
     table: TableSettings | None = Field(
-        default=None, description="The columns on offer to analyses, and how the table is read. Default: no analyses."
+        default=None,
+        description="The columns that analyses may use, and how the table is read. Default: no analyses are allowed.",
     )
     env: Mapping[Variable, Text] = Field(
-        default_factory=dict, max_length=64, description="Environment variables of its clients, merged into the site's."
+        default_factory=dict,
+        max_length=64,
+        description="Environment variables of the dataset's clients, merged into the site's.",
     )
     secret_env: tuple[SecretVariable, ...] = Field(
-        default=(), max_length=32, description="Environment variables of its clients that come from Secrets or files."
+        default=(),
+        max_length=32,
+        description="Environment variables of the dataset's clients whose values come from Secrets or files.",
     )
     volumes: tuple[Volume, ...] = Field(
-        default=(), max_length=16, description="Further volumes of its clients: Secrets, a base model, a cache."
+        default=(),
+        max_length=16,
+        description="Additional volumes of the dataset's clients, such as Secrets, a base model or a cache.",
     )
     service_account_name: DnsName | None = Field(
-        default=None, description="ServiceAccount of its pods, for workload identity. Its API token is not mounted."
+        default=None,
+        description="ServiceAccount of the dataset's pods, for workload identity. Its API token is not mounted.",
     )
     supplemental_groups: tuple[Annotated[Integer, Field(ge=0, le=2**31 - 1)], ...] = Field(
-        default=(), max_length=32, description="Further group ids of its pods, for files that only a group can read."
+        default=(),
+        max_length=32,
+        description="Additional group ids of the dataset's pods, for files that only a group can read.",
     )
     egress: tuple[Egress, ...] = Field(
-        default=(), max_length=32, description="Addresses that only its pods may reach, such as a database's."
+        default=(), max_length=32, description="Addresses that only the dataset's pods may reach, such as a database's."
     )
 
     @model_validator(mode="after")

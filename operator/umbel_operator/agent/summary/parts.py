@@ -43,7 +43,7 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """``written``: the date."""
+    """The description of one job for the data's owner. ``written``: the date."""
 
     title: str
     written: str

@@ -49,9 +49,9 @@ async def hub(credentials: HubCredentials) -> Look:
 
 
 async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[Look]:
-    """Checks the volume claims of all data sets."""
+    """Checks the volume claims of all datasets."""
     for name, claim in ((name, claim) for name, dataset in site.datasets.items() for claim in dataset.claims):
-        look = f"the volume of data set {name}"
+        look = f"the volume of dataset {name}"
         try:
             found = await silo.get(kube.PVC, claim, namespace)
         except (kube.ApiError, AccessError) as error:
@@ -69,11 +69,11 @@ async def volumes(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncItera
 
 
 async def secrets(silo: kube.Kube, namespace: str, site: SiteFile) -> AsyncIterator[Look]:
-    """Checks the Secrets of all data sets, and their keys."""
+    """Checks the Secrets of all datasets, and their keys."""
     for name, dataset in site.datasets.items():
         for secret, keys in datasets.secrets(dataset).items():
             try:
                 fault = datasets.secret_fault(secret, namespace, keys, await silo.get(kube.SECRET, secret, namespace))
             except (kube.ApiError, AccessError) as error:
                 fault = str(error)
-            yield f"a Secret of data set {name}", fault
+            yield f"a Secret of dataset {name}", fault

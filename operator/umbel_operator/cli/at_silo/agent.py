@@ -49,13 +49,15 @@ for command in (
 @agent.command("run")
 @click.option("--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file.")
 @click.option(
-    "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, as `umbel silo add` prints it; or else:"
+    "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, from `umbel silo add`. Or use --join."
 )
 @click.option(
-    "--join", type=click.Path(path_type=Path), help="Bundle of `umbel silo invite`: join by it, unless joined."
+    "--join",
+    type=click.Path(path_type=Path),
+    help="Invitation bundle from `umbel silo invite`. Used if the agent has not joined yet.",
 )
 @click.option(
-    "--backend", type=click.Choice(BACKENDS), default="kubernetes", show_default=True, help="What runs the clients."
+    "--backend", type=click.Choice(BACKENDS), default="kubernetes", show_default=True, help="Where the clients run."
 )
 @click.option(
     "--state-dir",
@@ -66,10 +68,12 @@ for command in (
     "--hub-secret",
     default="",
     metavar="NAME",
-    help="Secret that keeps the access to the hub, where no file can.",
+    help="Secret in which the agent stores its credentials for the hub, if it cannot write a file.",
 )
 @click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="For the silo's own cluster. Default: the pod's account."
+    "--kubeconfig",
+    type=click.Path(path_type=Path),
+    help="Kubeconfig for the silo's own cluster. Default: the pod's service account.",
 )
 @click.option(
     "--namespace", default="", metavar="NAME", help="Where the clients run. Default: the kubeconfig's, or the pod's."
@@ -77,9 +81,9 @@ for command in (
 @click.option(
     "--audit-log",
     type=click.Path(path_type=Path),
-    help="File of JSON lines: what was decided, and why. Default: standard error.",
+    help="File for the log of decisions and their reasons, as JSON lines. Default: standard error.",
 )
-@click.option("--http", default="", metavar="HOST:PORT", help="Serve /healthz and /metrics there.")
+@click.option("--http", default="", metavar="HOST:PORT", help="Address at which to serve /healthz and /metrics.")
 @CHART_VERSION
 def run(
     site_file: Path,
@@ -93,15 +97,15 @@ def run(
     audit_log: Path | None,
     http: str,
 ) -> None:
-    """Take the silo's FederatedClients from the hub and run them here, until stopped.
+    """Watch the hub for this silo's jobs and run their clients here, until stopped.
 
-    The clients go on when the agent stops, and the next agent finds them.
+    The clients keep running when the agent stops, and the next agent takes them over.
     """
     found = site.load(site_file, backend)
     given = {"--hub-secret": hub_secret, "--kubeconfig": kubeconfig, "--namespace": namespace, "--state-dir": state_dir}
     selection.check_options(backend, given)
     if hub is not None and join is not None:
-        raise CliError("--hub and --join: a silo was added or invited; name one of them")
+        raise CliError("--hub and --join: a silo is either added or invited; give only one of them")
     address = _address(http)
     logs.set_up()
     audit = _audit(audit_log)

@@ -34,7 +34,7 @@ Result = TypeVar("Result")
 
 
 @click.command("pending")
-@click.option("--all", "everything", is_flag=True, help="Also those that were answered.")
+@click.option("--all", "everything", is_flag=True, help="Also list requests that were answered.")
 @silo_options
 def pending(everything: bool, **where: Any) -> None:
     """List the requests that wait for your approval."""
@@ -47,7 +47,7 @@ def pending(everything: bool, **where: Any) -> None:
         if everything or approval_state(request, answers) in ("Waiting", "Changed")
     ]
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
-    show([[*head, "MINEXAMPLES", "STANDS"], *(_row(request, answers) for request, answers in shown)])
+    show([[*head, "MINEXAMPLES", "STATUS"], *(_row(request, answers) for request, answers in shown)])
     for request, _ in shown:
         if lines := [*spending_lines(request, state), *details(request, [other for other, _ in known])]:
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
@@ -72,10 +72,10 @@ def approve(names: tuple[str, ...], digest: str | None, **where: Any) -> None:
 
 @click.command("deny")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
-@click.option("--note", default="", help="Why; it stays in the silo.")
+@click.option("--note", default="", help="Your reason. It stays in the silo.")
 @silo_options
 def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
-    """Refuse requests, or withdraw approvals. Clients that run are stopped."""
+    """Refuse requests, or withdraw approvals. Running clients are stopped."""
     _answer(names, "Denied", note, AgentState.of(**where))
 
 
@@ -119,7 +119,7 @@ def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentSta
                 answers = answered(answers, requests, name, verdict, by, moment, note)
             if await store.write_answers(answers_text(answers), found.answers):
                 return requests
-        raise CliError("somebody else answers at the same time; look again and repeat it")
+        raise CliError("somebody else is answering at the same time; look again, and repeat the command")
 
     async def work(stores: Sequence[ApprovalStore]) -> dict[str, ApprovalRequest]:
         """Each hub's agent has its own store. A name that is in none of them goes to the first, which refuses it."""
@@ -160,7 +160,7 @@ def _agents_folder(folder: Path) -> Path:
     """Raises CliError if no agent has used the folder."""
     folder = folder.expanduser()
     if not any((folder / name).exists() for name in ("agent.lock", "approvals")):
-        words = "no agent has worked there; start the silo's agent, or name its state directory"
+        words = "no agent has run there; start the silo's agent, or name its state directory"
         raise CliError(f"--state-dir {folder}: {words}")
     return folder
 

@@ -26,7 +26,9 @@ from umbel_operator.cli.table import show
 @click.command("audit")
 @click.option("--job", default="", metavar="NAME", help="List only the entries about jobs of this name.")
 @click.option("--export", is_flag=True, help="Print the whole record as it is stored, as JSON lines.")
-@click.option("--expect", default="", metavar="HASH", help="Fail unless an entry has this hash, noted earlier.")
+@click.option(
+    "--expect", default="", metavar="HASH", help="Fail unless the record contains this hash, which you noted earlier."
+)
 @click.option("--resume", is_flag=True, help="Continue a damaged record. The damaged parts are kept as they are.")
 @silo_options
 def audit_command(job: str, export: bool, expect: str, resume: bool, **where: Any) -> None:

@@ -19,12 +19,14 @@ from umbel_operator.joining import BundleError, read_bundle
 @click.command("join")
 @click.argument("bundle", type=click.Path(path_type=Path))
 @click.option(
-    "--state-dir", type=click.Path(path_type=Path), help="As for `umbel agent run`. Default: ~/.local/state/umbel/SILO."
+    "--state-dir",
+    type=click.Path(path_type=Path),
+    help="The agent's state folder, as for `umbel agent run`. Default: ~/.local/state/umbel/SILO.",
 )
 def join_command(bundle: Path, state_dir: Path | None) -> None:
     """Join the hub that made BUNDLE, once. `umbel agent run` then needs nothing more.
 
-    The agent's key is made here and stays here. To take a new bundle later, stop the agent first.
+    The agent's key is made here and stays here. To use a new bundle later, stop the agent first.
     """
     try:
         found = read_bundle(bundle)

@@ -1,4 +1,4 @@
-"""``umbel agent fingerprint`` and ``ledger``: the agent's key, and what jobs have spent of the data sets' budgets."""
+"""``umbel agent fingerprint`` and ``ledger``: the agent's key, and what jobs have spent of the datasets' budgets."""
 
 from __future__ import annotations
 
@@ -27,25 +27,27 @@ from umbel_operator.kube import ApiError
 def fingerprint_command(**where: Any) -> None:
     """Print the fingerprint of this silo's agent, for policy.privacy.peers of the other silos.
 
-    Give it to their administrators by a way that does not pass the hub.
+    Give it to their administrators over a channel that does not involve the hub.
     """
     key = AgentState.of(**where).run(lambda *place: store.signing_key(_store(*place)))
     click.echo(fingerprint(key.public_key()))
 
 
 @click.command("ledger")
-@click.option("--open", "opened", metavar="DATASET", help="Open the ledger of a data set that has none.")
-@click.option("--spent", type=click.FloatRange(0, 1000), metavar="ε", help="With --open: what earlier jobs have spent.")
-@click.option("--rebuild", is_flag=True, help="Make lost ledgers again from the audit record.")
+@click.option("--open", "opened", metavar="DATASET", help="Create the ledger of a dataset that has none.")
+@click.option(
+    "--spent", type=click.FloatRange(0, 1000), metavar="ε", help="With --open: the budget that earlier jobs have spent."
+)
+@click.option("--rebuild", is_flag=True, help="Rebuild lost ledgers from the audit record.")
 @silo_options
 def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **where: Any) -> None:
-    """Show what jobs have spent of each data set's privacy budget.
+    """Show how much of each dataset's privacy budget jobs have spent.
 
-    A data set with a budget and without a ledger runs no job, because its ledger may have been lost. Open a new one
-    with --open DATASET --spent 0, or get a lost one back with --rebuild.
+    A dataset that has a budget but no ledger runs no job, because the ledger may have been lost. Create a new one with
+    --open DATASET --spent 0, or recover a lost one with --rebuild.
     """
     if (opened is None) != (spent is None):
-        raise CliError("--open and --spent go together; write --spent 0 for a data set that no job has used")
+        raise CliError("--open and --spent go together; write --spent 0 for a dataset that no job has used")
     if rebuild and opened is not None:
         raise CliError("--open and --rebuild: a ledger is either new or lost; leave one of them out")
     if spent is not None and math.isnan(spent):

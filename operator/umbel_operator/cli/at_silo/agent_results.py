@@ -25,7 +25,7 @@ from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
 
 MODEL = "model.safetensors"
-UID = click.option("--uid", default="", help="Beginning of the job's uid, if several jobs had that name.")
+UID = click.option("--uid", default="", help="Prefix of the job's uid, if several jobs had that name.")
 IMAGE = click.option("--image", default="", help="Image of the pod that reads the volume; the job's by default.")
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ def logs(**asked: Any) -> None:
 @IMAGE
 @silo_options
 def model(output: Path | None, **asked: Any) -> None:
-    """Copy this silo's final model of JOB into a file. It has the silo's private parameters."""
+    """Copy this silo's final model of JOB into a file. It includes the silo's private parameters."""
     state = ClientState(**asked)
     out = output or Path(f"{state.job}.safetensors")
     try:

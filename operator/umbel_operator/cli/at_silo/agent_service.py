@@ -27,7 +27,7 @@ for your crontab. Nothing is started yet: the commands for that are printed.
 def command(run: click.Command) -> click.Command:
     """``run``: the command whose options are taken."""
     own = [
-        click.Option(["--cron"], is_flag=True, help="For a machine whose systemd runs nothing for its users."),
+        click.Option(["--cron"], is_flag=True, help="Use cron, for a machine on which systemd runs no user services."),
         click.Option(
             ["-o", "--output"], type=click.Path(path_type=Path), help="File to write. Default: where systemd looks."
         ),

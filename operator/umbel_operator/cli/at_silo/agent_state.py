@@ -35,10 +35,12 @@ def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 type=click.Choice(get_args(BackendName)),
                 default="kubernetes",
                 show_default=True,
-                help="As the agent's.",
+                help="The agent's --backend.",
             ),
-            click.option("--state-dir", type=click.Path(path_type=Path), help="As the agent's."),
-            click.option("--kubeconfig", type=click.Path(path_type=Path), help="For the silo's own cluster."),
+            click.option("--state-dir", type=click.Path(path_type=Path), help="The agent's --state-dir."),
+            click.option(
+                "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the silo's own cluster."
+            ),
             click.option("--namespace", default="", metavar="NAME", help="Where the clients run."),
         )
     ):

@@ -24,9 +24,13 @@ from umbel_operator.helm_release import reason_to_stay
 BACKENDS = get_args(BackendName)
 SITE = click.option("--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file.")
 KUBECONFIG = click.option(
-    "--kubeconfig", type=click.Path(path_type=Path), help="For the silo's own cluster. Default: the pod's account."
+    "--kubeconfig",
+    type=click.Path(path_type=Path),
+    help="Kubeconfig for the silo's own cluster. Default: the pod's service account.",
 )
-NAMESPACE = click.option("--namespace", default="", help="The agent's. Default: the kubeconfig's, or the pod's.")
+NAMESPACE = click.option(
+    "--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's."
+)
 
 
 @click.command("check")
@@ -34,11 +38,13 @@ NAMESPACE = click.option("--namespace", default="", help="The agent's. Default: 
 @click.option(
     "--backend",
     type=click.Choice(BACKENDS),
-    help="Backend of the site file. Default: only its form is checked.",
+    help="Backend to check the site file for. Default: check only the file's format.",
 )
-@click.option("--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, to check whether it is reached.")
+@click.option(
+    "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, to check whether it is reachable."
+)
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the agent's access to the hub.")
-@click.option("--volumes", is_flag=True, help="Check whether the data sets' volumes exist.")
+@click.option("--volumes", is_flag=True, help="Check whether the datasets' volumes exist.")
 @KUBECONFIG
 @NAMESPACE
 def check_command(
@@ -50,9 +56,9 @@ def check_command(
     kubeconfig: Path | None,
     namespace: str,
 ) -> int:
-    """Say what is wrong with a site file, or with the silo that it describes."""
+    """Check a site file, and the silo that it describes."""
     site = load(site_file, backend)
-    counts = f"{len(site.datasets)} data sets, {len(site.policy.images)} patterns of images"
+    counts = f"{len(site.datasets)} datasets, {len(site.policy.images)} patterns of images"
     click.echo(f"{site_file}: silo {site.silo}, {counts}")
     if backend in (None, "kubernetes"):
         warn_of_changes(site_file)
@@ -101,7 +107,9 @@ def _show_open_choices(site: SiteFile) -> None:
 @click.command("uninstall")
 @SITE
 @click.option("--deployment", required=True, metavar="NAME", help="The agent's Deployment, which is stopped first.")
-@click.option("--pods", required=True, metavar="SELECTOR", help="Labels of the agent's pod, to wait for its end.")
+@click.option(
+    "--pods", required=True, metavar="SELECTOR", help="Labels of the agent's pod, to wait until it has ended."
+)
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the renewed kubeconfig, which is deleted.")
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for pods to be gone.")
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
@@ -117,9 +125,9 @@ def uninstall_command(
     kubeconfig: Path | None,
     namespace: str,
 ) -> None:
-    """Stop the agent and remove its clients. State volumes stay, where the site file retains them.
+    """Stop the agent and remove its clients. State volumes stay if the site file retains them.
 
-    The chart runs it before it is uninstalled.
+    The chart runs this command before it is uninstalled.
     """
     site, end = load(site_file), time.monotonic() + timeout
 

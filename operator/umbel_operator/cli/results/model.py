@@ -31,7 +31,7 @@ REMOVE_SECONDS = 5.0
 RELEASE_SECONDS = 120.0  # a server waits at most a minute for its silos, and then needs time to end
 
 NAMESPACE = click.option("-n", "--namespace", help="Namespace of the job; the kubeconfig's by default.")
-UID = click.option("--uid", help="Beginning of the job's uid, if several jobs had that name.")
+UID = click.option("--uid", help="Prefix of the job's uid, if several jobs had that name.")
 
 
 def _labels(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
@@ -46,7 +46,7 @@ POD_LABELS = click.option(
     multiple=True,
     callback=_labels,
     metavar="KEY=VALUE",
-    help="A label of that pod, besides those that the hub gives to servers; may be repeated.",
+    help="An additional label for the pod that reads the volume; may be repeated.",
 )
 
 
@@ -99,7 +99,7 @@ def report(
 ) -> None:
     """Write the report of JOB, like `umbel report` for a run.
 
-    A pod of yours reads the history from the model's volume, as for `umbel model get`.
+    A temporary pod reads the history from the model's volume, as for `umbel model get`.
     """
     assumptions = read_energy(energy) if energy else Energy()
 
@@ -136,9 +136,10 @@ def _or_dash(value: object) -> object:
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help="File to write, <job>.safetensors or <job>-best.safetensors by default; for results a folder, <job>.",
+    help="File to write; <job>.safetensors or <job>-best.safetensors by default. For results it is a "
+    "folder; <job> by default.",
 )
-@click.option("--best", is_flag=True, help="The model that evaluated best, which spec.model.keep has kept.")
+@click.option("--best", is_flag=True, help="Copy the model that evaluated best, which spec.model.keep has kept.")
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
 @POD_LABELS
 @UID
@@ -156,11 +157,11 @@ def get(
     kubeconfig: Path | None,
     context: str | None,
 ) -> None:
-    """Copy the last model of JOB into a file, whether the job is complete, running or failed. Of an analysis or a
+    """Copy the last model of JOB into a file, whether the job is complete, running or failed. For an analysis or a
     program that is Complete, copy the results into a folder.
 
-    A pod of yours reads the volume and is removed again: you need permission to create and delete pods in the job's
-    namespace, and pods/exec.
+    A temporary pod reads the volume, so you need permission to create and delete pods in the job's namespace, and
+    pods/exec.
     """
     out = output or Path(f"{job}-best.safetensors" if best else f"{job}.safetensors")
 
@@ -249,7 +250,7 @@ def _conditions(job: Object | None) -> list[Object]:
 @KUBECONFIG
 @CONTEXT
 def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None, context: str | None) -> None:
-    """Remove the model volume of JOB, for good."""
+    """Delete the model volume of JOB. This cannot be undone."""
 
     async def work(kube: Kube) -> str:
         found = await volume_of(kube, namespace or kube.access.namespace, job, uid)

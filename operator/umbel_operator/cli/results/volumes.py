@@ -84,10 +84,13 @@ FAULTS = {
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the
-    final model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none.
-    ``pod``: as in `Claim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's
-    spec.rounds.total; 0 if it is not known."""
+    """The model volume of a job, with what its annotations say about the job.
+
+    ``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the final
+    model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none. ``pod``: as in
+    `Claim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's spec.rounds.total; 0 if it
+    is not known.
+    """
 
     name: str
     namespace: str

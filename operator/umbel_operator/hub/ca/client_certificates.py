@@ -11,7 +11,10 @@ from umbel_operator.hub.planning.observed import Object
 
 
 class ClientCertificates:
-    """``expiries``: when the certificates of the last `update` expire, in Unix time."""
+    """The certificates that the hub signs for the silos of one job.
+
+    ``expiries``: when the certificates of the last `update` expire, in Unix time.
+    """
 
     def __init__(self) -> None:
         self.expiries: list[float] = []

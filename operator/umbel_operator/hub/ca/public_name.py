@@ -1,4 +1,4 @@
-"""The public host name in a server's certificate, for HTTP libraries that can check only the name that they dial."""
+"""The public host name in a server's certificate, for HTTP libraries that can check only the name that they connect to."""
 
 from __future__ import annotations
 

@@ -32,7 +32,8 @@ Phase = Literal["Settled", "Trusting", "Signing"]
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The content of the Secret. ``next_key``: the key of the new CA, which is trusted and does not sign yet."""
+    """The keys and certificates in the CA's Secret. ``next_key``: the key of the new CA, which is trusted and does not
+    sign yet."""
 
     bundle: bytes
     key: bytes

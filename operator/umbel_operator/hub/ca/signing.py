@@ -73,7 +73,8 @@ async def _refresh(kube: Kube, settings: HubSettings, ca: HubCA) -> bool:
 
 
 class HubCA:
-    """Signs certificates, and makes the TLS context with which the operator calls the servers."""
+    """The hub's certificate authority. It signs certificates, and makes the TLS context with which the operator calls
+    the servers."""
 
     def __init__(self, ca: pki.Authority, settings: HubSettings) -> None:
         self._ca = ca

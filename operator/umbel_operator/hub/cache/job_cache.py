@@ -23,8 +23,11 @@ from umbel_operator.hub.planning.server_pod import ConfigFailures, count_config_
 
 
 class JobCache:
-    """``idle_until``: Unix time until which a reconcile of the cached state would change nothing; None if a reconcile
-    may change something."""
+    """The operator's cached view of one job and its objects.
+
+    ``idle_until``: Unix time until which a reconcile of the cached state would change nothing; None if a reconcile may
+    change something.
+    """
 
     def __init__(self) -> None:
         self.staleness = Staleness()

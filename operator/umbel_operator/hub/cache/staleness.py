@@ -16,8 +16,11 @@ ClientName = tuple[str, str]  # namespace and name of a FederatedClient
 
 @dataclass(frozen=True, slots=True)
 class Stale:
-    """The parts to read. ``objects``: those in the job's namespace, and what the server's address depends on.
-    ``clients``: the FederatedClients, None for all that the job has."""
+    """The parts of a job's cache that have to be read again.
+
+    ``objects``: those in the job's namespace, and what the server's address depends on. ``clients``: the
+    FederatedClients, None for all that the job has.
+    """
 
     objects: bool
     pod: bool
@@ -28,7 +31,7 @@ class Stale:
 
 
 class Staleness:
-    """Everything is stale at first, and after `reset`."""
+    """The record of which parts of a job's cache are out of date. All are at first, and after `reset`."""
 
     def __init__(self) -> None:
         self.reset()
@@ -77,7 +80,7 @@ class Staleness:
         return stale
 
     def mark_read(self, stale: Stale, now: float) -> None:
-        """Starts the intervals anew. They run from the end of a read, because a read may take long."""
+        """Starts the intervals again. They run from the end of a read, because a read may take long."""
         if stale.objects:
             self._objects_read = now
         if stale.pod:

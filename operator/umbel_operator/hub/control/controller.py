@@ -35,8 +35,11 @@ from umbel_operator.kube import ApiError
 
 
 class JobController:
-    """``obj``: the newest version of the FederatedJob that a watch or a write has returned. ``edited`` is called when
-    its spec has changed."""
+    """The controller of one FederatedJob. It reads the job's state, has a plan made, and has it carried out.
+
+    ``obj``: the newest version of the FederatedJob that a watch or a write has returned. ``edited`` is called when its
+    spec has changed.
+    """
 
     def __init__(self, obj: Object, context: HubContext, edited: Callable[[], None]) -> None:
         self.obj = obj

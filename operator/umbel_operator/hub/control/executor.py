@@ -36,9 +36,11 @@ MESSAGE_CHARACTERS = 200  # the API server's message about one silo is cut to th
 
 @dataclass(slots=True)
 class WriteRecord:
-    """What this process has written for one job. ``applied``: digests of the objects. ``terms``: what the job's server
-    was told last. ``failures``: the failed writes to FederatedClients. ``invalid``: what the API server rejected about
-    an object that the server needs."""
+    """The record of what this process has written for one job.
+
+    ``applied``: digests of the objects. ``terms``: what the job's server was told last. ``failures``: the failed writes
+    to FederatedClients. ``invalid``: what the API server rejected about an object that the server needs.
+    """
 
     applied: dict[Key, AppliedDigest]
     terms: ServerTerms | None = None
@@ -59,7 +61,8 @@ class WriteRecord:
 
 
 class PlanExecutor:
-    """Writes to the API server and to the admin ports of the jobs' servers."""
+    """The part of the operator that carries out plans. It writes to the API server and to the admin ports of the jobs'
+    servers."""
 
     def __init__(self, kube: Kube, admin: Admin) -> None:
         self._kube = kube

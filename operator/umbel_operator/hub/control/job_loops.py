@@ -12,7 +12,7 @@ from umbel_operator.kube import POD, Kube
 
 
 class JobLoops:
-    """``by_uid``: the loop of each job that this operator reconciles."""
+    """The loops of all jobs that this operator reconciles, ``by_uid``."""
 
     def __init__(self) -> None:
         self.by_uid: dict[str, JobLoop] = {}

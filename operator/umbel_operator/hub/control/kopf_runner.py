@@ -65,7 +65,8 @@ def _handle_signals(stop: asyncio.Event) -> None:
 
 
 class NoDiffs(kopf.DiffBaseStorage):
-    """Stores no copy of an object to compare its next version with, because no handler needs a difference."""
+    """A storage for kopf that keeps no copy of an object, because no handler needs the difference to the last
+    version."""
 
     def build(self, *, body: kopf.Body, extra_fields: Iterable[kopf.FieldSpec] | None = None) -> kopf.BodyEssence:
         return kopf.BodyEssence()

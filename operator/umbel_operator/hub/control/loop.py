@@ -34,7 +34,10 @@ ANSWER_SECONDS = 10.0  # how long a deleted job waits for its running server to 
 
 
 class JobLoop:
-    """``lock`` is held during a reconcile; the deletion of the job waits for it."""
+    """The task that reconciles one job whenever something has changed.
+
+    ``lock`` is held during a reconcile; the deletion of the job waits for it.
+    """
 
     def __init__(self, obj: Object, context: HubContext) -> None:
         self.lock = asyncio.Lock()

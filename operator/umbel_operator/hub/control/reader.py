@@ -46,7 +46,7 @@ T = TypeVar("T")
 
 
 class ApiReader:
-    """Every method raises ApiError."""
+    """The reader of a job's objects from the API server. Every method raises ApiError."""
 
     def __init__(self, kube: Kube) -> None:
         self._kube = kube

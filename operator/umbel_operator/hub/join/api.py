@@ -22,7 +22,10 @@ JOINED, REUSED = "Joined", "TokenReused"
 
 
 class JoinApi:
-    """``api_url``, ``api_authorities``: as in `JoinSettings`. Every method raises ApiError."""
+    """The calls that the join service makes to the hub's API server.
+
+    ``api_url``, ``api_authorities``: as in `JoinSettings`. Every method raises ApiError.
+    """
 
     def __init__(self, kube: Kube, api_url: str, api_authorities: str | None = None) -> None:
         self._kube = kube

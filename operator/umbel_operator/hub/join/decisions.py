@@ -29,7 +29,10 @@ TOKEN, EXPIRES, KEY = "token.sha256", "expires", "registered.pem"
 
 @dataclass(frozen=True, slots=True)
 class JoinInvitation:
-    """``key``: PEM of the registered public key; empty until an agent has used the token."""
+    """A silo's invitation, as the hub has stored it.
+
+    ``key``: PEM of the registered public key; empty until an agent has used the token.
+    """
 
     token_hash: str
     expires: float
@@ -41,8 +44,8 @@ class JoinInvitation:
 
 @dataclass(frozen=True, slots=True)
 class JoinGranted:
-    """The agent with this key may join. ``register``: the key has to be stored, unless another one was stored
-    meanwhile."""
+    """The decision that the agent with this key may join. ``register``: the key has to be stored, unless another one
+    was stored meanwhile."""
 
     key: str
     register: bool
@@ -110,8 +113,8 @@ def renew(silo: Object | None, found: JoinInvitation | None, key: str) -> JoinGr
         words = f"the hub cannot read which agent has joined for the silo, in its Secret {SECRET}; {AGAIN}"
         return JoinRefused(503, joining.UNAVAILABLE, words)
     if found.key != key:
-        why = "another agent has joined in its place" if found.key else "it was removed, and is invited anew"
-        return JoinRefused(410, joining.REMOVED, f"this agent does not speak for the silo any more: {why}")
+        why = "another agent has joined in its place" if found.key else "it was removed, and has been invited again"
+        return JoinRefused(410, joining.REMOVED, f"this agent no longer represents the silo: {why}")
     return JoinGranted(key, register=False)
 
 
@@ -121,7 +124,7 @@ def not_restored(certificate: bytes, ca: Object | None) -> JoinRefused | None:
     issued = (x509.load_der_x509_certificate(certificate).not_valid_before_utc + CLOCK_SKEW).timestamp()
     if ca is not None and issued >= seconds(ca["metadata"]["creationTimestamp"]):
         return None
-    words = f"the hub was set up anew and does not know this silo; wait for `umbel hub restore`, or {AGAIN}"
+    words = f"the hub was reinstalled and does not know this silo; wait for `umbel hub restore`, or {AGAIN}"
     return JoinRefused(503, joining.UNAVAILABLE, words)
 
 

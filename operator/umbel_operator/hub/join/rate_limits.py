@@ -27,7 +27,7 @@ class TokenBucket:
 
 
 class RateLimits:
-    """One caller cannot use up the limit for all."""
+    """The rate limits of the join service. One caller cannot use up the limit for all."""
 
     def __init__(self, each: float = 120.0, together: float = 1200.0, now: float = 0.0) -> None:
         self._each = each

@@ -40,7 +40,7 @@ FIELDS = {"silo": joining.MAX_NAME, "token": 128, "request": 8192}
 
 
 class JoinService:
-    """Answers requests to join and to renew."""
+    """The HTTPS service that answers agents' requests to join and to renew their tokens."""
 
     def __init__(self, grants: JoinApi, ca: HubCA, settings: HubSettings, registry: CollectorRegistry) -> None:
         self._grants = grants

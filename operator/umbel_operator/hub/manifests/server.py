@@ -74,7 +74,7 @@ def service(
     *,
     ended: bool = False,
 ) -> Object:
-    """The Service that silos dial. It exposes the port for members only. ``live``: the existing Service. A job that
+    """The Service that silos connect to. It exposes the port for members only. ``live``: the existing Service. A job that
     has ``ended`` gives its load balancer back, which costs money."""
     expose, usual = manifest.spec.server.expose, servers or ServerSettings()
     kind, annotations, balancer = expose.type, dict(expose.annotations), {}
@@ -98,7 +98,7 @@ def service(
             **balancer,
             "type": kind if kind != "Gateway" else "ClusterIP",
             "selector": dict(job.pod_labels),
-            # Clients dial again until the server listens. Holding back the address would only make them wait longer.
+            # Clients retry until the server listens. Holding back the address would only make them wait longer.
             "publishNotReadyAddresses": True,
             "ports": [
                 {"name": scheme, "port": port, "targetPort": port, "protocol": "TCP"}

@@ -58,7 +58,7 @@ def text(report: dict[str, Any], key: str) -> str | None:
 
 
 def datasets(report: dict[str, Any]) -> tuple[str, ...] | None:
-    """Returns each name once, as the API server requires; None if the agent does not report its data sets."""
+    """Returns each name once, as the API server requires; None if the agent does not report its datasets."""
     found = report.get("datasets")
     if not isinstance(found, list):
         return None

@@ -1,4 +1,4 @@
-"""Finds the address that silos dial to reach a job's server. Pure."""
+"""Finds the address at which silos reach a job's server. Pure."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ DEADLINE_SLACK = 60.0  # time for a server that answers to end its job itself
 SILENT_SECONDS = 300.0  # the operator ends a job itself only after its server was silent or stuck this long
 ENDED_BY_OPERATOR = (reasons.SERVER_MISCONFIGURED, reasons.INVALID_SPEC, reasons.NAME_TAKEN, reasons.SERVER_EXITED)
 SILENT_CAUSES = "check whether the job's `initial` or strategy hangs, and the network from the operator"
-APPLY_ANEW = "a failed job stays failed, so delete it and apply it anew"
+APPLY_AGAIN = "a failed job stays failed, so delete it and apply it again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +32,11 @@ class JobOutcome:
 
 @dataclass(frozen=True, slots=True)
 class JobStage:
-    """``started``: Unix time since when the job is active; None while it is suspended. ``clients``: what the silos are
-    told to do. ``again``: seconds after which time alone may change the stage."""
+    """The stage of a job's life.
+
+    ``started``: Unix time since when the job is active; None while it is suspended. ``clients``: what the silos are
+    told to do. ``again``: seconds after which time alone may change the stage.
+    """
 
     outcome: JobOutcome | None
     started: float | None
@@ -137,9 +140,9 @@ def _reached(obj: Object, observed: Observed, pod: PodState, now: float) -> JobO
     if has_begun(obj, observed):
         return None
     if (others := foreign_objects(observed)) is not None:
-        return JobOutcome("Failed", reasons.NAME_TAKEN, f"{others}; {APPLY_ANEW}", now)
+        return JobOutcome("Failed", reasons.NAME_TAKEN, f"{others}; {APPLY_AGAIN}", now)
     if observed.invalid:
-        return JobOutcome("Failed", reasons.INVALID_SPEC, f"{observed.invalid}; {APPLY_ANEW}", now)
+        return JobOutcome("Failed", reasons.INVALID_SPEC, f"{observed.invalid}; {APPLY_AGAIN}", now)
     return None
 
 

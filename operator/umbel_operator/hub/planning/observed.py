@@ -46,7 +46,7 @@ class ServerAnswer:
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """The certificate, key and bundle of CAs that the server's Secret is to hold."""
+    """The certificate, key and bundle of CAs that belong in the server's Secret."""
 
     certificate: str
     key: str
@@ -55,8 +55,8 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class WriteFailure:
-    """Why a silo's FederatedClient could not be written or deleted, in the API server's words. ``tries``: how often it
-    has failed. ``until``: Unix time of the next try."""
+    """A failure to write or delete a silo's FederatedClient, with the API server's message. ``tries``: how often it has
+    failed. ``until``: Unix time of the next try."""
 
     message: str
     tries: int
@@ -65,7 +65,8 @@ class WriteFailure:
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """All mappings with a `Key` are by kind, namespace and name."""
+    """A snapshot of everything that a job's reconcile decides on. All mappings with a `Key` are by kind, namespace and
+    name."""
 
     objects: Mapping[Key, Object] = field(default_factory=dict)  # the job's labelled objects in its namespace
     pod: Object | None = None
@@ -106,9 +107,12 @@ def with_written(seen: Observed, written: Iterable[Object]) -> Observed:
 
 @dataclass(frozen=True, slots=True)
 class ServerTerms:
-    """What a server is told: its members and the job's current settings. ``epoch``: the server epoch.
-    ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``: as resolved from the
-    manifest. ``settings``: the `config` of each silo that has one, by its name. ``keys``: see `pinned_keys`."""
+    """The members and the current settings of a job, as the operator sends them to its server.
+
+    ``epoch``: the server epoch. ``queued``: members whose clients wait in a scheduler's queue. ``updates``, ``quorum``:
+    as resolved from the manifest. ``settings``: the `config` of each silo that has one, by its name. ``keys``: see
+    `pinned_keys`.
+    """
 
     epoch: int
     members: frozenset[str]

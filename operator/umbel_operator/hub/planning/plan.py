@@ -15,7 +15,8 @@ REST_SECONDS = 3600.0  # the same for a job that is suspended or has ended, beca
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Writes ``obj``. ``uid``: the uid of the existing object, which belongs to the job; None if there is none yet."""
+    """An action that writes ``obj``. ``uid``: the uid of the existing object, which belongs to the job; None if there
+    is none yet."""
 
     obj: Object
     uid: str | None = None
@@ -23,7 +24,7 @@ class Apply:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """``force``: does not wait for the object's node, which does not answer."""
+    """An action that deletes an object. ``force``: do not wait for the object's node, which does not answer."""
 
     kind: str
     namespace: str
@@ -44,14 +45,15 @@ class Orphan:
 
 @dataclass(frozen=True, slots=True)
 class SendTerms:
-    """Tells the job's server which silos are members, and the settings that may change while the job runs."""
+    """An action that tells the job's server which silos are members, and the settings that may change while the job
+    runs."""
 
     terms: ServerTerms
 
 
 @dataclass(frozen=True, slots=True)
 class RecordEvent:
-    """Records an Event about the job."""
+    """An action that records an Event about the job."""
 
     type: Literal["Normal", "Warning"]
     reason: str
@@ -68,8 +70,11 @@ Action = Apply | Delete | Orphan | SendTerms | RecordEvent | SetStatus
 
 @dataclass(frozen=True, slots=True)
 class JobPlan:
-    """``again``: seconds after which time alone may change something. ``settled``: objects that are as they should be.
-    ``lingers``: the job has ended, and its server still hands the final model to the silos."""
+    """The result of reconciling one job: the actions to carry out, in order.
+
+    ``again``: seconds after which time alone may change something. ``settled``: objects that are as they should be.
+    ``lingers``: the job has ended, and its server still hands the final model to the silos.
+    """
 
     actions: tuple[Action, ...] = ()
     again: float = RESYNC_SECONDS

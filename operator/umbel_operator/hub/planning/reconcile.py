@@ -22,7 +22,7 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning import earlier_job, objects, server_pod, status
 from umbel_operator.hub.planning.endpoint import endpoint
-from umbel_operator.hub.planning.job_stage import APPLY_ANEW, has_begun, job_stage, lingers, recorded_outcome
+from umbel_operator.hub.planning.job_stage import APPLY_AGAIN, has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.observed import Object, Observed, ServerTerms, key
 from umbel_operator.hub.planning.pinned_keys import pinned_keys
@@ -81,10 +81,10 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, rest, now))
     stage = job_stage(obj, job, observed, pod, now)
     silos = _silo_statuses(job, identity, observed, settings)
-    dialled = (obj.get("status") or {}).get("endpoint") or ""
-    url, waiting = endpoint(job, observed, dialled)
+    published = (obj.get("status") or {}).get("endpoint") or ""
+    url, waiting = endpoint(job, observed, published)
     if stage.outcome is not None:
-        url = url or dialled or None  # its load balancer is given back
+        url = url or published or None  # its load balancer is given back
     model = status.released_model(obj, job, observed.server, stage)
     view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now)
     wanted = objects.wanted_objects(view)
@@ -166,7 +166,7 @@ def _resolved(parsed: FederatedJob, observed: Observed, running: Object | None) 
     chosen = selected(parsed, observed.silos, running, observed.clients.values())
     least = max(parsed.spec.rounds.updates or 0, parsed.spec.rounds.quorum or 0)
     if len(chosen) < least:
-        return None, f"spec.siloSelector matches {len(chosen)} silos with that data set; {least} are needed"
+        return None, f"spec.siloSelector matches {len(chosen)} silos with that dataset; {least} are needed"
     with_silos = parsed.spec.model_copy(update={"silos": chosen, "silo_selector": None})
     return manifest.resolve(parsed.model_copy(update={"spec": with_silos})), ""
 
@@ -211,7 +211,7 @@ def _invalid(
         conditions = merge(before.get("conditions") or (), [waits, refused], generation, now)
         return _with_status(obj, {"observedGeneration": generation, "conditions": conditions})
     failed = [
-        Condition(reasons.PROGRESSING, "False", reasons.FAILED, f"{reasons.INVALID_SPEC}; {APPLY_ANEW}"),
+        Condition(reasons.PROGRESSING, "False", reasons.FAILED, f"{reasons.INVALID_SPEC}; {APPLY_AGAIN}"),
         Condition(reasons.FAILED, "True", reasons.INVALID_SPEC, fault),
     ]
     after = {
@@ -247,7 +247,7 @@ def _config_unchanged(parsed: FederatedJob, running: Object | None) -> None:
     if (running["app"].get("config") or {}) != parsed.spec.app.config:
         changed.insert(0, "spec.app.config")
     if changed:
-        remedy = "put it back, or delete the job and apply it anew"
+        remedy = "change it back, or delete the job and apply it again"
         raise JobError(Fault(path, "cannot change once the job exists", remedy) for path in changed)
 
 

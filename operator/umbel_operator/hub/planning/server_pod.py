@@ -21,9 +21,12 @@ NODE_LOST_SECONDS = 300.0  # the pod is deleted by force once its node has been 
 
 @dataclass(frozen=True, slots=True)
 class PodState:
-    """``reason``, ``message``: why the server does not run. ``fault``: the server's own message, once it has failed to
+    """The state of a job's server, as its pod shows it.
+
+    ``reason``, ``message``: why the server does not run. ``fault``: the server's own message, once it has failed to
     start often enough. ``ended``: Unix time at which the server last ended with its job's outcome. ``completed``: its
-    last end was that of a complete job."""
+    last end was that of a complete job.
+    """
 
     reason: str
     message: str
@@ -34,8 +37,11 @@ class PodState:
 
 @dataclass(frozen=True, slots=True)
 class ConfigFailures:
-    """How often in a row the server has exited with status 2. ``pod``, ``number``: the last end that was counted; the
-    ends of a pod are numbered from 0, to notice if one was missed."""
+    """The count of the server's consecutive exits with status 2, a configuration error.
+
+    ``pod``, ``number``: the last end that was counted; the ends of a pod are numbered from 0, to notice if one was
+    missed.
+    """
 
     count: int = 0
     pod: str = ""

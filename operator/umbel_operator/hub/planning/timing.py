@@ -26,7 +26,7 @@ CLEAR_SECONDS = 30.0  # the cache of a job without a server is cleared after thi
 
 
 class ReadIntervals(NamedTuple):
-    """Seconds between two reads of the job's objects, and of its server's pod."""
+    """The seconds between two reads of the job's objects, and of its server's pod."""
 
     objects: float
     pod: float

@@ -18,7 +18,7 @@ def operator_too_old(faults: str) -> str:
 def image_too_old(faults: str) -> str:
     """The same for the faults of a server, whose manifest the operator has checked."""
     fields = _unknown(faults)
-    remedy = "build the image on the hub's version of Umbel, and apply the job anew"
+    remedy = "build the image on the hub's version of Umbel, and apply the job again"
     return fields and f"Umbel in spec.app.image is older than the hub and does not know {fields}; {remedy}"
 
 

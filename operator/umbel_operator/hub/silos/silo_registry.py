@@ -26,7 +26,10 @@ HEARTBEAT_SHOWN_SECONDS = 300.0  # the least time between two writes of a Silo's
 
 
 class SiloRegistry:
-    """``changed`` is called with the names of silos whose changes matter to jobs."""
+    """The operator's view of all Silos and of their agents' heartbeats.
+
+    ``changed`` is called with the names of silos whose changes matter to jobs.
+    """
 
     def __init__(self, kube: Kube, changed: Callable[[set[str]], None]) -> None:
         self._kube = kube
@@ -181,9 +184,11 @@ def _ready(item: Object, heartbeat: float | None, now: float) -> Condition:
     if heartbeat is None and invited and not is_true(item["status"].get("conditions"), "Joined"):
         if now < seconds(invited):
             return Condition("Ready", "Unknown", "Invited", f"it may join until {invited}")
-        return Condition("Ready", "Unknown", "InvitationExpired", f"it did not join until {invited}; invite it again")
+        return Condition("Ready", "Unknown", "InvitationExpired", f"it did not join by {invited}; invite it again")
     if heartbeat is None:
         return Condition("Ready", "Unknown", "NeverSeen", "its agent has not reported yet")
     if now - heartbeat > SILENT_SECONDS:
-        return Condition("Ready", "Unknown", "AgentSilent", "its agent does not report; its clients may run or not")
+        return Condition(
+            "Ready", "Unknown", "AgentSilent", "its agent does not report; its clients may or may not be running"
+        )
     return Condition("Ready", "True", "AgentAlive", "")

@@ -31,37 +31,37 @@ class App(Part):
 
     image: Annotated[str, Field(strict=True, max_length=512, pattern=IMAGE)] | None = Field(
         default=None,
-        description="Image of server and clients, built from the client image. `umbel run` and "
-        "spec.analysis need none.",
+        description="Image of the server and the clients, built on Umbel's client image. Not needed for `umbel "
+        "run` or spec.analysis.",
     )
     client: Annotated[str, Field(strict=True, max_length=253, pattern=OBJECT)] = Field(
-        description="The umbel.Client, as module:object; with a program, the object that has the questions. "
-        "spec.analysis needs none."
+        description="The umbel.Client, as module:object. With a program, it is the object that has the "
+        "questions. Not needed for spec.analysis."
     )
     program: Annotated[str, Field(strict=True, max_length=253, pattern=OBJECT)] | None = Field(
         default=None,
-        description="A function that asks the silos questions in place of training, as module:function.",
+        description="A function, as module:function, that runs in place of training and asks the silos questions.",
     )
     config: Config = Field(default_factory=dict, description="Your own settings; the client gets them with every call.")
 
 
 class Initial(Part):
-    """Where version 0 of the model comes from."""
+    """The source of the initial model, version 0."""
 
     from_: Literal["App", "Checkpoint"] = Field(
         default="App",
         alias="from",
-        description="App: its `initial`, run once at the server. Checkpoint: a file at `uri`.",
+        description="App: the server calls the client's `initial` once. Checkpoint: it loads the file at `uri`.",
     )
     uri: Uri | None = Field(
         default=None,
         min_length=1,
-        description="A safetensors file, as a path beside the manifest or any fsspec URI; Checkpoint only.",
+        description="A safetensors file, as a path relative to the manifest or any fsspec URI. Only for Checkpoint.",
     )
 
 
 class Output(Part):
-    """Where the final model goes."""
+    """The destination of the final model."""
 
     uri: Uri = Field(
         default="", description="Any fsspec URI. If it is empty, the final model is on the model volume only."
@@ -69,24 +69,25 @@ class Output(Part):
 
 
 class Keep(Part):
-    """Which model is kept beside the last one."""
+    """The choice of a best model that is kept beside the last one."""
 
     metric: Annotated[str, Field(strict=True, max_length=63, pattern=METRIC)] = Field(
-        description="`loss`, or a metric of spec.metrics that says which values are `better`."
+        description="The metric that decides which model is best: `loss`, or a metric of spec.metrics that sets "
+        "`better`."
     )
 
 
 class Model(Part):
     """The initial model, the parameters that stay in the silos, and the final model."""
 
-    initial: Initial = Field(default_factory=Initial, description="Where version 0 comes from.")
+    initial: Initial = Field(default_factory=Initial, description="Where the initial model, version 0, comes from.")
     local_parameters: tuple[Annotated[str, Field(strict=True, max_length=253, pattern=GLOB)], ...] = Field(
         default=(), max_length=64, description="Patterns of parameter names that never leave a silo, like head.*."
     )
     keep: Keep | None = Field(
-        default=None, description="Keep the best model too, and not only the last one. Default: no."
+        default=None, description="Also keep the best model, not only the last one. Default: only the last."
     )
-    output: Output = Field(default_factory=Output, description="Where the final model goes.")
+    output: Output = Field(default_factory=Output, description="Where the final model is written.")
     credentials_secret: DnsName | None = Field(
         default=None,
         description="Secret in the job's namespace with the credentials for `initial`, `output` and spec.tracking.",
@@ -100,7 +101,8 @@ class Metadata(Part):
     model_config = ConfigDict(extra="allow")
 
     name: Annotated[str, Field(strict=True, max_length=MAX_NAME, pattern=LABEL)] = Field(
-        description="Name of the job, a DNS label; short, as names of other objects are made from it."
+        description="Name of the job, a DNS label. It must be short, because the names of other objects are "
+        "derived from it."
     )
     namespace: DnsLabel = Field(default="default", description="Namespace of the job, a DNS label.")
     labels: Mapping[str, Text] = Field(default_factory=dict, description="Labels, as in Kubernetes.")

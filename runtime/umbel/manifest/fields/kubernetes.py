@@ -25,14 +25,14 @@ from umbel.manifest.fields.scalars import (
     SiloName,
 )
 
-SCHEMES = {"grpc": "grpcs", "http": "https"}  # the URL scheme that clients dial, by transport
+SCHEMES = {"grpc": "grpcs", "http": "https"}  # the URL scheme that clients use, by transport
 FIRST_PORT = 8443
 
 ResourceList = Annotated[Mapping[LabelKey, Quantity], Field(max_length=16)]
 
 
 class Resources(Part):
-    """As a container's resources in Kubernetes."""
+    """The resources of a container, as in Kubernetes."""
 
     requests: ResourceList = Field(default_factory=dict, description="What must be free on a node, by resource.")
     limits: ResourceList = Field(default_factory=dict, description="What may be used at most, by resource.")
@@ -42,30 +42,30 @@ class Silo(Part):
     """One participant, by name."""
 
     name: SiloName = Field(description="Name of the silo, a DNS label of at most 50 characters; unique in the job.")
-    dataset: LabelValue = Field(description="Name of the data set there; the silo's site file maps it to a path.")
+    dataset: LabelValue = Field(description="Name of the dataset in that silo; the silo's site file maps it to a path.")
     config: Config = Field(default_factory=dict, description="Settings of this silo, merged into spec.app.config.")
     resources: Resources = Field(default_factory=Resources, description="Resources of this silo's client.")
 
 
 class SiloSelector(Part):
-    """Participants by their labels at the start of the job."""
+    """A selection of participants by their labels, made when the job starts."""
 
     match_labels: Mapping[LabelKey, LabelValue] = Field(
         min_length=1, max_length=16, description="Labels that a Silo must have."
     )
-    dataset: LabelValue = Field(description="Name of the data set, the same at every silo.")
+    dataset: LabelValue = Field(description="Name of the dataset, the same at every silo.")
     resources: Resources | None = Field(default=None, description="Resources of each selected silo's client.")
 
 
 class Pool(Part):
-    """Devices that come and go, such as phones. One key for all of them proves that they belong to the pool."""
+    """A pool of devices that come and go, such as phones. They share one key, which proves that they belong to it."""
 
     name: DnsLabel = Field(description="Name of the pool, as in `umbel pool create`.")
     waiting: Integer = Field(
         default=2000,
         ge=1,
         le=100_000,
-        description="The most devices that stay connected without a task. Others are told when to come back.",
+        description="Maximum number of idle devices that stay connected. The others are told when to come back.",
     )
     rest_seconds: Integer = Field(
         default=0, ge=0, le=10**7, description="How long a device stays away after a round in which it was selected."
@@ -82,8 +82,10 @@ class GatewayReference(Part):
     """A Gateway that passes TLS through to the server."""
 
     name: DnsName = Field(description="Name of the Gateway.")
-    namespace: DnsLabel | None = Field(default=None, description="Its namespace. Default: the job's.")
-    section_name: DnsName | None = Field(default=None, description="Its listener. Default: any that fits.")
+    namespace: DnsLabel | None = Field(default=None, description="Namespace of the Gateway. Default: the job's.")
+    section_name: DnsName | None = Field(
+        default=None, description="Name of the Gateway's listener. Default: any that matches."
+    )
 
 
 class CheckpointVolume(Part):
@@ -97,7 +99,7 @@ class CheckpointVolume(Part):
 
 
 class Expose(Part):
-    """How silos reach the server."""
+    """The way in which silos reach the server."""
 
     type: Literal["ClusterIP", "NodePort", "LoadBalancer", "Gateway"] = Field(
         default="ClusterIP", description="Type of the Service, or a Gateway in front of it."
@@ -115,18 +117,19 @@ class Expose(Part):
 
 
 class Server(Part):
-    """The server: how clients speak to it, and its pod."""
+    """The server's transports and its pod."""
 
     transports: tuple[Literal["grpc", "http"], ...] = Field(
         default=("grpc",),
         min_length=1,
         max_length=2,
-        description="What members may speak. The silos' own clients use the first.",
+        description="The transports that the server offers. The clients that agents start use the first.",
     )
     resources: Resources = Field(default_factory=Resources, description="Resources of the server.")
     upload_memory: Quantity | None = Field(
         default=None,
-        description="Memory for incoming updates; the others wait. Default: 64Mi. Two updates always fit.",
+        description="Memory for updates that are being received; further uploads wait. Two updates always fit. "
+        "Default: 64Mi.",
     )
     image_pull_secrets: tuple[SecretReference, ...] = Field(
         default=(), max_length=16, description="Secrets to pull the image."
@@ -147,5 +150,5 @@ class Server(Part):
 
     @property
     def ports(self) -> dict[str, int]:
-        """Where a server usually listens, by scheme. The first is the one that the silos' own clients dial."""
+        """Where a server usually listens, by scheme. The first is the one that the silos' own clients use."""
         return {SCHEMES[name]: FIRST_PORT + number for number, name in enumerate(self.transports)}

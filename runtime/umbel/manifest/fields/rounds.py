@@ -20,18 +20,21 @@ FINAL_MODEL_ROUNDS = 4  # timeouts of a round, to download the final model: it i
 
 
 class Plateau(Part):
-    """Ends the job when a metric no longer improves. If neither direction is `better`, any change is an improvement."""
+    """A rule that ends the job when a metric no longer improves. If neither direction is `better`, any change is an
+    improvement."""
 
     patience: Integer = Field(
-        ge=1, le=10_000, description="The job ends after so many evaluations in a row without an improvement."
+        ge=1, le=10_000, description="The job ends after this many evaluations in a row without an improvement."
     )
     min_delta: Real = Field(
-        default=0.0, ge=0, description="An improvement is better than all earlier values by more than this."
+        default=0.0,
+        ge=0,
+        description="A value counts as an improvement if it beats all earlier values by more than this.",
     )
 
 
 class StopWhen(Part):
-    """Ends the job early by an evaluation metric. Give `metric` and exactly one of the other fields."""
+    """A rule that ends the job early by an evaluation metric. Give `metric` and exactly one of the other fields."""
 
     metric: MetricName | None = Field(default=None, description="`loss` or a name of spec.metrics.")
     at_least: Real | None = Field(default=None, description="Ends the job when the metric has reached this value.")
@@ -43,23 +46,29 @@ class Rounds(Part):
     """The rounds of a job."""
 
     total: Integer = Field(
-        default=50, ge=0, le=100_000, description="Number of committed rounds; 0: evaluate the initial model and end."
+        default=50,
+        ge=0,
+        le=100_000,
+        description="Number of rounds to commit. With 0, the job only evaluates the initial model.",
     )
     mode: Literal["Synchronous", "Buffered"] = Field(
         default="Synchronous",
-        description="Buffered: silos that still train when a round closes go on. Their updates count in a later round.",
+        description="With Buffered, silos that are still training when a round closes continue, and their "
+        "updates count in a later round.",
     )
     updates: Integer | None = Field(
         default=None,
         ge=1,
         le=MAX_SILOS,
-        description="A round closes early with so many updates. Default: the number of silos; half of it if Buffered.",
+        description="A round closes as soon as it has this many updates. Default: the number of silos, or half "
+        "of it if Buffered.",
     )
     quorum: Integer | None = Field(
         default=None,
         ge=1,
         le=MAX_SILOS,
-        description="The fewest updates for a commit. Default: 2/3 of `updates`, at least privacy.minCohort.",
+        description="Minimum number of updates with which a round is committed. Default: 2/3 of `updates`, at "
+        "least privacy.minCohort.",
     )
     timeout_seconds: Integer = Field(
         default=600, ge=1, le=7 * DAY, description="Time from the opening of a round to its deadline."
@@ -68,7 +77,8 @@ class Rounds(Part):
         default=60,
         ge=0,
         le=DAY,
-        description="How long a round waits for `updates` members before it opens with the quorum.",
+        description="How long a round waits for `updates` members to be available. After that it opens as soon "
+        "as it has the quorum.",
     )
     grace_seconds: Real | None = Field(
         default=None,
@@ -77,27 +87,32 @@ class Rounds(Part):
     )
     partial_updates: Literal["Rescale", "AsIs", "Refuse"] | None = Field(
         default=None,
-        description="How partial updates count. Default: Rescale; AsIs under FedProx and FedNova.",
+        description="How an update counts whose training was cut short. Default: Rescale; AsIs under FedProx "
+        "and FedNova.",
     )
-    rescale_cap: Real = Field(default=4.0, ge=1, le=100, description="The largest factor for a partial update.")
+    rescale_cap: Real = Field(
+        default=4.0, ge=1, le=100, description="Maximum factor by which a partial update is scaled up."
+    )
     over_selection: Real | None = Field(
         default=None,
         ge=1,
         le=1000,
-        description="Members that train for each wanted update. Default: by the return rate; 2 if Buffered.",
+        description="How many members are invited for each update that a round needs. Default: derived from the "
+        "share that responds; 2 if Buffered.",
     )
     selection: Literal["Uniform", "ByExamples"] | None = Field(
         default=None,
-        description="Chances to be invited: equal, or by examples. Default: Uniform; ByExamples under q-FedAvg.",
+        description="How members are sampled: with equal chances, or by their number of examples. Default: "
+        "Uniform; ByExamples under q-FedAvg.",
     )
     max_consecutive_abandoned: Integer = Field(
-        default=3, ge=1, le=1000, description="The job fails after so many failed attempts in a row."
+        default=3, ge=1, le=1000, description="The job fails after this many abandoned attempts in a row."
     )
     stop_when: StopWhen = Field(default_factory=StopWhen, description="Ends the job before `total` rounds.")
 
 
 class Evaluation(Part):
-    """Evaluation rounds."""
+    """The settings of evaluation rounds."""
 
     every_rounds: Integer = Field(
         default=1, ge=0, le=100_000, description="Number of rounds from one evaluation to the next; 0: never evaluate."
@@ -129,21 +144,23 @@ class Metric(Part):
 
 
 class DifferentialPrivacy(Part):
-    """A privacy budget. Umbel works out the noise from it."""
+    """A privacy budget. Umbel computes the noise from it."""
 
     unit: Literal["Example", "Person", "Member"] = Field(
-        description="What is protected. Example, or Person for all rows of one person: by DP-SGD in each silo. "
-        "Member: by clipping and noise at the server."
+        description="What is protected. Example: one row. Person: all rows of one person. Both use DP-SGD in "
+        "each silo. Member: one silo or device, by clipping and noise at the server."
     )
     epsilon: Real = Field(ge=0.01, le=1000, description="The ε of the whole job, its metrics included.")
-    delta: Real = Field(ge=1e-15, le=0.1, description="The δ; well below one over the number of protected units.")
+    delta: Real = Field(
+        ge=1e-15, le=0.1, description="The δ. Choose it well below 1 divided by the number of protected units."
+    )
     clip: Real = Field(
-        gt=0, le=1e6, description="The largest 2-norm of one example's or person's gradient, or of one member's update."
+        gt=0, le=1e6, description="Maximum L2 norm of one example's or person's gradient, or of one member's update."
     )
     accounting: Literal["Renyi", "PLD"] | None = Field(
         default=None,
-        description="How the noise of DP-SGD is worked out. PLD needs less noise for the same ε, and Umbel 0.3 or "
-        "later in every silo. Default: Renyi.",
+        description="The privacy accountant of DP-SGD. PLD needs less noise for the same ε, but requires Umbel "
+        "0.3 or later in every silo. Default: Renyi.",
     )
 
     @property
@@ -153,13 +170,13 @@ class DifferentialPrivacy(Part):
 
 
 class Privacy(Part):
-    """Thresholds below which nothing is released, secure aggregation, and differential privacy."""
+    """The thresholds below which nothing is released, secure aggregation, and differential privacy."""
 
     min_cohort: Integer = Field(
-        default=3, ge=1, le=MAX_SILOS, description="The fewest members behind anything that is released."
+        default=3, ge=1, le=MAX_SILOS, description="Minimum number of members behind a released value."
     )
     min_examples: Integer = Field(
-        default=11, ge=1, le=10**12, description="The fewest examples behind anything that is released."
+        default=11, ge=1, le=10**12, description="Minimum number of examples behind a released value."
     )
     allow_small_cohort: Flag = Field(
         default=False, description="Permits minCohort below 3, and below 100 with spec.pool."
@@ -169,8 +186,8 @@ class Privacy(Part):
     )
     secure_aggregation: Literal["Quorum", "Everyone"] | None = Field(
         default=None,
-        description="Silos mask what they send, so that the server gets only sums. Quorum bears dropouts; Everyone "
-        "needs every silo in every sum. Default: no masks.",
+        description="Silos mask what they send, so that the server learns only sums. Quorum tolerates dropouts; "
+        "Everyone needs every silo in every sum. Default: off.",
     )
     differential_privacy: DifferentialPrivacy | None = Field(
         default=None, description="Differential privacy with a budget. Default: none."
@@ -178,11 +195,11 @@ class Privacy(Part):
 
 
 class Limits(Part):
-    """Limits on what one member sends."""
+    """The limits on what one member sends."""
 
     max_examples: Integer = Field(
-        default=10**9, ge=1, le=10**12, description="The most examples that one member may declare."
+        default=10**9, ge=1, le=10**12, description="Maximum number of examples that one member may declare."
     )
     max_abs: Real = Field(
-        default=1024.0, gt=0, le=1e6, description="The largest absolute value of a component of an update."
+        default=1024.0, gt=0, le=1e6, description="Maximum absolute value of any component of an update."
     )

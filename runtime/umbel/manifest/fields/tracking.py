@@ -10,7 +10,7 @@ from umbel.manifest.fields.scalars import DIRECTORY, WEB_URL, Part
 
 
 class Tracking(Part):
-    """Experiment trackers that get the released metrics, the settings and the final model."""
+    """The experiment trackers that get the released metrics, the settings and the final model."""
 
     mlflow: Annotated[str, Field(strict=True, max_length=512, pattern=WEB_URL)] | None = Field(
         default=None, description="URL of an MLflow tracking server."

@@ -33,7 +33,9 @@ class Strategy(Part):
         description="Parameters of the strategy, which are numbers. Those left out have their defaults.",
     )
     weighting: Literal["Examples", "Uniform"] | None = Field(
-        default=None, description="Weights of the mean. Default: Examples, unless the strategy needs another."
+        default=None,
+        description="How updates are weighted in the mean. Default: Examples, unless the strategy needs another "
+        "weighting.",
     )
     weights: Mapping[ShortKey, Weight] | None = Field(
         default=None,
@@ -45,23 +47,24 @@ class Strategy(Part):
 
 
 class Compression(Part):
-    """How updates and models are encoded on the network."""
+    """The encodings of updates and models on the network."""
 
     updates: Literal["None", "BFloat16", "Int8", "TopK", "Auto"] = Field(
         default="None",
-        description="Bytes of an update: BFloat16 1/2, Int8 1/4, TopK 1/16. Clients that cannot do it send all. "
-        "Auto: None over gRPC, Int8 over HTTP.",
+        description="Encoding of updates. It reduces their size to 1/2 (BFloat16), 1/4 (Int8) or 1/16 (TopK). A "
+        "client without support sends them uncompressed. Auto: None over gRPC, Int8 over HTTP.",
     )
     model: Literal["None", "BFloat16", "Int8"] = Field(
         default="None",
-        description="Bytes of the model on its way to the silos: BFloat16 1/2, Int8 1/4. The final model is exact.",
+        description="Encoding of the model that is sent to the silos. It reduces its size to 1/2 (BFloat16) or "
+        "1/4 (Int8). The final model is exact.",
     )
 
 
 class Spec(Part):
-    """What a job is to do."""
+    """The specification of a job."""
 
-    app: App = Field(description="The user's code. spec.analysis needs none.")
+    app: App = Field(description="The user's code. Not needed for spec.analysis.")
     analysis: Analysis | None = Field(
         default=None, description="Statistics and models of the silos' tables in place of training, without code."
     )
@@ -78,8 +81,8 @@ class Spec(Part):
     )
     continue_from: Annotated[str, Field(strict=True, max_length=MAX_NAME, pattern=LABEL)] | None = Field(
         default=None,
-        description="An ended job of this namespace. This one goes on with its round, its model, the strategy's state "
-        "and the silos' private state.",
+        description="Name of an ended job in this namespace. This job continues from its round, with its model, "
+        "the strategy's state and the silos' private state.",
     )
     strategy: Strategy = Field(default_factory=Strategy, description="The strategy that aggregates the updates.")
     rounds: Rounds = Field(default_factory=Rounds, description="The rounds of the job.")
@@ -87,9 +90,12 @@ class Spec(Part):
     metrics: tuple[Metric, ...] = Field(
         default=(),
         max_length=MAX_METRICS + 1,
-        description="The only names ever released: `loss`, also when it is not listed, and at most 16 others.",
+        description="The metrics that may be released: at most 16, besides `loss`, which need not be listed. No "
+        "other metric is ever released.",
     )
-    privacy: Privacy = Field(default_factory=Privacy, description="Privacy thresholds, masks and noise.")
+    privacy: Privacy = Field(
+        default_factory=Privacy, description="Privacy thresholds, secure aggregation and differential privacy."
+    )
     limits: Limits = Field(default_factory=Limits, description="Limits on what one member sends.")
     compression: Compression = Field(
         default_factory=Compression, description="How updates and models are encoded on the network."
@@ -98,25 +104,25 @@ class Spec(Part):
     silos: tuple[Silo, ...] = Field(
         default=(),
         max_length=MAX_SILOS,
-        description="The silos that take part. Give one of this, `siloSelector` and `pool`.",
+        description="The silos that take part. Set exactly one of `silos`, `siloSelector` and `pool`.",
     )
     silo_selector: SiloSelector | None = Field(
         default=None, description="Selects the silos that take part by their labels."
     )
     pool: Pool | None = Field(default=None, description="Devices that take part instead of silos.")
-    server: Server = Field(default_factory=Server, description="The server: how clients speak to it, and its pod.")
+    server: Server = Field(default_factory=Server, description="The server's transports and its pod.")
     suspend: Flag = Field(
         default=False,
-        description="While true, no round opens. The open one is abandoned, which does not count as a failure.",
+        description="While true, no round opens. An open round is abandoned, which does not count as a failure.",
     )
     active_deadline_seconds: Integer = Field(
-        default=604_800, ge=1, le=10**8, description="The job fails after it was active for so many seconds."
+        default=604_800, ge=1, le=10**8, description="The job fails once it has been active for this many seconds."
     )
     ttl_seconds_after_finished: Integer | None = Field(
         default=None,
         ge=0,
         le=2**31 - 1,
-        description="The job is deleted so many seconds after its end. Default: never.",
+        description="The job is deleted this many seconds after it has ended. Default: never.",
     )
     managed_by: Annotated[str, Field(strict=True, max_length=63, pattern=MANAGER)] | None = Field(
         default=None,

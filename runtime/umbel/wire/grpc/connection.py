@@ -91,7 +91,8 @@ class GrpcSession:
 
 
 class GrpcConnection:
-    """Has two channels, so that messages of the session do not wait behind the bytes of a transfer."""
+    """A `Connection` over gRPC. It has two channels, so that messages of the session do not wait behind the bytes of a
+    transfer."""
 
     def __init__(self, url: str, credentials: Credentials, server_name: str) -> None:
         try:

@@ -79,7 +79,8 @@ async def checked(response: aiohttp.ClientResponse) -> aiohttp.ClientResponse:
 
 
 class HttpConnection:
-    """Requests share a pool of connections, so messages of the session do not wait behind the bytes of a transfer."""
+    """A `Connection` over HTTPS. Requests share a pool of connections, so that messages of the session do not wait
+    behind the bytes of a transfer."""
 
     def __init__(self, url: str, credentials: Credentials, server_name: str) -> None:
         try:
@@ -265,8 +266,11 @@ class HttpSession:
 
 
 class HttpDownload:
-    """Receives a model into ``target``, over as many connections as it takes. ``request.offset`` counts the bytes that
-    are there. If they are those of another model, the digest is wrong, and the next try begins at byte 0."""
+    """A download of a model into ``target``, over as many connections as it takes.
+
+    ``request.offset`` counts the bytes that are there. If they are those of another model, the digest is wrong, and the
+    next try begins at byte 0.
+    """
 
     def __init__(self, target: memoryview, request: pb.GetModelRequest) -> None:
         self._target = target

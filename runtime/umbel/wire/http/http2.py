@@ -40,8 +40,8 @@ MakeHandler = Callable[[], web.RequestHandler]
 
 
 class AnyVersion(asyncio.Protocol):
-    """Hands a new connection to HTTP/1.1 or HTTP/2, whose first bytes are always the same. The times are those of
-    `Http2`."""
+    """A protocol that hands a new connection to HTTP/1.1 or to HTTP/2, which is recognized by its first bytes. The
+    times are those of `Http2`."""
 
     def __init__(self, make_handler: MakeHandler, most_seconds: float, idle_seconds: float) -> None:
         self._make_handler = make_handler
@@ -71,8 +71,11 @@ class AnyVersion(asyncio.Protocol):
 
 
 class Http2(asyncio.Protocol):
-    """One connection. ``most_seconds``: after that the client is told to use another one for new requests.
-    ``idle_seconds``: it is closed after so long in which no request is handled and no answer moves."""
+    """One HTTP/2 connection at the server.
+
+    ``most_seconds``: after that the client is told to use another one for new requests. ``idle_seconds``: it is closed
+    after so long in which no request is handled and no answer moves.
+    """
 
     def __init__(self, make_handler: MakeHandler, most_seconds: float, idle_seconds: float) -> None:
         self._make_handler = make_handler

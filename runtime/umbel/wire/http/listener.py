@@ -37,7 +37,7 @@ NO_GRPC = {
     "Server": "umbel",
     "Content-Type": "application/grpc",
     "grpc-status": "9",  # FAILED_PRECONDITION, after which a client does not try again
-    "grpc-message": "this port is for HTTP; write https:// in place of grpcs://, or dial the port for gRPC",
+    "grpc-message": "this port is for HTTP; write https:// in place of grpcs://, or connect to the port for gRPC",
 }
 
 Handler = Callable[[str, web.BaseRequest, list[str]], Awaitable[web.StreamResponse]]

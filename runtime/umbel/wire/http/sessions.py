@@ -157,7 +157,7 @@ class ServerSessions:
         if key in self._open:
             return None
         if len(self._of_silo.get(key[0], ())) >= MAX_EACH:
-            raise Refusal("RESOURCE_EXHAUSTED", "this silo has too many sessions; wait before you dial again")
+            raise Refusal("RESOURCE_EXHAUSTED", "this silo has too many sessions; wait before you reconnect")
         begun = self._open[key] = ServerSession(key, open_session, self._gone)
         self._of_silo.setdefault(key[0], []).append(begun)
         return begun

@@ -48,7 +48,7 @@ async def body(header: pb.UpdateHeader, data: AsyncIterator[Bytes]) -> AsyncIter
 
 
 class Incoming:
-    """Reads a body of ``length`` bytes. ``read`` yields its pieces as they arrive, and ends with the body or the
+    """A reader for a body of ``length`` bytes. ``read`` yields its pieces as they arrive, and ends with the body or the
     connection."""
 
     def __init__(self, length: int, read: Callable[[], AsyncIterator[bytes]]) -> None:

@@ -206,7 +206,7 @@ async def test_a_request_that_changed_since_it_was_shown_is_not_approved(
 @pytest.mark.parametrize(
     ("used", "words"),
     [
-        (["named"], "the same data set, named."),
+        (["named"], "the same dataset, named."),
         (["chest-ct"], "OTHER DATA than named: chest-ct."),
         (["chest-ct", "named"], "OTHER DATA than named: chest-ct."),
         ([None], "may come from other data"),
@@ -246,7 +246,7 @@ def test_damaged_answers_are_removed_and_given_again(asked: Callable[..., Result
 def test_an_answer_that_loses_to_other_answers_is_repeated(asked: Callable[..., Result], tmp_path: Path) -> None:
     asyncio.run(FolderStore(tmp_path / "state").write_requests(requests_text({NAME: request_of(client())})))
     with patch.object(FolderStore, "write_answers", return_value=False):  # somebody else has written first
-        assert "look again and repeat it" in str(asked("approve", NAME).exception)
+        assert "look again, and repeat the command" in str(asked("approve", NAME).exception)
     assert NAME in asked("pending").output
     assert asked("approve", NAME).output.startswith(f"approved {NAME}")
     assert NAME not in asked("pending").output
@@ -254,7 +254,7 @@ def test_an_answer_that_loses_to_other_answers_is_repeated(asked: Callable[..., 
 
 def test_a_folder_that_no_agent_has_used_is_refused(tmp_path: Path, asked: Callable[..., Result]) -> None:
     refused = asked("pending", "--state-dir", str(tmp_path / "mistyped"))
-    assert "no agent has worked there" in str(refused.exception)
+    assert "no agent has run there" in str(refused.exception)
     assert not (tmp_path / "mistyped").exists()
 
 

@@ -131,10 +131,10 @@ async def test_volumes() -> None:
     for name, phase in (("bound", "Bound"), ("waits", "Pending"), ("lost", "Lost")):
         silo.put("PersistentVolumeClaim", name, HERE, status={"phase": phase})
     assert {look async for look in check.volumes(silo, HERE, SITE)} == {  # type: ignore[arg-type]
-        ("the volume of data set bound", ""),
-        ("the volume of data set waits (PersistentVolumeClaim waits is Pending, not Bound yet)", ""),
-        ("the volume of data set lost", "PersistentVolumeClaim lost has lost its volume"),
-        ("the volume of data set absent", f"there is no PersistentVolumeClaim absent in namespace {HERE}"),
+        ("the volume of dataset bound", ""),
+        ("the volume of dataset waits (PersistentVolumeClaim waits is Pending, not Bound yet)", ""),
+        ("the volume of dataset lost", "PersistentVolumeClaim lost has lost its volume"),
+        ("the volume of dataset absent", f"there is no PersistentVolumeClaim absent in namespace {HERE}"),
     }
 
 

@@ -154,6 +154,6 @@ def test_the_hubs_kubeconfig_may_not_run_programs_or_read_files(
     config[f"{owner}s"][0][owner].update(own)
     for take in (given.write_text, held.adopt):
         take(yaml.safe_dump(config))
-        with pytest.raises(AccessError, match=f"{next(iter(reaching))}: the hub's kubeconfig may run no program"):
+        with pytest.raises(AccessError, match=f"{next(iter(reaching))}: the hub's kubeconfig must not run programs"):
             held.read()
     assert not mark.exists()

@@ -35,12 +35,12 @@ TIGHT: dict[str, Any] = {
 }
 EVERYTHING = [
     "policy.images: any image",
-    "policy.requireDigest: what a tag stands for, today and tomorrow",
+    "policy.requireDigest: which image a tag stands for, which can change",
     "policy.clients: any client module",
     "policy.namespaces: any namespace",
     "policy.jobs: any job",
-    "policy.privacy.minCohort: of how few silos something is released",
-    "policy.privacy.minExamples: of how few examples something is released",
+    "policy.privacy.minCohort: the minimum number of silos behind a released value",
+    "policy.privacy.minExamples: the minimum number of examples behind a released value",
     "pods.ceilings: how much a client is given of cpu, memory, devices",
     "datasets.*.namespaces, .jobs: which of the jobs allowed above see ct, mri",
     "policy.maxSeconds: how long a client runs",

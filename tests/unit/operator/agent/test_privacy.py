@@ -96,7 +96,7 @@ def test_a_data_set_with_a_budget_needs_noise_of_its_unit(terms: JobTerms | None
     ("privacy", "words"),
     [
         ({"secureAggregation": "Quorum"}, "has secureAggregation and no peers"),
-        ({"peers": PINS}, "lets jobs run without masks"),
+        ({"peers": PINS}, "allows jobs without secure aggregation"),
         ({"secureAggregation": "Quorum", "peers": {"b": "sha256:12"}}, "peers: is neither Hub nor fingerprints"),
     ],
 )

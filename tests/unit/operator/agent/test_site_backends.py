@@ -61,14 +61,14 @@ def test_a_site_file_fits_only_its_own_backend(backend: BackendName, data: dict[
     [
         ("process", {}, ["process: is missing; add it: the backend process needs it"]),
         ("slurm", {}, ["slurm: is missing; add it: the backend slurm needs it"]),
-        ("slurm", {**SLURM, **PROCESS}, ["process: means nothing to the backend slurm; take it out"]),
-        ("kubernetes", SLURM, ["slurm: means nothing to the backend kubernetes; take it out"]),
+        ("slurm", {**SLURM, **PROCESS}, ["process: does not apply to the backend slurm; take it out"]),
+        ("kubernetes", SLURM, ["slurm: does not apply to the backend kubernetes; take it out"]),
         (
             "process",
             {**PROCESS, "network": {}, "pods": {"runtimeClassName": "nvidia"}},
             [
-                "network: means nothing to the backend process; take it out",
-                "pods.runtimeClassName: means nothing to the backend process; take it out",
+                "network: does not apply to the backend process; take it out",
+                "pods.runtimeClassName: does not apply to the backend process; take it out",
             ],
         ),
         (
@@ -106,14 +106,14 @@ def test_sections_of_other_backends_are_refused(backend: BackendName, data: dict
             {"datasets": {"ct": {"path": "../ct"}}},
             "datasets.ct.path: '../ct' is not an absolute path; write it like /srv/umbel/venv/bin/python",
         ),
-        ({"slurm": {}}, "slurm: has both or none of python and container; give exactly one of the two"),
+        ({"slurm": {}}, "slurm: has both or neither of python and container; give exactly one of the two"),
         (
             {"slurm": {"python": "/p", "options": {"partition": "fl"}}},
             "slurm.options: has partition; write it beside options, as slurm.partition",
         ),
         (
             {"slurm": {"python": "/p", "options": {"mem-per-gpu": "1G"}}},
-            "slurm.options: mem-per-gpu is not taken by sbatch beside --mem: give pods.defaults.limits.memory, of a "
+            "slurm.options: mem-per-gpu cannot be combined with --mem: give pods.defaults.limits.memory, of a "
             "node; remove it, or correct it",
         ),
         (
@@ -150,8 +150,8 @@ def test_the_check_says_what_is_wrong_for_a_backend(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("backend", "given", "words"),
     [
-        ("process", {"--kubeconfig": "x"}, "--kubeconfig: means nothing to the backend process; leave it out"),
-        ("slurm", {"--hub-secret": "x"}, "--hub-secret: means nothing to the backend slurm; leave it out"),
+        ("process", {"--kubeconfig": "x"}, "--kubeconfig: does not apply to the backend process; leave it out"),
+        ("slurm", {"--hub-secret": "x"}, "--hub-secret: does not apply to the backend slurm; leave it out"),
     ],
 )
 def test_an_option_for_another_backend_is_refused(backend: BackendName, given: dict[str, str], words: str) -> None:
@@ -167,7 +167,7 @@ def test_two_agents_never_share_a_state_directory(tmp_path: Path) -> None:
     first, second = StateDirectory(tmp_path / "state"), StateDirectory(tmp_path / "state")
     first.hold()
     try:
-        with pytest.raises(DirectoryError, match="another agent is at work there"):
+        with pytest.raises(DirectoryError, match="another agent is using it"):
             second.hold()
     finally:
         first.close()
@@ -183,7 +183,7 @@ def test_missing_locks_are_not_mistaken_for_another_agent(tmp_path: Path, monkey
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
     monkeypatch.setattr(fcntl, "flock", refuse)
-    with pytest.raises(DirectoryError, match=r"keeps no locks .* the option flock"):
+    with pytest.raises(DirectoryError, match=r"does not support locks .* the option flock"):
         StateDirectory(tmp_path).hold()
 
 

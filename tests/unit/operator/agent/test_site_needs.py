@@ -70,7 +70,7 @@ def test_a_client_of_another_data_set_gets_none_of_it() -> None:
     ("backend", "dataset", "fault"),
     [
         ("kubernetes", {"secretEnv": [{"name": "A", "value": "hunter2"}]}, "secretEnv[0].value: unknown field"),
-        ("kubernetes", {"secretEnv": [{"name": "A"}]}, "both or none of secret and file"),
+        ("kubernetes", {"secretEnv": [{"name": "A"}]}, "both or neither of secret and file"),
         ("kubernetes", {"secretEnv": [{"name": "A", "file": "/a"}]}, "file: is of no use in a pod; give secret"),
         ("kubernetes", {"env": {"A": "hunter2"}, "secretEnv": [{"name": "A", "secret": "a"}]}, "has A twice"),
         ("kubernetes", {"volumes": [{"mountPath": "/run", "secret": "a"}]}, "overlaps Umbel's /run/umbel/tls"),

@@ -157,7 +157,9 @@ def test_the_settings_of_a_silo_cannot_change() -> None:
         world.change(silos=changed)
         world.settle()
         assert world.said("SpecAccepted") == ("False", "InvalidSpec")
-        assert "].config: cannot change once the job exists; put it back" in world.condition("SpecAccepted")["message"]
+        assert (
+            "].config: cannot change once the job exists; change it back" in world.condition("SpecAccepted")["message"]
+        )
         assert world.terms is not None
         assert world.terms.settings == {"hospital-b": {"rate": 0.1}}
     world.change(silos=silos(b={"rate": 0.1}))

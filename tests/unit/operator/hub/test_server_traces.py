@@ -105,8 +105,8 @@ def test_the_options_are_read() -> None:
         ({"traces": "http://:4318"}, "write http://host:port"),
         ({"traces": "http://c:99999"}, "write http://host:port"),
         ({"traces": "https://me:secret@c"}, "without a user's name"),
-        ({"traces": "", "traces_headers": "keys"}, "--traces-headers: means nothing without --traces"),
-        ({"traces": "", "traces_port": (1,)}, "--traces-port: means nothing without --traces"),
+        ({"traces": "", "traces_headers": "keys"}, "--traces-headers: has no effect without --traces"),
+        ({"traces": "", "traces_port": (1,)}, "--traces-port: has no effect without --traces"),
         ({"traces_cidr": ("10.0.0.1/8",)}, "--traces-cidr: 10.0.0.1/8 has host bits set; write it like 10.1.0.0/16"),
     ],
 )

@@ -10,21 +10,21 @@ from umbel_operator.agent.plan import Object
 
 @dataclass(frozen=True, slots=True)
 class ApplyObject:
-    """Writes ``obj`` by a server-side apply."""
+    """An action that writes ``obj`` by a server-side apply."""
 
     obj: Object
 
 
 @dataclass(frozen=True, slots=True)
 class CreateKeySecret:
-    """Creates this Secret with a new key, unless it exists."""
+    """An action that creates this Secret with a new key, unless it exists."""
 
     secret: Object
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteObject:
-    """``uid``: deletes only the object with this uid, and no later one of the same name."""
+    """An action that deletes the object with this ``uid``, and never a later one of the same name."""
 
     kind: str
     name: str
@@ -33,7 +33,7 @@ class DeleteObject:
 
 @dataclass(frozen=True, slots=True)
 class SetLabels:
-    """Sets labels of an object, and removes those that are None."""
+    """An action that sets labels of an object, and removes those whose value is None."""
 
     kind: str
     name: str

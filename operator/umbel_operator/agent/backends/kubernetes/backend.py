@@ -41,9 +41,12 @@ T = TypeVar("T")
 
 
 class KubernetesBackend:
-    """``namespace``: where all objects are made. Several agents may share it. Each sees only the objects of its silo,
-    and removes none that are labelled with another hub. ``hub_secret``: the Secret with the agent's access to its hub,
-    if there is one. ``hub``: the value of the label, once it is known. ``image``: the agent's own, if it is known."""
+    """The backend that runs each client as a Deployment.
+
+    ``namespace``: where all objects are made. Several agents may share it. Each sees only the objects of its silo, and
+    removes none that are labelled with another hub. ``hub_secret``: the Secret with the agent's access to its hub, if
+    there is one. ``hub``: the value of the label, once it is known. ``image``: the agent's own, if it is known.
+    """
 
     name = "kubernetes"
 
@@ -176,7 +179,7 @@ class KubernetesBackend:
         labels = await self._api.labels(KINDS[kind], name, self._namespace)
         if labels is None or labels.get(CLIENT) == obj["metadata"]["labels"][CLIENT]:
             return
-        logs.warning("not written, because it is not of this agent; delete or rename it", kind=kind, name=name)
+        logs.warning("not written, because it does not belong to this agent; delete or rename it", kind=kind, name=name)
         words = f"the silo has another {kind} with the name that the client needs; the agent's log names it"
         raise BackendError(REFUSED, words, temporary=False)
 

@@ -1,4 +1,4 @@
-"""What a client's pod gets for its data set, and whether the Secrets for it exist."""
+"""What a client's pod gets for its dataset, and whether the Secrets for it exist."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def mounts(dataset: SiteDataset) -> Iterator[Object]:
 
 
 def environment(dataset: SiteDataset, plain: Mapping[str, str]) -> list[Object]:
-    """Returns a container's `env`. ``plain``: the variables that the data set's are merged into."""
+    """Returns a container's `env`. ``plain``: the variables that the dataset's are merged into."""
     found: dict[str, Object] = {name: {"value": value} for name, value in {**plain, **dataset.env}.items()}
     for one in dataset.secret_env:
         found[one.name] = {"valueFrom": {"secretKeyRef": {"name": one.secret, "key": one.key or one.name}}}

@@ -30,10 +30,13 @@ from umbel_operator.names import DIGEST
 
 @dataclass(frozen=True, slots=True)
 class ClusterObjects:
-    """All objects of one client, also those of earlier jobs. ``dataset_volume``: the volume claim that the site file
-    names for the client's data set; None if it does not exist. ``secret_missing``: whether a Secret of the data set,
-    or a key in it, does not exist. ``earlier_volume``: the claim with the state of the job that this one continues.
-    ``watched_rounds``: `rounds_until_stopped` of the pods as the watch has last shown them; they may be gone."""
+    """The Kubernetes objects of one client, including those that earlier jobs of its name have left.
+
+    ``dataset_volume``: the volume claim that the site file names for the client's dataset; None if it does not exist.
+    ``secret_missing``: whether a Secret of the dataset, or a key in it, does not exist. ``earlier_volume``: the claim
+    with the state of the job that this one continues. ``watched_rounds``: `rounds_until_stopped` of the pods as the
+    watch has last shown them; they may be gone.
+    """
 
     deployments: tuple[Object, ...] = ()
     secrets: tuple[Object, ...] = ()
@@ -63,8 +66,11 @@ class ClusterObjects:
 
 
 class PodClient:
-    """``client``: None if the FederatedClient is gone. ``namespace``: where all objects are made. ``image``: the
-    agent's own, if it is known."""
+    """A `ManagedClient` that runs in a pod.
+
+    ``client``: None if the FederatedClient is gone. ``namespace``: where all objects are made. ``image``: the agent's
+    own, if it is known.
+    """
 
     def __init__(
         self,
@@ -208,7 +214,7 @@ class PodClient:
     def diagnose(self, clocks: Clocks) -> Diagnosis:
         if self._seen.secret_missing:
             return not_ready(
-                SECRET_MISSING, "a Secret of the data set, or its key, is missing; the agent's log names it"
+                SECRET_MISSING, "a Secret of the dataset, or its key, is missing; the agent's log names it"
             )
         return diagnose(
             [pod for pod in self._seen.pods if self._is_own(pod)],

@@ -14,7 +14,7 @@ from umbel_operator.agent.managed_client import PRIVACY
 
 @dataclass(frozen=True, slots=True)
 class MakeKey:
-    """Creates the folder if it does not exist, and a new key in it."""
+    """An action that creates a new key in the client's folder, and the folder if it does not exist."""
 
     folder: Path
     owner: Owner
@@ -22,7 +22,7 @@ class MakeKey:
 
 @dataclass(frozen=True, slots=True)
 class InstallCertificate:
-    """Stores the certificate beside the key."""
+    """An action that stores the certificate beside the key."""
 
     folder: Path
     certificate: str
@@ -37,7 +37,7 @@ class InstallPrivacyFile:
 
 @dataclass(frozen=True, slots=True)
 class MarkState:
-    """Gives the state an id."""
+    """An action that gives the client's state an id."""
 
     folder: Path
 
@@ -49,7 +49,7 @@ class RemoveSecrets:
 
 @dataclass(frozen=True, slots=True)
 class RecordFirstStart:
-    """Records that the client was first started ``at`` this time."""
+    """An action that records the time ``at`` which the client was first started."""
 
     folder: Path
     at: float
@@ -57,7 +57,7 @@ class RecordFirstStart:
 
 @dataclass(frozen=True, slots=True)
 class RecordStart:
-    """Records a start of the client; None if it is not meant to run."""
+    """An action that records a start of the client, or with None that it is not meant to run."""
 
     folder: Path
     start: ClientStart | None
@@ -65,7 +65,7 @@ class RecordStart:
 
 @dataclass(frozen=True, slots=True)
 class Retain:
-    """Marks a folder whose FederatedClient is gone and whose state stays."""
+    """An action that marks a folder as kept, although its FederatedClient is gone."""
 
     folder: Path
     owner: Owner
@@ -73,7 +73,7 @@ class Retain:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """Removes the whole folder with the state."""
+    """An action that removes the client's whole folder, including its state."""
 
     folder: Path
 

@@ -32,7 +32,7 @@ def arguments(
     grace: float,
     report: str = REPORT,
 ) -> list[str]:
-    """Returns the arguments of ``umbel``. ``folder``, ``data``: the client's folder and its data set, as the client
+    """Returns the arguments of ``umbel``. ``folder``, ``data``: the client's folder and its dataset, as the client
     sees them. ``grace``: seconds from TERM to KILL, most of which the client may use to send its work.
     ``report``: the file in the folder to which the client reports the end of the job."""
     options = {
@@ -68,7 +68,7 @@ def python(program: str) -> list[str]:
 def environment(
     client: FederatedClient, site: SiteFile, given: Mapping[str, str], own: Mapping[str, str]
 ) -> dict[str, str]:
-    """``own``: the agent's environment. ``given``: the site file's variables, to which the data set's are added."""
+    """``own``: the agent's environment. ``given``: the site file's variables, to which the dataset's are added."""
     threads = str(whole_cpus(effective(client, site.pods)["limits"]))
     kept = {name: own[name] for name in KEPT if name in own}
     given = {**given, **site.datasets[client.dataset].env, **client_variables.of_job(client, site)}

@@ -76,7 +76,8 @@ class ClientFolder:
 
 
 class StateDirectory:
-    """Only one agent may hold the directory, because two would start every client twice."""
+    """The folder in which an agent keeps its clients' folders. Only one agent may hold it, because two would start
+    every client twice."""
 
     def __init__(self, path: Path) -> None:
         self.path = path.expanduser().absolute()
@@ -97,11 +98,11 @@ class StateDirectory:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             self.close()
-            words = f"--state-dir {self.path}: another agent is at work there; stop it, or choose another folder"
+            words = f"--state-dir {self.path}: another agent is using it; stop it, or choose another folder"
             raise DirectoryError(words) from None
         except OSError as error:
             self.close()
-            words = f"--state-dir {self.path}: its file system keeps no locks ({error.strerror})"
+            words = f"--state-dir {self.path}: its file system does not support locks ({error.strerror})"
             remedy = "have it mounted with them (Lustre: the option flock), or choose another folder"
             raise DirectoryError(f"{words}; {remedy}") from None
 

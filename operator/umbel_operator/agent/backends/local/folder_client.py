@@ -27,8 +27,11 @@ from umbel_operator.agent.settings.site import SiteFile
 
 
 class FolderClient(ABC):
-    """``client``: None if the FederatedClient is gone. ``folders``: those of this client, also of earlier jobs with its
-    name. ``home``: the folder for the present job, which may not exist yet."""
+    """A `ManagedClient` whose key and state are in a folder: the base class for processes and Slurm jobs.
+
+    ``client``: None if the FederatedClient is gone. ``folders``: those of this client, also of earlier jobs with its
+    name. ``home``: the folder for the present job, which may not exist yet.
+    """
 
     def __init__(
         self,

@@ -24,7 +24,8 @@ POLL_SECONDS = 1.0
 
 
 class ProcessBackend:
-    """This agent must hold ``directory``. The clients outlive the agent."""
+    """The backend that runs each client as a plain process, which outlives the agent. This agent must hold
+    ``directory``."""
 
     name = "process"
 

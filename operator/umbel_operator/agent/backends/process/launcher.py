@@ -36,7 +36,7 @@ echo $code >"$folder/exit.new" && mv "$folder/exit.new" "$folder/exit"
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """``code``: the exit code as a shell reports it, 128 and more for a signal."""
+    """The end of a client's process. ``code`` is the exit code as a shell reports it: 128 and more for a signal."""
 
     code: int
     at: float

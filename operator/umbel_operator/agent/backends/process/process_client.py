@@ -32,7 +32,7 @@ STOP_LOOK_SECONDS = 0.5
 
 @dataclass(frozen=True, slots=True)
 class StartProcess:
-    """Records the start, then starts the client."""
+    """An action that records the start, and then starts the client."""
 
     folder: Path
     start: ClientStart
@@ -42,7 +42,7 @@ class StartProcess:
 
 @dataclass(frozen=True, slots=True)
 class SignalProcess:
-    """Sends TERM to the client alone, or KILL to it and everything that it has started."""
+    """An action that sends TERM to the client alone, or KILL to it and everything that it has started."""
 
     folder: Path
     token: str
@@ -50,8 +50,10 @@ class SignalProcess:
 
 
 class ProcessClient(FolderClient):
-    """``states``: the observed state of each folder with a recorded start. ``environment``: the agent's
-    environment."""
+    """A `ManagedClient` that runs as a plain process.
+
+    ``states``: the observed state of each folder with a recorded start. ``environment``: the agent's environment.
+    """
 
     def __init__(
         self,
@@ -87,7 +89,7 @@ class ProcessClient(FolderClient):
             return
         server = self._client.server or (own.start.server if own.start else None)
         if server is None or own.report is not None:
-            return  # there is no server to dial, or the job has ended
+            return  # there is no server to connect to, or the job has ended
         words, environment = self._command(own, server), self._environment(self._agent_environment)
         as_what = client_command.digest(words, self._environment({}))  # without the agent's environment
         environment = client_variables.gpu(self._client, self._site) | environment

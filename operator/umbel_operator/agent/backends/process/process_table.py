@@ -15,7 +15,10 @@ DEAD = ("Z", "X")
 
 @dataclass(frozen=True, slots=True)
 class ProcessEntry:
-    """``start``: in clock ticks since the machine was started. A number may be reused, but not with the same start."""
+    """One process in the machine's process table.
+
+    ``start`` is in clock ticks since the machine was started. A process id may be reused, but not with the same start.
+    """
 
     pid: int
     state: str
@@ -57,7 +60,7 @@ def all_processes() -> Iterator[ProcessEntry]:
 
 
 def boot() -> str:
-    """Returns the id of the machine's last start, because process numbers begin anew with each."""
+    """Returns the id of the machine's last start, because process numbers begin again with each."""
     return (PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 

@@ -38,9 +38,12 @@ REJECTED_WORDS = "the site's scheduler refuses the job; the agent's log says why
 
 
 class SlurmBackend:
-    """``directory``: held by this agent, and visible on the compute nodes. ``poll_seconds``: how often the queue is
-    read while nothing happens. ``relay``: HOST:PORT of the agent's relay, "" if the compute nodes have a route to the
-    servers."""
+    """The backend that runs each client as a job of a batch scheduler.
+
+    ``directory``: held by this agent, and visible on the compute nodes. ``poll_seconds``: how often the queue is read
+    while nothing happens. ``relay``: HOST:PORT of the agent's relay, "" if the compute nodes have a route to the
+    servers.
+    """
 
     name = "slurm"
 
@@ -136,7 +139,7 @@ class SlurmBackend:
             try:
                 job = await self._scheduler.submit(action.script, action.options)
             except OutcomeUnknown as error:
-                logs.warning("nobody knows whether a job was submitted", name=action.options.name, error=str(error))
+                logs.warning("it is not known whether a job was submitted", name=action.options.name, error=str(error))
                 return
             except Unavailable as error:
                 raise _unreachable(error) from None
@@ -201,6 +204,6 @@ class SlurmBackend:
 
 def _unreachable(error: Unavailable | Rejected, *, log: bool = True) -> BackendError:
     if log:
-        logs.warning("the scheduler did not do as it was told", error=str(error))
+        logs.warning("a call to the scheduler has failed", error=str(error))
     words = "the site's scheduler does not answer its agent; what is queued or runs goes on"
     return BackendError(UNREACHABLE, words, temporary=True, patience=OUTAGE_SECONDS)

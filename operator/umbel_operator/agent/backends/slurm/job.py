@@ -25,8 +25,11 @@ MIB = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class SlurmJob:
-    """Everything that a client's job is made from. ``relay``: HOST:PORT through which the client reaches the server, ""
-    if it has a route. ``first``: whether the job is made as the first version made it, for `digest`."""
+    """The batch job of one client: its options and its script.
+
+    ``relay``: HOST:PORT through which the client reaches the server, "" if it has a route. ``first``: build the job as
+    the first release did, which `digest` needs.
+    """
 
     client: FederatedClient
     site: SiteFile

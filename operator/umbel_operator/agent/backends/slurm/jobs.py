@@ -14,7 +14,7 @@ from umbel_operator.agent.backends.slurm.scheduler.options import JobOptions
 
 @dataclass(frozen=True, slots=True)
 class SubmitJob:
-    """Records the start, then submits its job."""
+    """An action that records the start, and then submits the job."""
 
     folder: Path
     start: ClientStart
@@ -24,8 +24,11 @@ class SubmitJob:
 
 @dataclass(frozen=True, slots=True)
 class CancelJob:
-    """Ends a job. With ``signal``, the signal is only sent to the client, which then ends by itself. Without, the
-    scheduler kills the job after its KillWait (30 s), which may be less than the client needs."""
+    """An action that ends a job.
+
+    With ``signal``, the signal is only sent to the client, which then ends by itself. Without, the scheduler kills the
+    job after its KillWait (30 s), which may be less than the client needs.
+    """
 
     job: str
     signal: str = ""

@@ -19,7 +19,10 @@ FAILED_SECONDS = 60.0  # the longest pause after a call that has failed
 
 
 class Queue:
-    """``longest``: seconds between two looks while nothing happens. Must not be used by two tasks at the same time."""
+    """The cached view of the scheduler's queue. Two tasks must not use it at the same time.
+
+    ``longest``: seconds between two reads while nothing happens.
+    """
 
     def __init__(self, scheduler: BatchScheduler, longest: float, clock: Callable[[], float] = time.monotonic) -> None:
         self._scheduler = scheduler

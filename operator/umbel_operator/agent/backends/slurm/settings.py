@@ -25,7 +25,7 @@ SlurmName = Annotated[str, Field(strict=True, max_length=256), AfterValidator(_n
 
 
 class Apptainer(Part):
-    """Runs the job's own image with Apptainer."""
+    """The settings for running the job's own image with Apptainer."""
 
     program: Folder = Field(default="/usr/bin/apptainer", description="Apptainer's program on the compute nodes.")
     images: Mapping[str, Folder] = Field(
@@ -39,7 +39,8 @@ class Apptainer(Part):
 
 
 class SlurmSettings(Part):
-    """How clients run as jobs of a batch scheduler. The site chooses all options; a job at the hub chooses none."""
+    """The settings for clients that run as jobs of a batch scheduler. The site chooses all options; a job at the hub
+    chooses none."""
 
     partition: SlurmName | None = Field(
         default=None, description="Partition, or several with commas between them. Default: the site's."
@@ -55,14 +56,16 @@ class SlurmSettings(Part):
     )
     time_limit_seconds: Annotated[Integer, Field(ge=60, le=31_536_000)] = Field(
         default=86_400,
-        description="Time limit of one Slurm job, rounded up to minutes. Another one follows while the job goes on.",
+        description="Time limit of one Slurm job, rounded up to minutes. If the federated job is not over by "
+        "then, another Slurm job is submitted.",
     )
     term_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=180,
-        description="Time between TERM and the time limit, for sending what is done. Less than timeLimitSeconds.",
+        description="How long before the time limit the client gets TERM, so that it can send its result. Less "
+        "than timeLimitSeconds.",
     )
     pending_timeout_seconds: Annotated[Integer, Field(ge=60, le=31_536_000)] = Field(
-        default=86_400, description="After this time in the queue, the hub is told PendingTimeout."
+        default=86_400, description="After this time in the queue, the agent reports PendingTimeout to the hub."
     )
     poll_seconds: Annotated[Integer, Field(ge=1, le=3600)] = Field(
         default=60, description="Time between two calls of squeue while nothing happens."
@@ -93,7 +96,7 @@ class SlurmSettings(Part):
     @model_validator(mode="after")
     def _one_of_the_two(self) -> SlurmSettings:
         if (self.python is None) == (self.container is None):
-            raise wrong("has both or none of python and container", "give exactly one of the two")
+            raise wrong("has both or neither of python and container", "give exactly one of the two")
         return self
 
     @model_validator(mode="after")

@@ -51,7 +51,10 @@ INNOCENT = {"Preempted", "NodeFailed", "TimeLimit", STOPPED}
 
 
 class SlurmClient(FolderClient):
-    """``jobs``: the jobs of all clients. ``environment``: the agent's environment. ``relay``: as in `SlurmJob`."""
+    """A `ManagedClient` that runs as a batch job.
+
+    ``jobs``: the jobs of all clients. ``environment``: the agent's environment. ``relay``: as in `SlurmJob`.
+    """
 
     def __init__(
         self,
@@ -96,7 +99,7 @@ class SlurmClient(FolderClient):
         start = own.start
         server = self._client.server or (start.server if start else None)
         if server is None or own.report is not None:
-            return  # there is no server to dial, or the job has ended
+            return  # there is no server to connect to, or the job has ended
         request = SlurmJob(
             self._client, self._site, self._slurm, server, own.folder, self._agent_environment, self._relay
         )

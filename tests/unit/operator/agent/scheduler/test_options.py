@@ -61,7 +61,7 @@ def test_options_that_no_site_may_set(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(CLASHES))
 def test_options_that_clash_with_the_agents_own(name: str) -> None:
     assert name not in SITE_OPTIONS
-    assert "is not taken by sbatch beside --" in str(site_fault(name, "1"))
+    assert "cannot be combined with --" in str(site_fault(name, "1"))
 
 
 @pytest.mark.parametrize("value", ["a b", "a\nb", "$(reboot)", "a'b", "x" * 257, "a\x00"])

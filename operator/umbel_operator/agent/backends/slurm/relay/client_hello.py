@@ -9,7 +9,7 @@ HANDSHAKE, CLIENT_HELLO, SERVER_NAME, HOST_NAME = 22, 1, 0, 0
 
 
 class Incomplete(UmbelError):
-    """These bytes may be the beginning of a ClientHello, and more are needed."""
+    """Raised when the bytes so far may be the beginning of a ClientHello, and more are needed."""
 
 
 def server_name(data: bytes) -> str:

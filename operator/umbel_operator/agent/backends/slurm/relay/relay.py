@@ -29,7 +29,10 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Relay:
-    """``look``: returns the permitted routes, and raises OSError. ``limit``: the number of connections at a time."""
+    """A TCP relay that forwards the TLS connections of compute nodes to the servers of their jobs.
+
+    ``look``: returns the permitted routes, and raises OSError. ``limit``: the number of connections at a time.
+    """
 
     def __init__(self, look: Look, limit: int) -> None:
         self._look, self._limit = look, limit

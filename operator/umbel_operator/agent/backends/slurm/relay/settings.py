@@ -41,13 +41,14 @@ class RelaySettings(Part):
     """The relay through which clients reach their servers if the compute nodes have no route out."""
 
     listen: Annotated[str, Field(strict=True, max_length=260), AfterValidator(_endpoint)] = Field(
-        description="HOST:PORT where the agent listens for compute nodes. Port 0 is any free port, which is kept."
+        description="HOST:PORT at which the agent listens for compute nodes. With port 0 it picks a free port, "
+        "and keeps it."
     )
     address: DnsName | None = Field(
         default=None, description="Name by which compute nodes reach that host. Default: the host of listen."
     )
     connections: Annotated[Integer, Field(ge=1, le=4096)] = Field(
-        default=64, description="The most connections at a time."
+        default=64, description="Maximum number of simultaneous connections."
     )
 
     @model_validator(mode="after")

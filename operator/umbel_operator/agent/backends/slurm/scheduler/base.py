@@ -57,7 +57,7 @@ class BatchJob:
 
 
 class BatchScheduler(Protocol):
-    """Every method raises Unavailable or Rejected, and has its own time limit."""
+    """The interface of a batch scheduler. Every method raises Unavailable or Rejected, and has its own time limit."""
 
     async def submit(self, script: str, options: JobOptions) -> str:
         """Submits a job and returns its id. The script gets only those of the agent's environment variables that the

@@ -56,8 +56,11 @@ PHASES = {
 
 @dataclass(frozen=True, slots=True)
 class JobStatus:
-    """``reason`` is a constant for conditions, and ``message`` contains nothing that a user has written. ``hopeless``:
-    the job is queued and can never start as it is."""
+    """The state of a batch job, in terms that may be reported to the hub.
+
+    ``reason`` is a constant for conditions, and ``message`` contains nothing that a user has written. ``hopeless``: the
+    job is queued and can never start as it is.
+    """
 
     phase: JobPhase
     reason: str
@@ -77,7 +80,7 @@ def job_status(job: BatchJob) -> JobStatus:
 
 def unasked_status(job: BatchJob, notice: float) -> JobStatus:
     """Explains a job that the agent has not told to end. ``notice``: seconds from TERM to the time limit. A client also
-    ends as if it were told to if it has to start anew, for example because its ranks have not found each other."""
+    ends as if it were told to if it has to start again, for example because its ranks have not found each other."""
     found = job_status(job)
     if found.reason != STOPPED or _was_over(job, notice):
         return found
@@ -184,7 +187,7 @@ PRESENT = {
     "STOPPED": ("JobSuspended", "the job was stopped by a signal, and keeps its nodes"),
     "SIGNALING": ("Ending", "the job has been told to end"),
     "COMPLETING": ("Ending", "the job is ending"),
-    "STAGE_OUT": ("Ending", "the job has ended, and its files are being brought out"),
+    "STAGE_OUT": ("Ending", "the job has ended, and its files are being staged out"),
 }
 
 
@@ -197,7 +200,7 @@ def _present(job: BatchJob, phase: JobPhase) -> JobStatus:
 # ---- ended
 
 ENDS: dict[str, tuple[str, str]] = {
-    "PREEMPTED": ("Preempted", "the job gave way to another of higher priority"),
+    "PREEMPTED": ("Preempted", "the job was preempted by one of higher priority"),
     "NODE_FAIL": ("NodeFailed", "a node of the job failed"),
     "BOOT_FAIL": ("NodeFailed", "a node of the job did not start"),
     "LAUNCH_FAILED": ("LaunchFailed", "the scheduler could not launch the job on its nodes"),

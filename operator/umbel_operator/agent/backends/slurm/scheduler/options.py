@@ -120,7 +120,7 @@ class JobOptions:
 def site_fault(name: str, value: str) -> str | None:
     """Returns what is wrong with an option of the site file; None if it is fine."""
     if name in CLASHES:
-        return f"is not taken by sbatch beside {CLASHES[name]}"
+        return f"cannot be combined with {CLASHES[name]}"
     if name not in SITE_OPTIONS:
         return f"is not an option that a site may set; these are: {', '.join(sorted(SITE_OPTIONS))}"
     if not value and name not in FLAGS:

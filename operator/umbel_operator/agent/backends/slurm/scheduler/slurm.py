@@ -30,7 +30,10 @@ ID = re.compile(r"[0-9]{1,10}\Z")
 
 
 class SlurmCommands:
-    """``environment``: the agent's own. The commands get only the variables that they need."""
+    """A `BatchScheduler` that calls Slurm's commands.
+
+    ``environment``: the agent's own. The commands get only the variables that they need.
+    """
 
     def __init__(self, environment: Mapping[str, str] | None = None, seconds: float = COMMAND_SECONDS) -> None:
         given = os.environ if environment is None else environment
