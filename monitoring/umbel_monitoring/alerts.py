@@ -210,8 +210,8 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
                 "hours": (
                     CERTIFICATE_HOURS,
                     (
-                        "Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is "
-                        "renewed."
+                        "Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, "
+ "when it is renewed."
                     ),
                 )
             },

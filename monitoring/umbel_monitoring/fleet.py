@@ -84,7 +84,12 @@ def _now() -> Sequence[Panel]:
             Query("time() - max(fl_operator_watch_echo_timestamp_seconds)"),
             steps=[(None, GOOD), (HEARTBEAT_SECONDS / 2, SOON), (HEARTBEAT_SECONDS, BAD)],
         ),
-        rows(
+        _jobs(),
+    ]
+
+
+def _jobs() -> Panel:
+    return rows(
             "Jobs",
             "As their status says; a job links to its own dashboard. The deadline is spec.activeDeadlineSeconds.",
             {"fl_namespace": "Namespace", "fl_job": "Job", "phase": "Phase"},
@@ -105,8 +110,7 @@ def _now() -> Sequence[Panel]:
             ],
             to_job_of_row(),
             leads="fl_job",
-        ).height(7),
-    ]
+        ).height(7)
 
 
 def _rounds() -> Sequence[Panel]:

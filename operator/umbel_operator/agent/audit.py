@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from umbel_operator import logs
-from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.policy import Decision
 
@@ -36,7 +36,7 @@ class Audit:
         _append(path, "")
         return cls(lambda line: _append_or_log(path, line + "\n"))
 
-    def decided(self, request: ApprovalRequest, decision: Decision, answer: Answer | None) -> None:
+    def decided(self, request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None) -> None:
         entry = {**asdict(request), "fingerprint": request.fingerprint}
         if answer is not None:
             entry["answer"] = asdict(answer)

@@ -140,7 +140,11 @@ def _earlier_job(client: FederatedClient, site: SiteFile) -> Decision | None:
     """The earlier job's state may hold anything of the data that it could use."""
     if (earlier := client.continues) is None:
         return None
-    closed = [name for name, it in site.datasets.items() if _may_use(earlier, it) and not _may_use(client.job, it)]
+    closed = [
+        name
+        for name, dataset in site.datasets.items()
+        if _may_use(earlier, dataset) and not _may_use(client.job, dataset)
+    ]
     return Decision(CONTINUING_NOT_ALLOWED, f"{earlier.name} may use {closed[0]}") if closed else None
 
 

@@ -1,8 +1,21 @@
-"""Decides what to do about a FederatedClient, from the policy's decision and what the backend has observed. Pure.
+"""The agent's decisions about one FederatedClient: what its client needs next, and what to report to the hub.
 
-Here is what all backends have in common. A client needs a key, which is made in the silo, and a certificate, which the
-hub signs. Then it runs until the job has ended and its final model is kept. Each reconcile ends with the status for the
-hub.
+A client goes through the same steps whether it runs in a pod, as a Slurm job or as a process. They are written down
+once, here, and a backend only says how each is done (`ManagedClient`). The module does no IO and reads no clock:
+`worker.py` passes in the policy's decision and what the backend has observed, and has the plan carried out.
+
+1. The agent makes a key in the silo, and sends the hub a certificate request for it.
+2. It checks the certificate that the hub has signed, and stores it beside the key.
+3. It starts the client once the job's server can be reached.
+4. It stops the client when the job is suspended or has ended. After the end, the client first gets time to store the
+   final model (`lifecycle.py`).
+
+It promises:
+
+- The key never leaves the silo.
+- A client that the policy refuses is stopped, even if it was allowed before. Its state stays.
+- The client of a job with terms, such as those of secure aggregation, runs only with the approved terms.
+- The status is written only when it has changed.
 """
 
 from __future__ import annotations
@@ -31,8 +44,11 @@ SUSPENDED = "Suspended"
 def reconcile(
     client: FederatedClient, decision: Decision, managed: ManagedClient, clocks: Clocks, privacy: str = ""
 ) -> ClientPlan:
-    """``decision`` and ``managed`` are about this client. ``privacy``: its `PrivacyFile`, without which a client of a
-    job with terms does not run."""
+    """Returns the plan for one client.
+
+    ``decision``: the policy's verdict on it. ``managed``: what its backend has observed. ``privacy``: its
+    `PrivacyFile`, without which the client of a job with terms does not run.
+    """
     if not decision.allowed:
         return _plan_refusal(client, decision, managed, clocks)
     draft = Draft()
@@ -49,16 +65,16 @@ def reconcile(
             managed.make_state(draft)
             return ClientPlan(tuple(draft.actions), None, GOING_SECONDS / 10)
         request = identity.request(key, request, client.certificate, clocks.now)
-    way = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
+    stage = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
     if client.terms and not privacy:
-        way = replace(way, runs=False)
-    ready = _start_or_stop(client, managed, fault, way, clocks, draft)
-    draft.look_again(way.again)
+        stage = replace(stage, runs=False)
+    ready = _start_or_stop(client, managed, fault, stage, clocks, draft)
+    draft.look_again(stage.again)
     status = _status(
         client,
-        (Condition(ACCEPTED, "True", decision.reason, decision.message), ready, way.finished, *_peers(decision)),
+        (Condition(ACCEPTED, "True", decision.reason, decision.message), ready, stage.finished, *_peers(decision)),
         request,
-        way.final_round,
+        stage.final_round,
         clocks.now,
     )
     return ClientPlan(tuple(draft.actions), status, draft.again)
@@ -110,12 +126,12 @@ def _plan_refusal(client: FederatedClient, decision: Decision, managed: ManagedC
     managed.stop(draft)
     final = (client.status.get("finalModel") or {}).get("round")
     finished = client_stage(replace(client, desired="Suspended"), None, clocks, runs=False).finished
-    said = (
+    conditions = (
         Condition(ACCEPTED, "False", decision.reason, decision.message),
         Condition(READY, "False", decision.reason, decision.message),
         finished,
     )
-    status = _status(client, said, "", final, clocks.now)
+    status = _status(client, conditions, "", final, clocks.now)
     return ClientPlan(tuple(draft.actions), status, GOING_SECONDS if managed.has_remains else decision.again)
 
 
@@ -134,11 +150,11 @@ def _install_certificate(
 
 
 def _start_or_stop(
-    client: FederatedClient, managed: ManagedClient, fault: str | None, way: ClientStage, clocks: Clocks, draft: Draft
+    client: FederatedClient, managed: ManagedClient, fault: str | None, stage: ClientStage, clocks: Clocks, draft: Draft
 ) -> Condition:
     """Plans to start or stop the client, and returns the condition Ready."""
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
-    managed.run(way.runs and (managed.runs or fault is None), draft)
+    managed.run(stage.runs and (managed.runs or fault is None), draft)
     if client.desired == "Suspended":
         return Condition(READY, "False", SUSPENDED, "the job, or the silo at the hub, is suspended")
     if client.desired == "Finished":
@@ -161,12 +177,12 @@ def _waiting_condition(client: FederatedClient, fault: str | None) -> Condition 
 
 
 def _status(
-    client: FederatedClient, said: Iterable[Condition], request: str, final: int | None, now: float
+    client: FederatedClient, conditions: Iterable[Condition], request: str, final: int | None, now: float
 ) -> Object | None:
     """Returns None if the hub has this status already."""
     status: Object = {
         "observedGeneration": client.generation,
-        "conditions": merge(client.status.get("conditions") or (), said, client.generation, now),
+        "conditions": merge(client.status.get("conditions") or (), conditions, client.generation, now),
     }
     if request:
         status["certificateRequest"] = request

@@ -27,7 +27,7 @@ class Balancer(Part):
     external_traffic_policy: Literal["", "Cluster", "Local"] = Field(default="", description="As in a Service.")
 
 
-class Section(Part):
+class ServersSection(Part):
     fixed_user: Flag = Field(default=True, description="Whether pods name their user.")
     pod_labels: Labels = Field(default_factory=dict, description="More labels of the pods.")
     pod_annotations: Annotations = Field(default_factory=dict, description="Annotations of the pods.")
@@ -42,9 +42,9 @@ def read(text: str) -> ServerSettings:
     """Raises CliError that lists every fault."""
     try:
         said: Any = json.loads(text) if text else {}
-        found = Section.model_validate(said)
+        found = ServersSection.model_validate(said)
     except ValidationError as error:
-        faults = "; ".join(str(fault) for fault in faults_of(error, Section))
+        faults = "; ".join(str(fault) for fault in faults_of(error, ServersSection))
         raise CliError(f"--servers: {faults}") from None
     except ValueError as error:
         raise CliError(f'--servers: is not JSON ({error}); write it like {{"fixedUser": false}}') from None

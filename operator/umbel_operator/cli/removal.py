@@ -31,7 +31,9 @@ async def remove(kube: Kube, name: str, patience: float) -> str:
 async def active_jobs(kube: Kube, name: str) -> list[str]:
     """Returns the silo's jobs that have not ended, as namespace/name. Raises ApiError."""
     specs = (client["spec"] for client in await kube.list(FEDERATED_CLIENT, names.silo_namespace(name)))
-    return sorted(f"{it['job']['namespace']}/{it['job']['name']}" for it in specs if it["desiredState"] != "Finished")
+    return sorted(
+        f"{spec['job']['namespace']}/{spec['job']['name']}" for spec in specs if spec["desiredState"] != "Finished"
+    )
 
 
 async def _remaining(kube: Kube, name: str) -> str:

@@ -45,7 +45,7 @@ def run_comparison(
     jobs = read_jobs([JobSource(path) for path in paths], given, each, others, points(read_sweep(sweep)))
     for path in paths:
         warn_of_changes(path)
-    goal = None if target is None else read_target(target, [it.job for it in jobs.values()])
+    goal = None if target is None else read_target(target, [job.job for job in jobs.values()])
     told: set[str] = set()  # faults in the clients' code that were reported already
 
     def simulate(run: RunDirectory, plan: SimulationPlan, title: str) -> SimulationResult:

@@ -79,7 +79,7 @@ def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSett
     except pydantic.ValidationError as error:
         fault = error.errors()[0]
         place = f"--{fault['loc'][0]}" if fault["loc"][0] in given else f"{path}: {'.'.join(map(str, fault['loc']))}"
-        known = ", ".join(str(it.alias) for it in TableSettings.model_fields.values())
+        known = ", ".join(str(field.alias) for field in TableSettings.model_fields.values())
         text = f"is no setting; there are {known}" if fault["type"] == "extra_forbidden" else fault["msg"]
         raise CliError(f"{place}: {text.removeprefix('Value error, ')}") from None
 
@@ -87,17 +87,24 @@ def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSett
 def _show(survey: TableOverview) -> None:
     _aligned([*survey.facts.items(), ("rows", f"{survey.rows:,}")])
     click.echo()
-    _aligned([("column", "missing", "values"), *((it.name, f"{it.missing:,}", it.content) for it in survey.columns)])
-    if first := [*zip(*(it.first for it in survey.columns), strict=True)]:
+    _aligned(
+        [
+            ("column", "missing", "values"),
+            *((column.name, f"{column.missing:,}", column.content) for column in survey.columns),
+        ]
+    )
+    if first := [*zip(*(column.first for column in survey.columns), strict=True)]:
         click.echo()
-        _aligned([[it.name for it in survey.columns], *first])
-    if faults := [it.fault for it in survey.columns if it.fault]:
+        _aligned([[column.name for column in survey.columns], *first])
+    if faults := [column.fault for column in survey.columns if column.fault]:
         click.echo("\nA job cannot read these columns as numbers:")
         _aligned([("", fault) for fault in faults])
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> None:
-    rows = [["".join(it if it.isprintable() else "?" for it in cell) for cell in row] for row in rows]
+    rows = [
+        ["".join(character if character.isprintable() else "?" for character in cell) for cell in row] for row in rows
+    ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         click.echo("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())

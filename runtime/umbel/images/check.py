@@ -7,7 +7,7 @@ import math
 
 from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line
-from umbel.images.probe import PROGRAM, Measured
+from umbel.images.probe import PROGRAM, ProbeResult
 from umbel.job import FederatedJob
 from umbel.manifest.fields.quantity import parse
 
@@ -31,11 +31,11 @@ def app_of(job: FederatedJob) -> str:
     )
 
 
-def try_initial(builder: Builder, image: str, job: FederatedJob) -> Measured:
+def try_initial(builder: Builder, image: str, job: FederatedJob) -> ProbeResult:
     """Raises CliError if `initial` fails."""
     done = builder.run(image, ["python", "-m", "umbel.images.probe", app_of(job)])
     if done.returncode == 0:
-        return Measured(*json.loads(last_line(done.stdout)))
+        return ProbeResult(*json.loads(last_line(done.stdout)))
     if own := [line.removeprefix("umbel: ") for line in done.stderr.splitlines() if line.startswith("umbel: ")]:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
         raise CliError(f"{image} would fail in a pod: {own[-1]}; {remedy}")
@@ -43,7 +43,7 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> Measured:
     raise CliError(f"{image} cannot be tried: {last_line(done.stderr)}; {remedy}, or give --no-check")
 
 
-def memory_warning(job: FederatedJob, measured: Measured) -> str:
+def memory_warning(job: FederatedJob, measured: ProbeResult) -> str:
     """Returns a line if the server needs more memory than its limit, and else "".
 
     The server holds the model, its frames and two updates, and 8 bytes for each value of the sum. This is a lower

@@ -48,7 +48,7 @@ def refuse_in(containerfile: Path, program: str) -> None:
     folder, sources = containerfile.parent, list(_sources(_text(containerfile)))
     for ignore in _ignore_files(containerfile, program):
         rules = _rules(ignore)
-        copied = (path for path in _context(folder, rules) if any(_covers(it, path.parts) for it in sources))
+        copied = (path for path in _context(folder, rules) if any(_covers(source, path.parts) for source in sources))
         if found := [f"{path} is {kind}" for path, kind in _private(folder, copied, rules)]:
             raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore)}")
 
@@ -68,7 +68,9 @@ def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
         example = next(iter(private)).relative_to(folder)
         remedy = f"build from a folder without data and credentials, such as {example}"
         raise CliError(f"{image} cannot be searched for private files: {error}; {remedy}") from error
-    if found := [f"{it.relative_to(folder)} is {private[it]} (copied to {copied[it]})" for it in sorted(copied)]:
+    if found := [
+        f"{path.relative_to(folder)} is {private[path]} (copied to {copied[path]})" for path in sorted(copied)
+    ]:
         raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore_files[0])}")
 
 
@@ -153,7 +155,7 @@ def _sources(containerfile: str) -> Iterator[Parts]:
     for line in re.findall(r"(?im)^\s*(?:COPY|ADD)\s(.*)", joined):
         if "--from=" not in line:
             words = re.findall(r'[^\s",]+', line.replace('["', '"').replace('"]', '"'))[:-1]
-            named = (re.sub(r"\$(?:\{.*?\}|\w+)", "*", it) if it[0] != "$" else "." for it in words)
+            named = (re.sub(r"\$(?:\{.*?\}|\w+)", "*", word) if word[0] != "$" else "." for word in words)
             yield from map(_parts, named)
 
 
@@ -161,7 +163,9 @@ def _context(folder: Path, rules: Sequence[Rule]) -> Iterator[Path]:
     """Yields the files that the builder gets. Of the rules that match a file, the last one counts."""
 
     def is_in(path: Path, *, or_below: bool) -> bool:
-        return next((lets for lets, it in reversed(rules) if _covers(it, path.parts, lets and or_below)), True)
+        return next(
+            (lets for lets, pattern in reversed(rules) if _covers(pattern, path.parts, lets and or_below)), True
+        )
 
     for parent, folders, files in os.walk(folder):
         above = Path(parent).relative_to(folder)

@@ -2,7 +2,7 @@
 
 APP is a JSON list with the arguments of `umbel.client.initial`. If it is empty, nothing is done. A job with a program
 has no `initial`: then APP is `PROGRAM`, its client and its program, which are imported. The last line on stdout is a
-`Measured`, as a JSON list.
+`ProbeResult`, as a JSON list.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from safetensors import safe_open
 PROGRAM = "program"
 
 
-class Measured(NamedTuple):
+class ProbeResult(NamedTuple):
     """The sizes that were measured by running `initial` in an image.
 
     ``peak``: the peak memory of `initial`, in bytes. ``values`` and ``size``, in bytes: of the shared model.
@@ -33,13 +33,15 @@ class Measured(NamedTuple):
     size: int = 0
 
 
-def measure(model: Path) -> Measured:
+def measure(model: Path) -> ProbeResult:
     peak = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss * 1024
     if not model.exists():  # the job starts from a file, and its client has no `initial`
-        return Measured(peak)
+        return ProbeResult(peak)
     with safe_open(model, "numpy") as file:
         names = file.keys()
-        return Measured(peak, sum(math.prod(file.get_slice(name).get_shape()) for name in names), model.stat().st_size)
+        return ProbeResult(
+            peak, sum(math.prod(file.get_slice(name).get_shape()) for name in names), model.stat().st_size
+        )
 
 
 def import_program(client: str, program: str) -> int:
@@ -52,7 +54,7 @@ def import_program(client: str, program: str) -> int:
     except LoadError as error:
         print(f"umbel: {error}", file=sys.stderr)
         return 2
-    print(json.dumps(Measured(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)))
+    print(json.dumps(ProbeResult(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)))
     return 0
 
 

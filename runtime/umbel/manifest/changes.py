@@ -29,7 +29,9 @@ _WEIGHTS = "spec.strategy.weights"
 def _bounds(part: type[Part], field: str) -> tuple[int, int]:
     """Returns the smallest and the largest value that the manifest allows for a field."""
     limits = part.model_fields[field].metadata
-    return next(it.ge for it in limits if hasattr(it, "ge")), next(it.le for it in limits if hasattr(it, "le"))
+    return next(limit.ge for limit in limits if hasattr(limit, "ge")), next(
+        limit.le for limit in limits if hasattr(limit, "le")
+    )
 
 
 # The bounds of the numbers that may change while a server runs. Updates and quorum follow from the number of silos.
@@ -55,7 +57,7 @@ def _approved(old: FederatedJob, new: FederatedJob) -> Iterator[str]:
     """Yields the fields that usually may change, but on which masks, noise or the sums of a program depend."""
     privacy = old.spec.privacy
     fixed = privacy.secure_aggregation or old.spec.app.program
-    if fixed and {it.name for it in old.spec.silos} != {it.name for it in new.spec.silos}:
+    if fixed and {silo.name for silo in old.spec.silos} != {silo.name for silo in new.spec.silos}:
         yield "spec.silos"
     if privacy.differential_privacy and old.spec.rounds.total != new.spec.rounds.total:
         yield "spec.rounds.total"
@@ -87,7 +89,9 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
     if noise is not None:
         settings["spec.rounds.total"] = spec.rounds.total
         settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds
-        settings["spec.metrics"] = sorted(it.name for it in spec.metrics if None not in (it.min, it.max))
+        settings["spec.metrics"] = sorted(
+            metric.name for metric in spec.metrics if None not in (metric.min, metric.max)
+        )
     return settings
 
 
@@ -97,7 +101,7 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
     Nor do its weights.
     """
-    present, stored = ({_WEIGHTS: None, **it} for it in (state_settings(job), stored))
+    present, stored = ({_WEIGHTS: None, **settings} for settings in (state_settings(job), stored))
     paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS))]
     return [path for path in paths if present[path] != stored[path]]
 

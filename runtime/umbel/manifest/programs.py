@@ -65,7 +65,7 @@ _OF_TRAINING = {
     "evaluation.timeoutSeconds": _not("evaluation.timeoutSeconds", Evaluation().timeout_seconds),
     "metrics": Setting(
         "a metric",
-        lambda spec: any(it.name != LOSS for it in spec.metrics),
+        lambda spec: any(metric.name != LOSS for metric in spec.metrics),
         f"self.metrics.exists(m, m.name != '{LOSS}')",
     ),
     "model.initial.from": Setting(
@@ -94,6 +94,6 @@ EXCLUSIONS = (
 def refusals(spec: Spec) -> Iterator[Fault]:
     """Yields the faults of a job with a program."""
     if PROGRAM.holds(spec):
-        yield from (it.refusal() for it in EXCLUSIONS if it.setting.holds(spec))
+        yield from (exclusion.refusal() for exclusion in EXCLUSIONS if exclusion.setting.holds(spec))
     if spec.analysis is not None:
         yield from analysis_checks.faults(spec.analysis)

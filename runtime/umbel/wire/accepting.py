@@ -1,8 +1,8 @@
 """Accepts TLS connections in the order in which they came.
 
 Only some handshakes are under way at a time, and the other callers wait in the kernel's queue. asyncio's own server
-accepts all of them at once. If thousands of devices connect, each handshake then takes as long as all together, and most
-fail because their time is over.
+accepts all of them at once. If thousands of devices connect, each handshake then takes as long as all together, and
+most fail because their time is over.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A small certificate authority, and functions that read what its certificates say.
 
 Each client certificate names its owner with exactly one URI. A server's certificate also has the one DNS name that its
-clients expect, whatever address they connect to. Certificates are not revoked but short-lived. Their keys are ECDSA P-256:
-handshakes are cheap, and with the cipher suites that Umbel leaves enabled, TLS 1.2 is impossible.
+clients expect, whatever address they connect to. Certificates are not revoked but short-lived. Their keys are ECDSA
+P-256: handshakes are cheap, and with the cipher suites that Umbel leaves enabled, TLS 1.2 is impossible.
 """
 
 from __future__ import annotations
@@ -101,7 +101,11 @@ def with_issuer(pem: bytes, authorities: bytes) -> bytes:
     """
     try:
         first, *more = x509.load_pem_x509_certificates(pem)
-        issuers = [it for it in x509.load_pem_x509_certificates(authorities) if not more and issued_by(first, it)]
+        issuers = [
+            authority
+            for authority in x509.load_pem_x509_certificates(authorities)
+            if not more and issued_by(first, authority)
+        ]
     except ValueError:
         return pem
     return pem + b"".join(map(_pem, issuers[:1]))

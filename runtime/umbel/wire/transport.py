@@ -1,8 +1,19 @@
 """The interface between federated learning and the network.
 
-A transport carries the four exchanges of ``umbel.proto`` for one URL scheme. To add one, implement `Transport` and
-register it in the entry-point group ``umbel.transports`` with the scheme as its name. Nothing else has to change.
-Control messages are the protobuf messages of ``umbel.proto``; models and updates are raw bytes.
+Silos sit behind different networks: some can use gRPC, others only HTTPS through a proxy. So the server and the client
+use only the protocols of this module, and the scheme of a URL selects the transport that implements them. A transport
+carries the four exchanges of ``umbel.proto``: the session, the model, the update and the evaluation. Control messages
+are protobuf messages; models and updates are raw bytes.
+
+Every transport promises:
+
+- The client opens every connection, so a silo needs no open port.
+- The name that `Service` gets is the one that the caller's certificate proves. A device of a pool adds its own name.
+- `Connection.get_model` returns only after it has checked the model's length and digest.
+- A failed exchange raises `TransportError`, which says whether a retry may succeed.
+
+To add a transport, implement `Transport` and register it in the entry-point group ``umbel.transports``, with the scheme
+as its name. Nothing else has to change.
 """
 
 from __future__ import annotations
@@ -155,7 +166,7 @@ class Transport(Protocol):
 
     def connect(self, url: str, credentials: Credentials | None, server_name: str) -> Awaitable[Connection]:
         """Prepares a connection. ``server_name`` is the one DNS name that the server's certificate must have, whatever
-        is dialled."""
+        the host in ``url`` is."""
         ...
 
 

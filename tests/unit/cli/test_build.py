@@ -14,7 +14,7 @@ import umbel
 from umbel.cli.main import run
 from umbel.errors import CliError
 from umbel.images import check, credentials, pinning, probe, recipe, requirements
-from umbel.images.probe import Measured
+from umbel.images.probe import ProbeResult
 from umbel.job import load
 from umbel.wire import pki
 from umbel_operator.hub.manifests.pod import DEFAULT_RESOURCES
@@ -136,9 +136,11 @@ def test_requirements_come_before_pyproject(tmp_path: Path) -> None:
 def test_a_model_that_is_too_large_for_the_server(job: Path) -> None:
     """docs/performance.md counts six times a float32 model."""
     assert DEFAULT_RESOURCES["limits"]["memory"] == check.DEFAULT_LIMIT
-    assert check.memory_warning(load(job), Measured(1 << 30, 1 << 27, 1 << 29)) == ""
-    assert "needs at least 6244Mi" in check.memory_warning(load(job), Measured(1 << 30, 1 << 28, 1 << 30))
-    assert "gets 4Gi" in check.memory_warning(load(job), Measured(5 << 30, 1, 4)), "frozen weights count in `initial`"
+    assert check.memory_warning(load(job), ProbeResult(1 << 30, 1 << 27, 1 << 29)) == ""
+    assert "needs at least 6244Mi" in check.memory_warning(load(job), ProbeResult(1 << 30, 1 << 28, 1 << 30))
+    assert "gets 4Gi" in check.memory_warning(load(job), ProbeResult(5 << 30, 1, 4)), (
+        "frozen weights count in `initial`"
+    )
 
 
 def test_the_image_of_a_program_is_checked_by_importing_it(

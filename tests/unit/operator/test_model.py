@@ -56,7 +56,7 @@ def annotate(api: Api) -> None:
     api.one("PersistentVolumeClaim", "digits-model")["metadata"]["annotations"] = MODEL
 
 
-async def finished(api: Any) -> volumes.Volume:
+async def finished(api: Any) -> volumes.ModelVolume:
     return await model.readable(api, "default", "digits", None)
 
 
@@ -118,7 +118,7 @@ async def test_the_last_and_the_best_model_of_a_job_that_is_not_complete(api: An
 async def test_no_file_is_written_without_the_right_model(api: Any, mounted: Path) -> None:
     volume, store = await finished(api), disk.store(mounted / "job/checkpoints")
 
-    async def refused(told: str, of: volumes.Volume = volume, best: bool = False) -> None:
+    async def refused(told: str, of: volumes.ModelVolume = volume, best: bool = False) -> None:
         with pytest.raises(CliError, match=told):
             await volumes.fetch(api, of, mounted / "out", "image", best=best)
         assert not (mounted / "out").exists()
@@ -205,7 +205,7 @@ def test_a_reading_pod_without_its_image_is_reported_and_deleted_at_sigterm(caps
 
     kube = AsyncMock(get=waiting)
     with pytest.raises(KeyboardInterrupt):
-        asyncio.run(volume_reader.read_files(kube, volume_reader.Claim("claim", "default", "image"), "log"))
+        asyncio.run(volume_reader.read_files(kube, volume_reader.VolumeClaim("claim", "default", "image"), "log"))
     assert kube.delete.await_args.args[1] == kube.create.await_args.args[0]["metadata"]["name"]
 
 
@@ -252,7 +252,7 @@ async def test_a_damaged_checkpoint_is_skipped_and_then_restored(
 def test_the_reading_pod_has_the_image_and_the_pull_secrets_of_the_server() -> None:
     world = started(server={"imagePullSecrets": [{"name": "registry"}]})
     (volume,) = (volumes._volume(obj) for obj in world.objects.values() if obj["kind"] == "PersistentVolumeClaim")
-    claim = volume_reader.Claim(volume.name, "default", volume.image, {**volume.pod, "hostNetwork": True})
+    claim = volume_reader.VolumeClaim(volume.name, "default", volume.image, {**volume.pod, "hostNetwork": True})
     pod = volume_reader._pod(claim, "reader")["spec"]
     assert pod["imagePullSecrets"] == [{"name": "registry"}]
     assert pod["containers"][0]["image"] == "registry.example.org/digits:1"
@@ -276,7 +276,10 @@ async def test_a_container_that_has_just_ended_is_replaced_by_a_reading_pod(
         "spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "state"}}]},
         "status": {"containerStatuses": [{"name": "client", "state": {"running": {}}}]},
     }
-    assert await volume_reader.read_files(api, volume_reader.Claim("state", "a", "image", user=user), "f") == expected
+    assert (
+        await volume_reader.read_files(api, volume_reader.VolumeClaim("state", "a", "image", user=user), "f")
+        == expected
+    )
 
 
 async def test_the_model_of_a_complete_job_is_waited_for(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
@@ -354,7 +357,7 @@ async def test_the_reading_pod_names_no_user_if_the_cluster_chooses_users(monkey
 
     monkeypatch.setattr(volume_reader, "_running", running)
     api: Any = Refusing()
-    async with volume_reader._reader(api, volume_reader.Claim("digits-model", "default", "image")) as name:
+    async with volume_reader._reader(api, volume_reader.VolumeClaim("digits-model", "default", "image")) as name:
         assert [pod["metadata"]["name"] for pod in made] == [name]
     assert not made
 
@@ -391,7 +394,7 @@ def test_a_model_is_removed_once_its_job_has_ended(
 def test_a_model_is_not_removed_before_a_continuing_job_has_a_round(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """A reading pod that was left behind would hold the volume for ever."""
     monkeypatch.setattr(model, "with_hub", lambda _, __, work: asyncio.run(work(api)))
-    left = volume_reader._pod(volume_reader.Claim("digits-model", "default", "image"), "umbel-model-1")
+    left = volume_reader._pod(volume_reader.VolumeClaim("digits-model", "default", "image"), "umbel-model-1")
     api.put("Pod", "umbel-model-1", "default", labels=left["metadata"]["labels"], spec=left["spec"])
     api.put("Pod", "theirs", "default", spec=left["spec"])
     for number, volumes_left in ((0, ["digits-model"]), (8, [])):
@@ -432,7 +435,7 @@ async def test_removing_a_model_spares_the_pod_of_a_running_copy(
         yield commands + b"\n"
 
     monkeypatch.setattr(volume_reader, "read", counted)
-    pod = volume_reader._pod(volume_reader.Claim("claim", "default", "image"), "umbel-model-1")
+    pod = volume_reader._pod(volume_reader.VolumeClaim("claim", "default", "image"), "umbel-model-1")
     running = {"name": "reader", "state": {"running": {"startedAt": timestamp(1000 - age)}}}
     pod["status"] = {"phase": "Running", "containerStatuses": [running]}
     kube = AsyncMock(list=AsyncMock(return_value=[pod]), now=lambda: 1000)

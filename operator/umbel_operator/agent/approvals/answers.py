@@ -13,7 +13,7 @@ Verdict = Literal["Approved", "Denied"]
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ApprovalAnswer:
     """An administrator's approval or denial of one request.
 
     ``by``: a user of the silo. ``at``: RFC 3339. ``note``: the administrator's own words, which stay in the silo.
@@ -26,17 +26,17 @@ class Answer:
     note: str = ""
 
 
-Answers = Mapping[str, Answer]
+Answers = Mapping[str, ApprovalAnswer]
 
 
 def answers_text(answers: Answers) -> str:
     return json.dumps({name: asdict(answers[name]) for name in sorted(answers)}, indent=1)
 
 
-def read_answers(text: str) -> dict[str, Answer]:
+def read_answers(text: str) -> dict[str, ApprovalAnswer]:
     """Raises ValueError. Answers that cannot be read approve nothing."""
     try:
-        found = {str(name): Answer(**entry) for name, entry in json.loads(text or "{}").items()}
+        found = {str(name): ApprovalAnswer(**entry) for name, entry in json.loads(text or "{}").items()}
     except (TypeError, AttributeError, RecursionError) as error:
         raise ValueError(str(error)) from None
     if any(answer.verdict not in ("Approved", "Denied") for answer in found.values()):
@@ -57,7 +57,7 @@ def approval_state(request: ApprovalRequest, answers: Answers) -> Literal["Appro
 
 def answered(
     answers: Answers, requests: Mapping[str, ApprovalRequest], name: str, verdict: Verdict, by: str, at: str, note: str
-) -> dict[str, Answer]:
+) -> dict[str, ApprovalAnswer]:
     """Adds an answer and drops those whose requests are gone. Raises KeyError if there is no such request."""
-    answer = Answer(requests[name].fingerprint, verdict, by, at, note)
+    answer = ApprovalAnswer(requests[name].fingerprint, verdict, by, at, note)
     return {**{known: given for known, given in answers.items() if known in requests}, name: answer}

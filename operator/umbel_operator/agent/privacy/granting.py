@@ -19,7 +19,7 @@ from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.policy import BUDGET_SPENT, CONTINUING_NOT_ALLOWED, STATE_LOST, TO_BE_ASKED, Decision
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger, ledger_name, rounded_up
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.privacy.store import DamagedRecord, PrivacyStore, signing_key, update_grants
 from umbel_operator.agent.record.entries import of_ledgers
 from umbel_operator.agent.record.writer import AuditRecord
@@ -31,7 +31,7 @@ LOOK_SECONDS = 10.0  # a refused job starts this soon after the administrator ha
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class PrivacyClaim:
     """A job's claim on the silo. ``state``: see `ManagedClient.state_id`. Pure."""
 
     client: FederatedClient
@@ -85,7 +85,7 @@ class Claim:
         return ledger.cost_of(*self._noise_and_budget)
 
     @property
-    def _noise_and_budget(self) -> tuple[NoiseTerms, Budget]:
+    def _noise_and_budget(self) -> tuple[NoiseTerms, DatasetBudget]:
         assert self.terms.noise is not None, "the policy refuses such a job on a dataset with a budget"
         budget = self.site.datasets[self.client.dataset].budget
         assert budget is not None, "only a dataset with a budget has a ledger"
@@ -114,7 +114,7 @@ async def grant(
             return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a dataset with a budget"), ""
         if not client.terms:
             return decision, ""
-        claim = Claim(client, job_terms.read(client.terms), site, managed.state_id)
+        claim = PrivacyClaim(client, job_terms.read(client.terms), site, managed.state_id)
         starts = decision.allowed and bool(claim.state) and (managed.runs or client.desired == "Running")
 
         def change(stored: Grants) -> Grants:
@@ -144,7 +144,7 @@ def _title(job: JobReference) -> str:
     return f"{job.namespace}/{job.name}"
 
 
-async def _file(store: PrivacyStore, claim: Claim, grants: Grants, managed: ManagedClient) -> str:
+async def _file(store: PrivacyStore, claim: PrivacyClaim, grants: Grants, managed: ManagedClient) -> str:
     client, terms, key, ledger = claim.client, claim.terms, managed.key, claim.ledger(grants)
     if key is None:
         return ""

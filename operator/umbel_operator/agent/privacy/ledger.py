@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from umbel.privacy.budget import Allowance, epsilon_at, gaussian_epsilon
 from umbel.privacy.terms import NoiseTerms
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 
 STATES_KEPT = 2000  # an older job that comes back with a new state is debited again
 ROUNDING = 1e-9  # so that one job may have the whole budget
@@ -22,11 +22,13 @@ LEAST_EPSILON = 0.01  # the least that a job can have
 OPENING, OPENING_OF_0_2 = "opening", ""
 
 
-class Record(BaseModel):
+class StoredModel(BaseModel):
+    """The base class of the privacy records that the agent stores."""
+
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
 
 
-class Debit(Record):
+class Debit(StoredModel):
     """The privacy budget that one job has spent. ``job``: namespace/name. ``time``: Unix time."""
 
     job: str
@@ -34,7 +36,7 @@ class Debit(Record):
     time: float
 
 
-class Ledger(Record):
+class Ledger(StoredModel):
     """The record of what jobs have spent of one dataset's budget. ``debits``: by a key that stands for one job with one
     state."""
 
@@ -42,14 +44,14 @@ class Ledger(Record):
     debits: dict[str, Debit] = Field(default_factory=dict)
 
     @classmethod
-    def opened(cls, budget: Budget, spent: float, now: float) -> Ledger:
+    def opened(cls, budget: DatasetBudget, spent: float, now: float) -> Ledger:
         """``spent``: the ε that earlier jobs have used. It is debited like one job with that ε."""
         empty = cls(order=Allowance.of(budget.epsilon, budget.delta).order)
         if not spent:
             return empty
         return empty.debited(OPENING, Debit(job="(before)", cost=empty._gaussian_cost(spent, budget.delta), time=now))
 
-    def cost_of(self, noise: NoiseTerms, budget: Budget) -> float:
+    def cost_of(self, noise: NoiseTerms, budget: DatasetBudget) -> float:
         """Returns what a job is debited. Its client adds enough noise to keep the job's allowance at `order_for`.
 
         A job for persons compares a person's contribution with none, while one row changes that contribution into
@@ -63,7 +65,7 @@ class Ledger(Record):
         cost = noise.allowance.at(self.order_for(noise, budget)).cost
         return cost if noise.unit == budget.unit else ((self.order - 0.5) / (self.order - 1) + 1) * cost
 
-    def order_for(self, noise: NoiseTerms, budget: Budget) -> float:
+    def order_for(self, noise: NoiseTerms, budget: DatasetBudget) -> float:
         """Returns the order at which a job's client has to keep its allowance, for `cost_of` to hold."""
         return self.order if noise.unit == budget.unit else 2 * self.order
 
@@ -97,14 +99,14 @@ class Ledger(Record):
         """The inverse of `_gaussian_cost`: until a job is debited, a ledger shows the ε with which it was opened."""
         return gaussian_epsilon(Allowance(self.order, cost).precision, delta)
 
-    def has_room(self, budget: Budget, cost: float) -> bool:
+    def has_room(self, budget: DatasetBudget, cost: float) -> bool:
         return self.epsilon(budget.delta, cost) <= budget.epsilon * (1 + ROUNDING)
 
     def debited(self, key: str, debit: Debit) -> Ledger:
         return Ledger(order=self.order, debits={**self.debits, key: debit})
 
 
-class Grants(Record):
+class Grants(StoredModel):
     """The silo's privacy records: what each dataset has spent, and which jobs were started.
 
     ``ledgers``: by `ledger_name`. ``states``: for each job with terms, the state with which it was started here.
@@ -120,7 +122,7 @@ class Grants(Record):
         return Grants(ledgers=self.ledgers, states=dict([*{**self.states, job: state}.items()][-STATES_KEPT:]))
 
 
-def ledger_name(dataset: str, budget: Budget) -> str:
+def ledger_name(dataset: str, budget: DatasetBudget) -> str:
     return f"{dataset}/{budget.unit}"
 
 

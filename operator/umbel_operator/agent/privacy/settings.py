@@ -64,7 +64,7 @@ class PrivacyMinimum(Part):
         return self.peers if isinstance(self.peers, Mapping) else None
 
 
-class Budget(Part):
+class DatasetBudget(Part):
     """The differential privacy budget that all jobs on a dataset share."""
 
     unit: Literal["Example", "Person", "Member"] = Field(

@@ -11,7 +11,7 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.federatedclient import FederatedClient
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 
 LEVELS = ("", "Quorum", "Everyone")  # of secure aggregation, the weakest first
 _TYPED = TypeAdapter(JobTerms)
@@ -24,7 +24,7 @@ def read(text: str) -> JobTerms:
     try:
         _TYPED.validate_json(text, strict=True)
         if (noise := terms.noise) is not None:
-            Budget.model_validate({"unit": noise.unit, "epsilon": noise.epsilon, "delta": noise.delta})
+            DatasetBudget.model_validate({"unit": noise.unit, "epsilon": noise.epsilon, "delta": noise.delta})
         if terms.analysis is not None:
             Analysis.model_validate(terms.analysis)
     except ValidationError as error:

@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 
-from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
@@ -32,7 +32,7 @@ def subject_of(entry: Entry) -> Subject:
 
 
 def decided(
-    request: ApprovalRequest, decision: Decision, answer: Answer | None, privacy: PrivacyMinimum | None = None
+    request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, privacy: PrivacyMinimum | None = None
 ) -> Entry:
     """The submitter is the hub's claim, which the silo cannot check. ``privacy``: the site's policy, two settings of
     which the client follows beside the job's terms."""

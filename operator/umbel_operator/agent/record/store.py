@@ -61,7 +61,9 @@ class RecordSecrets:
     async def parts(self) -> dict[int, str]:
         listed = await self._api.list(kube.SECRET, self._namespace, selector=f"{RECORD_OF}={self._silo}")
         numbered = {secret["metadata"]["name"].removeprefix(self._prefix): secret for secret in listed}
-        return {int(number): secret_text(it, ENTRIES) for number, it in numbered.items() if number.isdecimal()}
+        return {
+            int(number): secret_text(document, ENTRIES) for number, document in numbered.items() if number.isdecimal()
+        }
 
     async def replace(self, part: int, before: str, text: str) -> bool:
         secret = DocumentSecret(self._api, self._namespace, f"{self._prefix}{part}", {RECORD_OF: self._silo})

@@ -153,7 +153,7 @@ class StateSettings(Part):
     )
 
 
-class Network(Part):
+class NetworkSettings(Part):
     """The exceptions in the clients' NetworkPolicy."""
 
     egress: tuple[Egress, ...] = Field(
@@ -192,7 +192,9 @@ class SiteFile(Part):
     retain_state: Flag = Field(
         default=True, description="Keep a client's state when its job is deleted, until the administrator removes it."
     )
-    network: Network = Field(default_factory=Network, description="Exceptions in the clients' NetworkPolicy.")
+    network: NetworkSettings = Field(
+        default_factory=NetworkSettings, description="Exceptions in the clients' NetworkPolicy."
+    )
     eligibility: Rules | None = Field(default=None, description="When clients take part. Default: always.")
     process: ProcessSettings | None = Field(
         default=None, description="Settings of the process backend. Required with that backend."

@@ -11,7 +11,7 @@ from pydantic import Field, model_validator
 from umbel.analytics.tables.settings import TableSettings
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Text
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.settings.site_values import (
     EVERY,
     Cidr,
@@ -63,7 +63,7 @@ class SecretVariable(Part):
         return self
 
 
-class Volume(Part):
+class ExtraVolume(Part):
     """An additional volume of a client's container."""
 
     mount_path: Folder = Field(description="Path at which the client sees the volume.")
@@ -77,7 +77,7 @@ class Volume(Part):
     )
 
     @model_validator(mode="after")
-    def _usable(self) -> Volume:
+    def _usable(self) -> ExtraVolume:
         if [self.volume_claim, self.secret, self.path].count(None) != 2:
             raise wrong("has several or none of volumeClaim, secret and path", "give exactly one of them")
         if self.secret is not None and not self.read_only:
@@ -107,7 +107,7 @@ class SiteDataset(Part):
         default=EVERY, description="Patterns of the hub's namespaces whose jobs may use the dataset."
     )
     jobs: Patterns = Field(default=EVERY, description="Patterns of the names of jobs that may use the dataset.")
-    budget: Budget | None = Field(
+    budget: DatasetBudget | None = Field(
         default=None,
         description="The differential privacy budget that all jobs on the dataset share. Default: jobs need no "
         "differential privacy.",
@@ -126,7 +126,7 @@ class SiteDataset(Part):
         max_length=32,
         description="Environment variables of the dataset's clients whose values come from Secrets or files.",
     )
-    volumes: tuple[Volume, ...] = Field(
+    volumes: tuple[ExtraVolume, ...] = Field(
         default=(),
         max_length=16,
         description="Additional volumes of the dataset's clients, such as Secrets, a base model or a cache.",

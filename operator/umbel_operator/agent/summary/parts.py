@@ -42,7 +42,7 @@ class Section:
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class JobSummary:
     """The description of one job for the data's owner. ``written``: the date."""
 
     title: str
@@ -63,9 +63,11 @@ class Summary:
             yield textwrap.fill(f"WARNING: {warning}", 100, subsequent_indent="  ")
         for section in self.sections:
             yield f"\n{section.title}"
-            for it in section.statements:
-                yield textwrap.fill(f"{it.label}: {it.words}", 100, initial_indent="  ", subsequent_indent="    ")
-                yield from (f"    | {line}" for line in it.given.splitlines())
+            for statement in section.statements:
+                yield textwrap.fill(
+                    f"{statement.label}: {statement.words}", 100, initial_indent="  ", subsequent_indent="    "
+                )
+                yield from (f"    | {line}" for line in statement.given.splitlines())
 
     def _html_lines(self) -> Iterator[str]:
         yield '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">'
@@ -76,9 +78,9 @@ class Summary:
         yield from (f'<p class="warning"><b>Warning.</b> {_escaped(warning)}</p>' for warning in self.warnings)
         for section in self.sections:
             yield f"<h2>{_escaped(section.title)}</h2>\n<dl>"
-            for it in section.statements:
-                given = f"<code>{_escaped(it.given)}</code>" if it.given else ""
-                yield f"<div><dt>{_escaped(it.label)}</dt><dd>{_escaped(it.words)}{given}</dd></div>"
+            for statement in section.statements:
+                given = f"<code>{_escaped(statement.given)}</code>" if statement.given else ""
+                yield f"<div><dt>{_escaped(statement.label)}</dt><dd>{_escaped(statement.words)}{given}</dd></div>"
             yield "</dl>"
         yield f"<footer>{FOOTER}</footer>\n</body>\n</html>"
 
@@ -90,4 +92,7 @@ def _escaped(text: str) -> str:
 
 def _printable(text: str) -> str:
     """Spells out characters that would control a terminal, or change the direction of the text around them."""
-    return "".join(it if it.isprintable() or it == "\n" else it.encode("unicode_escape").decode() for it in text)
+    return "".join(
+        character if character.isprintable() or character == "\n" else character.encode("unicode_escape").decode()
+        for character in text
+    )

@@ -74,14 +74,17 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     if terms is not None and terms.analysis is not None:
         columns = (column.get("from", name) for name, column in terms.analysis["columns"].items())
         yield Statement("Columns", "The analysis uses only these columns.", ", ".join(columns))
-    if more := [*(it.mount_path for it in dataset.volumes), *(it.name for it in dataset.secret_env)]:
+    if more := [
+        *(volume.mount_path for volume in dataset.volumes),
+        *(variable.name for variable in dataset.secret_env),
+    ]:
         yield Statement("Also readable", "The dataset comes with these volumes and credentials.", ", ".join(more))
     if request.continues:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
     if job.site.process is None and job.site.slurm is None:
         words = "The code can reach DNS, and the port of the job's server at any address, if the cluster enforces that."
-        opened = ", ".join(it.cidr for it in (*job.site.network.egress, *dataset.egress))
+        opened = ", ".join(rule.cidr for rule in (*job.site.network.egress, *dataset.egress))
         yield Statement("Network", words + " The site file also opens:" * bool(opened), opened)
     else:
         words = "Umbel does not limit the code's connections. Outside a container, it can read what its account can."
@@ -136,6 +139,6 @@ def _asks(job: JobAtSilo) -> bool:
 
 def _duration(seconds: int) -> str:
     size, unit = next(
-        it for it in ((86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")) if not seconds % it[0]
+        step for step in ((86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")) if not seconds % step[0]
     )
     return f"{seconds // size:,} {unit}{'s' * (seconds != size)}"

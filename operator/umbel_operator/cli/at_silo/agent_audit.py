@@ -99,7 +99,7 @@ def _list(found: Chain, job: str, site: SiteFile) -> None:
         if not job or job in (about, about.rpartition("/")[2]):
             rows.append([entry["number"], entry["time"], entry["audit"], about, _words(entry, spent)])
     if rows:
-        show([["ENTRY", "TIME", "EVENT", "JOB", "DETAILS"], *([_printable(it) for it in row] for row in rows)])
+        show([["ENTRY", "TIME", "EVENT", "JOB", "DETAILS"], *([_printable(cell) for cell in row] for row in rows)])
 
 
 def _spent_after(found: Chain, site: SiteFile) -> dict[tuple[str, str], str]:

@@ -14,7 +14,7 @@ from umbel.errors import CliError
 from umbel.privacy.endorsement import fingerprint
 from umbel_operator.agent.privacy import store
 from umbel_operator.agent.privacy.ledger import Grants, Ledger, ledger_name, rounded_up
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
@@ -53,7 +53,7 @@ def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **whe
     if spent is not None and math.isnan(spent):
         raise CliError("--spent nan: is not a number; write the ε that earlier jobs have spent, from 0 to 1000")
     state = AgentState.of(**where)
-    budgets = {name: it.budget for name, it in state.site.datasets.items() if it.budget is not None}
+    budgets = {name: dataset.budget for name, dataset in state.site.datasets.items() if dataset.budget is not None}
     if not budgets or (opened is not None and opened not in budgets):
         raise CliError(f"{where['site_file']}: has no datasets.{opened or 'NAME'}.budget; add one")
 
@@ -69,12 +69,12 @@ def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **whe
         show([["DATASET", "JOB", "TIME", "SPENT AFTER IT"], *debits])
 
 
-def _total(name: str, budget: Budget, ledger: Ledger | None) -> list[str]:
+def _total(name: str, budget: DatasetBudget, ledger: Ledger | None) -> list[str]:
     spent = "all: no ledger is open" if ledger is None else rounded_up(ledger.epsilon(budget.delta))
     return [name, budget.unit, f"{budget.delta:g}", f"{budget.epsilon:g}", spent]
 
 
-def _debits(name: str, budget: Budget, ledger: Ledger) -> list[list[str]]:
+def _debits(name: str, budget: DatasetBudget, ledger: Ledger) -> list[list[str]]:
     rows = []
     for debit, spent in ledger.history(budget.delta):
         moment = datetime.datetime.fromtimestamp(debit.time, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -97,7 +97,7 @@ def read_grants(state: AgentState) -> Grants:
     return state.run(read)
 
 
-async def _open(silo: str, place: Path | SiloNamespace, dataset: str, budget: Budget, spent: float) -> None:
+async def _open(silo: str, place: Path | SiloNamespace, dataset: str, budget: DatasetBudget, spent: float) -> None:
     """Does not replace debits that a complete audit record has. With a damaged one, ``spent`` is all that is known."""
     record, name = record_store(silo, place), ledger_name(dataset, budget)
     found = chain.read(await record.parts())

@@ -37,7 +37,7 @@ T = TypeVar("T")
 @silo_options
 def logs(**asked: Any) -> None:
     """Print the log of this silo's client of JOB, from all its starts, also after the job has ended."""
-    state, text = ClientState(**asked), io.BytesIO()
+    state, text = StoredClientState(**asked), io.BytesIO()
     if not state.copy(text, on_volume=kept_log.parts(kept_log.CLIENT), in_folder=kept_log.parts(directory.LOG)):
         raise CliError(f"{state.job}: has no log; its client has not started, or has a version before Umbel 0.2")
     click.echo(text.getvalue().decode(errors="replace"), nl=False)
@@ -51,7 +51,7 @@ def logs(**asked: Any) -> None:
 @silo_options
 def model(output: Path | None, **asked: Any) -> None:
     """Copy this silo's final model of JOB into a file. It includes the silo's private parameters."""
-    state = ClientState(**asked)
+    state = StoredClientState(**asked)
     out = output or Path(f"{state.job}.safetensors")
     try:
         with writing(out, 0o600) as file:
@@ -64,7 +64,7 @@ def model(output: Path | None, **asked: Any) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class ClientState:
+class StoredClientState:
     """The state of one job's client, as the command line names it."""
 
     job: str
@@ -105,7 +105,7 @@ class ClientState:
         finally:
             await api.close()
 
-    async def _claim(self, api: kube.Kube, silo: site.SiteFile) -> volume_reader.Claim:
+    async def _claim(self, api: kube.Kube, silo: site.SiteFile) -> volume_reader.VolumeClaim:
         namespace, own = self.namespace or api.access.namespace, f"{names.SILO}={silo.silo},{names.JOB}={self.job}"
         claims = [item["metadata"] for item in await api.list(kube.PVC, namespace, selector=own)]
         meta = self._one({each["labels"][names.JOB_UID]: each for each in claims}, f"namespace {namespace}")
@@ -116,7 +116,7 @@ class ClientState:
         pod["imagePullSecrets"] = [{"name": name} for name in silo.pods.image_pull_secrets]
         user = next(iter(await api.list(kube.POD, namespace, selector=own)), None)
         labels = {CLIENT: meta["labels"][CLIENT]}  # the job's image must stay behind the client's NetworkPolicy
-        return volume_reader.Claim(meta["name"], namespace, self.image or next(images, ""), pod, user, labels)
+        return volume_reader.VolumeClaim(meta["name"], namespace, self.image or next(images, ""), pod, user, labels)
 
     def _one(self, by_uid: Mapping[str, T], where: str) -> T:
         found = sorted(uid for uid in by_uid if uid.startswith(self.uid))

@@ -24,7 +24,7 @@ from umbel_operator.agent.policy import ALLOWED, APPROVAL_OUTDATED, APPROVAL_PEN
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.record import chain, entries
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.summary.parts import Summary
+from umbel_operator.agent.summary.parts import JobSummary
 from umbel_operator.agent.summary.sections import JobAtSilo, sections
 from umbel_operator.cli.at_silo.agent_approvals import spending_lines, stored_requests
 from umbel_operator.cli.at_silo.agent_audit import record_store
@@ -61,7 +61,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     )
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
-    summary = Summary(title, today, warnings(request.terms), sections(described))
+    summary = JobSummary(title, today, warnings(request.terms), sections(described))
     click.echo(summary.html() if html else summary.text(), nl=False)
 
 
@@ -71,7 +71,9 @@ def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
     if (request := _named(name, [request for request, _ in stored])) is not None:
         with contextlib.suppress(OSError):  # the page has the digest, which `approve --digest` checks as well
             ShownRequests(state.folder).show([request])
-        return request, _status(request, state.site, next(answers for it, answers in stored if it is request))
+        return request, _status(
+            request, state.site, next(answers for candidate, answers in stored if candidate is request)
+        )
     recorded = chain.read(state.run(lambda *place: record_store(*place).parts())).entries
     last = {entry["name"]: entry for entry in recorded if "fingerprint" in entry}
     if (request := _named(name, [_recorded_request(entry) for entry in last.values()])) is None:
@@ -83,9 +85,15 @@ def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
 
 
 def _named(name: str, requests: Sequence[ApprovalRequest]) -> ApprovalRequest | None:
-    found = [it for it in requests if name in (it.name, it.job, f"{it.namespace}/{it.job}")]
+    found = [
+        candidate
+        for candidate in requests
+        if name in (candidate.name, candidate.job, f"{candidate.namespace}/{candidate.job}")
+    ]
     if len(found) > 1:
-        raise CliError(f"{name}: several jobs have this name; write one of {', '.join(it.name for it in found)}")
+        raise CliError(
+            f"{name}: several jobs have this name; write one of {', '.join(candidate.name for candidate in found)}"
+        )
     return found[0] if found else None
 
 
@@ -146,7 +154,9 @@ def _as_if_selected(job: FederatedJob, site: SiteFile) -> FederatedJob:
     rounds = resolve(job).spec.rounds
     others = (f"selected-{number}" for number in itertools.count(1) if f"selected-{number}" != site.silo)
     names = [site.silo, *itertools.islice(others, max(rounds.updates or 1, rounds.quorum or 1) - 1)]
-    silos = tuple(Silo(name=it, dataset=selector.dataset, resources=selector.resources or Resources()) for it in names)
+    silos = tuple(
+        Silo(name=entry, dataset=selector.dataset, resources=selector.resources or Resources()) for entry in names
+    )
     return job.model_copy(update={"spec": job.spec.model_copy(update={"silos": silos, "silo_selector": None})})
 
 

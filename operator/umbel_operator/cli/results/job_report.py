@@ -13,25 +13,25 @@ from umbel.report import records
 from umbel.report.page import Report
 from umbel.runner.reporting import settings
 from umbel_operator import names
-from umbel_operator.cli.results.volumes import Volume, read_files
+from umbel_operator.cli.results.volumes import ModelVolume, read_files
 from umbel_operator.conditions import find, is_true
 from umbel_operator.kube import CONFIG_MAP, Kube, Object
 
 HISTORY = "job/history.jsonl"  # below the root of the volume
 
 
-async def read_report(kube: Kube, volume: Volume, live: Object | None, image: str, energy: Energy) -> Report:
+async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, image: str, energy: Energy) -> Report:
     """``live``: the FederatedJob; None if it was deleted. Then the report has no settings."""
     outcome, reason = _outcome(volume, live)
     text = (await read_files(kube, volume, image, HISTORY)).decode(errors="replace")
     rounds = records.parse_all(_intact(text, volume), f"{volume.name}: {HISTORY}")
     job = await _manifest(kube, volume) if live else None
-    last = max((it.round for it in rounds if it.committed), default=0)
+    last = max((record.round for record in rounds if record.committed), default=0)
     total = job.spec.rounds.total if job else volume.total or last
     return Report(volume.job, outcome, reason, total, dict(settings(job)) if job else {}, rounds, energy)
 
 
-def _intact(history: str, volume: Volume) -> str:
+def _intact(history: str, volume: ModelVolume) -> str:
     """Leaves out damaged lines, with a notice: nobody can repair a file on the volume easily. The last line may be
     written right now."""
     lines = history.splitlines()
@@ -41,7 +41,7 @@ def _intact(history: str, volume: Volume) -> str:
     return "\n".join(line for number, line in enumerate(lines, 1) if number not in damaged)
 
 
-def _outcome(volume: Volume, live: Object | None) -> tuple[str, str]:
+def _outcome(volume: ModelVolume, live: Object | None) -> tuple[str, str]:
     if live is None and volume.failure:
         return "Failed", volume.failure["reason"]
     if live is None:
@@ -54,7 +54,7 @@ def _outcome(volume: Volume, live: Object | None) -> tuple[str, str]:
     return "", ""
 
 
-async def _manifest(kube: Kube, volume: Volume) -> FederatedJob | None:
+async def _manifest(kube: Kube, volume: ModelVolume) -> FederatedJob | None:
     """Returns the job as its server read it, with the silos that took part."""
     found = await kube.get(CONFIG_MAP, names.server(volume.job), volume.namespace)
     return resolve(parse(json.loads(found["data"]["job.json"]))) if found else None

@@ -22,11 +22,11 @@ json.dump({path.name: base64.b64encode(path.read_bytes()).decode() for path in f
 """
 
 
-def has_results(volume: volumes.Volume) -> bool:
+def has_results(volume: volumes.ModelVolume) -> bool:
     return volume.path.endswith(f"results/{RESULT}")
 
 
-async def read(kube: Kube, volume: volumes.Volume, image: str) -> dict[str, bytes]:
+async def read(kube: Kube, volume: volumes.ModelVolume, image: str) -> dict[str, bytes]:
     """Returns the files by their names. Raises CliError or ApiError."""
     command = ["python3", "-c", PRINT_RESULTS, f"{volume_reader.ROOT}/job/results"]
     async with volume_reader.output(kube, await volumes.claim(kube, volume, image), command) as blocks:

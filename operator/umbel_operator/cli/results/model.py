@@ -63,7 +63,7 @@ def model() -> None:
 def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, context: str | None) -> None:
     """List model volumes."""
 
-    async def work(kube: Kube) -> list[volumes.Volume]:
+    async def work(kube: Kube) -> list[volumes.ModelVolume]:
         return await volumes.find(kube, None if all_namespaces else namespace or kube.access.namespace)
 
     found = with_hub(kubeconfig, context, work)
@@ -120,7 +120,7 @@ def report(
     click.echo(target)
 
 
-def _row(v: volumes.Volume) -> list[object]:
+def _row(v: volumes.ModelVolume) -> list[object]:
     model = (v.failure.get("round", v.round), "Failed" if v.failure else v.finished, v.digest[:19])
     created = f"{v.created}, being removed" if v.removing else v.created
     return [v.namespace, v.job, v.uid[:8], *map(_or_dash, model), v.name, _or_dash(created)]
@@ -208,7 +208,7 @@ def logs(
 
 async def readable(
     kube: Kube, namespace: str, job: str, uid: str | None, pod_labels: Mapping[str, str] | None = None
-) -> volumes.Volume:
+) -> volumes.ModelVolume:
     """Returns the job's volume. If the job has just ended, waits for its server to end, which would interrupt a copy.
     ``pod_labels``: more labels of the pod that reads it. Raises CliError."""
     found = await volume_of(kube, namespace, job, uid)
@@ -224,7 +224,7 @@ async def readable(
     return replace(found, pod={**found.pod, "labels": {**found.pod.get("labels", {}), **pod_labels}})
 
 
-async def _being_released(kube: Kube, volume: volumes.Volume) -> bool:
+async def _being_released(kube: Kube, volume: volumes.ModelVolume) -> bool:
     """Whether the job has ended and its server still exists."""
     conditions = _conditions(await job_of(kube, volume))
     stopped = find(conditions, "ServerReady").get("reason", "Ended") == "Ended"
@@ -233,7 +233,7 @@ async def _being_released(kube: Kube, volume: volumes.Volume) -> bool:
     return is_true(conditions, "Failed") and not stopped
 
 
-async def job_of(kube: Kube, volume: volumes.Volume) -> Object | None:
+async def job_of(kube: Kube, volume: volumes.ModelVolume) -> Object | None:
     """Returns the job that the volume belongs to; None if it was deleted."""
     live = await kube.get(FEDERATED_JOB, volume.job, volume.namespace)
     return live if live is not None and names.job_uid(live) == volume.uid else None
@@ -266,7 +266,7 @@ def rm(job: str, uid: str | None, namespace: str | None, kubeconfig: Path | None
     click.echo(with_hub(kubeconfig, context, work))
 
 
-def _still_needs(job: Object, volume: volumes.Volume) -> bool:
+def _still_needs(job: Object, volume: volumes.ModelVolume) -> bool:
     status = job.get("status") or {}
     earlier = earlier_job.recorded(job)
     continues = earlier["uid"] == volume.uid if earlier else (job.get("spec") or {}).get("continueFrom") == volume.job
@@ -287,7 +287,7 @@ async def _unless_forbidden(listing: Awaitable[list[T]]) -> list[T]:
         return []
 
 
-async def _remove(kube: Kube, volume: volumes.Volume) -> str:
+async def _remove(kube: Kube, volume: volumes.ModelVolume) -> str:
     await kube.delete(PVC, volume.name, volume.namespace)
     holders = await _unless_forbidden(volume_reader.release(kube, volume.name, volume.namespace))
     end = time.monotonic() + REMOVE_SECONDS
@@ -298,7 +298,7 @@ async def _remove(kube: Kube, volume: volumes.Volume) -> str:
     return "removed"
 
 
-async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> volumes.Volume:
+async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> volumes.ModelVolume:
     """Returns the volume of the job with this name, or the one that ``uid`` names. If there is no such job any more,
     returns the volume of an earlier one, if there is only one. Raises CliError."""
     live = await kube.get(FEDERATED_JOB, job, namespace) if uid is None else None
@@ -317,8 +317,8 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
     return found[0]
 
 
-def _listed(found: list[volumes.Volume]) -> str:
-    def outcome(volume: volumes.Volume) -> str:
+def _listed(found: list[volumes.ModelVolume]) -> str:
+    def outcome(volume: volumes.ModelVolume) -> str:
         return "Failed" if volume.failure else "Complete" if volume.has_final_model else "not ended"
 
     return ", ".join(f"{volume.uid[:8]} (created {volume.created}, {outcome(volume)})" for volume in found)

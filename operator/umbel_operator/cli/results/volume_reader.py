@@ -45,7 +45,7 @@ LOOK_SECONDS = 0.3
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class VolumeClaim:
     """A PersistentVolumeClaim. ``image``, ``labels``: of the reading pod, which takes the fields `INHERITED`, more
     labels and its annotations from ``pod``. ``user``: the pod that may have mounted the volume now."""
 
@@ -59,7 +59,7 @@ class Claim:
 
 
 @contextlib.asynccontextmanager
-async def output(kube: Kube, claim: Claim, command: list[str]) -> AsyncIterator[AsyncIterator[bytes]]:
+async def output(kube: Kube, claim: VolumeClaim, command: list[str]) -> AsyncIterator[AsyncIterator[bytes]]:
     """Yields the blocks that the command prints. Raises CliError or ApiError."""
     if (user := claim.user) is not None and _mounts(user, claim.name):
         container, pod = _running_container(user), user["metadata"]["name"]
@@ -88,7 +88,7 @@ async def _begun(blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes] | None:
     return whole()
 
 
-async def read_files(kube: Kube, claim: Claim, *paths: str) -> bytes:
+async def read_files(kube: Kube, claim: VolumeClaim, *paths: str) -> bytes:
     """Returns the content of those files that exist, one after the other."""
     async with output(kube, claim, printing(*paths)) as blocks:
         return b"".join([block async for block in blocks])
@@ -143,7 +143,7 @@ def _running_container(pod: Object) -> str:
 
 
 @contextlib.asynccontextmanager
-async def _reader(kube: Kube, claim: Claim) -> AsyncIterator[str]:
+async def _reader(kube: Kube, claim: VolumeClaim) -> AsyncIterator[str]:
     """Runs a pod that has mounted the volume read-only, and deletes it afterwards."""
     if claim.removing:
         raise CliError(f"{claim.name}: is being removed, so no further pod can read it")
@@ -200,7 +200,7 @@ async def _running(kube: Kube, namespace: str, name: str) -> None:
         raise CliError(f"the pod that reads the volume does not start ({reason}); {remedy}") from None
 
 
-def _pod(claim: Claim, name: str, *, fixed_user: bool = True) -> dict[str, Any]:
+def _pod(claim: VolumeClaim, name: str, *, fixed_user: bool = True) -> dict[str, Any]:
     metadata = {
         "name": name,
         "namespace": claim.namespace,

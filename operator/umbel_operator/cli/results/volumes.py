@@ -15,7 +15,7 @@ from umbel.errors import CliError
 from umbel_operator import names
 from umbel_operator.cli.output import writing
 from umbel_operator.cli.results import volume_reader
-from umbel_operator.cli.results.volume_reader import ROOT, Claim
+from umbel_operator.cli.results.volume_reader import ROOT, VolumeClaim
 from umbel_operator.kube import POD, PVC, Kube
 
 # Prints a line of JSON about the last or the best model, and then its file. That is the recorded one if it is intact.
@@ -83,13 +83,13 @@ FAULTS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Volume:
+class ModelVolume:
     """The model volume of a job, with what its annotations say about the job.
 
     ``finished``: when the job became Complete. ``round``: None if it has not, or if its server did not report the final
     model. ``best``: round, digest and path of the model that evaluated best; {} if the job keeps none. ``pod``: as in
-    `Claim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's spec.rounds.total; 0 if it
-    is not known.
+    `VolumeClaim`. ``failure``: reason and last round, if the job has failed. ``total``: the job's spec.rounds.total; 0
+    if it is not known.
     """
 
     name: str
@@ -113,18 +113,18 @@ class Volume:
         return self.round is not None or bool(self.finished)
 
 
-async def find(kube: Kube, namespace: str | None, job: str | None = None) -> list[Volume]:
+async def find(kube: Kube, namespace: str | None, job: str | None = None) -> list[ModelVolume]:
     """Returns the volumes, the newest last. ``namespace``: None for all."""
     selector = f"{names.COMPONENT}=model" + (f",{names.JOB}={job}" if job else "")
     found = [_volume(item) for item in await kube.list(PVC, namespace, selector=selector)]
     return sorted(found, key=lambda volume: (volume.namespace, volume.job, volume.created, volume.finished))
 
 
-def _volume(item: dict[str, Any]) -> Volume:
+def _volume(item: dict[str, Any]) -> ModelVolume:
     meta = item["metadata"]
     notes, labels = meta.get("annotations") or {}, meta.get("labels") or {}
     model = json.loads(notes.get(names.MODEL) or "{}")
-    return Volume(
+    return ModelVolume(
         name=meta["name"],
         namespace=meta["namespace"],
         job=labels.get(names.JOB, ""),
@@ -143,7 +143,7 @@ def _volume(item: dict[str, Any]) -> Volume:
     )
 
 
-async def fetch(kube: Kube, volume: Volume, out: Path, image: str, *, best: bool) -> tuple[int, str]:
+async def fetch(kube: Kube, volume: ModelVolume, out: Path, image: str, *, best: bool) -> tuple[int, str]:
     """Copies the last or the best model to ``out``, as a whole and with the right digest, or not at all. Returns its
     round and digest. Raises CliError or ApiError."""
     model = dict(volume.best) if best else {"round": volume.round, "digest": volume.digest, "path": volume.path}
@@ -181,11 +181,11 @@ async def _copy(blocks: AsyncIterator[bytes], file: BinaryIO) -> tuple[dict[str,
     return json.loads(head), f"sha256:{digest.hexdigest()}"
 
 
-async def read_files(kube: Kube, volume: Volume, image: str, *paths: str) -> bytes:
+async def read_files(kube: Kube, volume: ModelVolume, image: str, *paths: str) -> bytes:
     """Returns the content of those files on the volume that exist. Raises CliError or ApiError."""
     return await volume_reader.read_files(kube, await claim(kube, volume, image), *paths)
 
 
-async def claim(kube: Kube, volume: Volume, image: str) -> Claim:
+async def claim(kube: Kube, volume: ModelVolume, image: str) -> VolumeClaim:
     server = await kube.get(POD, f"{names.server(volume.job)}-0", volume.namespace)
-    return Claim(volume.name, volume.namespace, image, volume.pod, server, removing=volume.removing)
+    return VolumeClaim(volume.name, volume.namespace, image, volume.pod, server, removing=volume.removing)

@@ -29,7 +29,11 @@ def of(ca: pki.Authority) -> bytes:
     others = x509.load_pem_x509_certificates(ca.bundle)
     chain = [ca.certificate]
     while chain[-1].issuer != chain[-1].subject:
-        issuers = (it for it in others if it not in chain and joining.issued_by_one_of(chain[-1], _pem(it).decode()))
+        issuers = (
+            other
+            for other in others
+            if other not in chain and joining.issued_by_one_of(chain[-1], _pem(other).decode())
+        )
         if (issuer := next(issuers, None)) is None:
             raise ValueError(
                 f"the certificate of {chain[-1].issuer.rfc4514_string()} is missing; add all up to the root"
@@ -49,12 +53,12 @@ def check(chain: bytes, now: float) -> None:
         if not start.timestamp() <= now < end.timestamp():
             raise ValueError(f"{name} is valid only from {start:%Y-%m-%d} to {end:%Y-%m-%d}")
         values = [extension.value for extension in certificate.extensions]
-        basic = next((it for it in values if isinstance(it, x509.BasicConstraints) and it.ca), None)
-        if basic is None or any(isinstance(it, x509.KeyUsage) and not it.key_cert_sign for it in values):
+        basic = next((value for value in values if isinstance(value, x509.BasicConstraints) and value.ca), None)
+        if basic is None or any(isinstance(value, x509.KeyUsage) and not value.key_cert_sign for value in values):
             raise ValueError(f"{name} may not sign certificates; it needs CA:TRUE and keyCertSign")
         if basic.path_length is not None and basic.path_length < below:
             raise ValueError(f"{name} allows {basic.path_length} CAs below it, and there are {below}")
-        if any(isinstance(it, x509.ExtendedKeyUsage) and not {*it} >= MUTUAL_TLS for it in values):
+        if any(isinstance(value, x509.ExtendedKeyUsage) and not {*value} >= MUTUAL_TLS for value in values):
             raise ValueError(f"the extended key usage of {name} needs both serverAuth and clientAuth")
 
 

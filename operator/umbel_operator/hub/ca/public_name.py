@@ -1,4 +1,4 @@
-"""The public host name in a server's certificate, for HTTP libraries that can check only the name that they connect to."""
+"""The public host name in a server's certificate, for HTTP libraries that can check only the host in their URL."""
 
 from __future__ import annotations
 

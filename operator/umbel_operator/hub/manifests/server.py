@@ -9,7 +9,9 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.wire.pki import server_name
 from umbel_operator import names
-from umbel_operator.hub.manifests import tracing, tracking
+from umbel_operator.hub.manifests import tracing
+from urllib.parse import urlsplit
+from umbel.manifest.fields.tracking import Tracking
 from umbel_operator.hub.manifests.common import JobIdentity, Object, meta
 from umbel_operator.hub.manifests.pod import ADMIN, PLAIN
 from umbel_operator.hub.planning.observed import TlsFiles
@@ -74,8 +76,10 @@ def service(
     *,
     ended: bool = False,
 ) -> Object:
-    """The Service that silos connect to. It exposes the port for members only. ``live``: the existing Service. A job that
-    has ``ended`` gives its load balancer back, which costs money."""
+    """The Service that silos connect to. It exposes the port for members only. 
+
+    ``live``: the existing Service. A job that has ``ended`` releases its load balancer, because that costs money.
+    """
     expose, usual = manifest.spec.server.expose, servers or ServerSettings()
     kind, annotations, balancer = expose.type, dict(expose.annotations), {}
     if kind == "LoadBalancer":
@@ -158,7 +162,7 @@ def _egress(manifest: FederatedJob, settings: HubSettings) -> list[Object]:
         uri for uri in (model.output.uri, model.initial.uri) if uri and "://" in uri and not uri.startswith("file:")
     ]
     store = [tracing.dns(), {"ports": [_tcp(WEB)]}] if uris else []
-    rules = [*store, *tracing.egress(settings.tracing), *tracking.egress(manifest.spec.tracking)]
+    rules = [*store, *tracing.egress(settings.tracing), *_tracker_egress(manifest.spec.tracking)]
     return [rule for place, rule in enumerate(rules) if rule not in rules[:place]]
 
 
@@ -191,3 +195,17 @@ def tls_routes(job: JobIdentity, manifest: FederatedJob, version: str) -> Iterat
                 "rules": [{"backendRefs": [{"name": names.server(job.name), "port": port}]}],
             },
         }
+
+
+def _tracker_egress(tracking: Tracking | None) -> list[Object]:
+    """Returns the rules that let the server reach its experiment trackers. MLflow may redirect its client to an object
+    store, so the port of HTTPS is allowed too."""
+    if tracking is None:
+        return []
+    ports = set()
+    if tracking.mlflow:
+        url = urlsplit(tracking.mlflow)
+        ports |= {url.port or tracing.PORTS[url.scheme], tracing.PORTS["https"]}
+    if "://" in (tracking.tensorboard or "").removeprefix("file://"):
+        ports.add(tracing.PORTS["https"])
+    return [tracing.dns(), *({"ports": [{"port": port, "protocol": "TCP"}]} for port in sorted(ports))] if ports else []

@@ -1,8 +1,23 @@
-"""Decides what to do about a FederatedJob, from its manifest and its observed state. Pure.
+"""The hub's decisions about one FederatedJob: given what exists, what has to be written next.
 
-A reconcile parses the manifest, finds out at which stage the job is, builds the objects that it is to have, and plans
-the writes that are missing. The last action is the new status. Once the plan is carried out, the next reconcile plans
-nothing.
+The operator can be killed between any two writes, and its watches can repeat or skip events. So it does not react to
+single events. It compares what the job should have with what it has, and plans the difference. This module is that
+comparison. It does no IO and reads no clock, so a test can play any order of events against it. `control/reader.py`
+gathers its input, and `control/executor.py` carries out its plan.
+
+One reconcile does this:
+
+1. It parses the manifest, and finds the job's stage and the state of each silo.
+2. It builds the objects that the job should have: those of the server, and a FederatedClient for each silo.
+3. It plans the writes that are missing, and last of all the new status.
+
+It promises:
+
+- Once a plan is carried out, the next reconcile plans nothing until something changes or a deadline passes. If a plan
+  was interrupted, the next one has the rest.
+- An object that belongs to somebody else is never written or deleted (`ownership.py`).
+- A running job keeps the strategy's defaults with which it started, so a later release does not change the terms that
+  its silos have approved.
 """
 
 from __future__ import annotations
@@ -48,7 +63,7 @@ GOING_SECONDS = 2.0  # how often objects are checked that the API server is abou
 
 
 def reconcile(obj: Object, observed: Observed, settings: HubSettings, now: float) -> JobPlan:
-    """``obj``: the FederatedJob as the API server has it. ``now``: Unix time."""
+    """Returns the plan for one job. ``obj``: the FederatedJob as the API server has it. ``now``: Unix time."""
     pod = server_pod.pod_state(observed.pod, observed.config_failures, observed.pod_refused)
     plan = _reconciled(obj, observed, pod, settings, now)
     outcome = recorded_outcome(obj.get("status") or {})
@@ -84,7 +99,7 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     published = (obj.get("status") or {}).get("endpoint") or ""
     url, waiting = endpoint(job, observed, published)
     if stage.outcome is not None:
-        url = url or published or None  # its load balancer is given back
+        url = url or published or None  # its load balancer has been released
     model = status.released_model(obj, job, observed.server, stage)
     view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now)
     wanted = objects.wanted_objects(view)

@@ -14,7 +14,7 @@ from unit.operator.agent.silo import KEY, federated_client, site_file
 
 from umbel.wire.pki import Authority, silo_id
 from umbel_operator.agent import federatedclient
-from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.backends.local.actions import (
     InstallCertificate,
     MakeKey,
@@ -62,7 +62,7 @@ class Bench:
         self.now = time.time()  # certificates are signed by the real clock
         self.gone = False
         self.again: float | None = None
-        self.answers: dict[str, Answer] = {}
+        self.answers: dict[str, ApprovalAnswer] = {}
 
     # ---- the hub
 

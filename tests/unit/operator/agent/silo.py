@@ -11,7 +11,7 @@ from cryptography import x509
 
 from umbel.wire.pki import Authority, silo_id
 from umbel_operator.agent import federatedclient, identity
-from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
 from umbel_operator.agent.backends.kubernetes.pod_client import ClusterObjects, PodClient
 from umbel_operator.agent.federatedclient import FederatedClient
@@ -95,7 +95,7 @@ class World:
         self.now = NOW
         self.finished_since: float | None = None
         self.gone = False
-        self.answers: dict[str, Answer] = {}
+        self.answers: dict[str, ApprovalAnswer] = {}
 
     def change(self, **spec: Any) -> None:
         merged = {**self.fc["spec"], **spec}

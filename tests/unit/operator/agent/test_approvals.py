@@ -19,7 +19,7 @@ from unit.operator.agent.silo import IMAGE, NAME, World, client, federated_clien
 
 from umbel_operator.agent import federatedclient
 from umbel_operator.agent.approvals import queue
-from umbel_operator.agent.approvals.answers import Answer, answered, answers_text, approval_state, read_answers
+from umbel_operator.agent.approvals.answers import ApprovalAnswer, answered, answers_text, approval_state, read_answers
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import read_requests, request_of, requests_text
 from umbel_operator.agent.approvals.store import Documents, FolderStore
@@ -33,7 +33,7 @@ ASKED = site_file(policy={"images": ["registry.example.org/acme/*"], "maxSeconds
 OTHER_IMAGE = IMAGE[:-1] + "1"
 
 
-def approved(client_: federatedclient.FederatedClient, verdict: Any = "Approved") -> dict[str, Answer]:
+def approved(client_: federatedclient.FederatedClient, verdict: Any = "Approved") -> dict[str, ApprovalAnswer]:
     request = request_of(client_)
     return answered({}, {request.name: request}, request.name, verdict, "ada", "2027-01-15T08:00:00Z", "")
 

@@ -26,7 +26,7 @@ from umbel.errors import CliError
 from umbel.wire import umbel_pb2 as pb
 from umbel_operator import kube
 from umbel_operator.agent import worker
-from umbel_operator.agent.approvals.answers import Answer
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.backends.base import BackendError
@@ -194,7 +194,7 @@ def silo(tmp_path: Path) -> Silo:
 
 def test_the_list_says_who_approved_what_and_what_was_spent(silo: Silo) -> None:
     request = request_of(client(terms=noisy(2).text))
-    answer = Answer(request.fingerprint, "Approved", "ada\x1b[2J", "2027-01-15T08:00:00Z")
+    answer = ApprovalAnswer(request.fingerprint, "Approved", "ada\x1b[2J", "2027-01-15T08:00:00Z")
     asyncio.run(writer.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), answer)]))
     listed = silo.command("audit")
     assert "approved by ada?[2J at 2027-01-15T08:00:00Z; submitter unknown; dataset named; epsilon 2 at" in listed

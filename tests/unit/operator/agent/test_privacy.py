@@ -35,7 +35,7 @@ from umbel_operator.agent.plan import Clocks
 from umbel_operator.agent.policy import decide
 from umbel_operator.agent.privacy.granting import grant
 from umbel_operator.agent.privacy.ledger import Ledger
-from umbel_operator.agent.privacy.settings import Budget
+from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.privacy.store import PrivacyFolder
 from umbel_operator.agent.reconcile import reconcile
 from umbel_operator.agent.record.store import RecordFolder
@@ -249,7 +249,7 @@ def test_the_debit_of_a_job_for_persons_covers_a_row_that_reverses_its_gradient(
         )
         return (logsumexp(at * one + (1 - at) * other) + math.log(width)) / (at - 1)
 
-    ledger, noise, budget = Ledger(order=order), noisy(1, "Person").noise, Budget.model_validate(BUDGET)
+    ledger, noise, budget = Ledger(order=order), noisy(1, "Person").noise, DatasetBudget.model_validate(BUDGET)
     kept = noise.allowance.at(ledger.order_for(noise, budget))
     steps = kept.cost / divergence(kept.order, 1, 0)  # as many as the client could take
     assert steps * divergence(order, 1, -1) <= ledger.cost_of(noise, budget)

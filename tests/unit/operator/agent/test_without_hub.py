@@ -13,7 +13,7 @@ from unit.operator.agent.at_work import Silo, until
 from unit.operator.agent.silo import NAME, UNASKED, World, client, site_file
 
 from umbel_operator.agent import without_hub
-from umbel_operator.agent.approvals.answers import Answer, answers_text
+from umbel_operator.agent.approvals.answers import ApprovalAnswer, answers_text
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import request_of, requests_text
 from umbel_operator.agent.approvals.store import FolderStore
@@ -37,7 +37,7 @@ async def running(tmp_path: Path, **policy: Any) -> tuple[World, FolderStore]:
     world, store = World(tmp_path, site_file(policy=MANUAL)), FolderStore(tmp_path)
     await store.write_requests(requests_text({NAME: request_of(client())}))
     await answer(store, "Approved")
-    world.answers = {NAME: Answer(request_of(client()).fingerprint, "Approved", "anna", "")}
+    world.answers = {NAME: ApprovalAnswer(request_of(client()).fingerprint, "Approved", "anna", "")}
     world.settle()
     world.sign()
     world.settle()
@@ -47,7 +47,7 @@ async def running(tmp_path: Path, **policy: Any) -> tuple[World, FolderStore]:
 
 
 async def answer(store: FolderStore, verdict: Any) -> None:
-    given = Answer(request_of(client()).fingerprint, verdict, "anna", "2027-01-15T08:00:00Z")
+    given = ApprovalAnswer(request_of(client()).fingerprint, verdict, "anna", "2027-01-15T08:00:00Z")
     assert await store.write_answers(answers_text({NAME: given}), (await store.read()).answers)
 
 

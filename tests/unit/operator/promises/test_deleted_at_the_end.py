@@ -48,7 +48,7 @@ async def next_operator_finds_the_model(story: Story, uid: str) -> None:
     story.hub = Hub(story.api, story.admin)
     await until(story, lambda: story.job(NAME) is None)
     found = await story.model_of(NAME, uid)
-    assert isinstance(found, volumes.Volume), found
+    assert isinstance(found, volumes.ModelVolume), found
 
 
 def test_a_job_that_ended_while_no_operator_ran_keeps_its_model_when_it_is_deleted() -> None:
@@ -120,7 +120,7 @@ def test_a_job_whose_admin_port_is_blocked_for_good_ends_and_keeps_its_model() -
         story.api.delete_now(("FederatedJob", "default", NAME))
         await until(story, lambda: story.job(NAME) is None)
         found = await story.model_of(NAME, uid)
-        assert isinstance(found, volumes.Volume), found
+        assert isinstance(found, volumes.ModelVolume), found
         assert found.round is None, "it has to be read from the volume"
 
     play(work)

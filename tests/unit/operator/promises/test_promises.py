@@ -153,7 +153,7 @@ class Story:
 
     # ---- what holds in the end
 
-    async def model_of(self, name: str, uid: str | None) -> volumes.Volume | str:
+    async def model_of(self, name: str, uid: str | None) -> volumes.ModelVolume | str:
         kube: Any = self.api
         try:
             found = await model.readable(kube, "default", name, uid)
@@ -167,13 +167,13 @@ class Story:
         self.api.trouble.clear()
         for uid, job in self.complete.items():
             found = await self.model_of(job["metadata"]["name"], uid)
-            assert isinstance(found, volumes.Volume), found
+            assert isinstance(found, volumes.ModelVolume), found
             assert found.digest == f"sha256:{uid}"
             released = [state.released for state in self.cluster.volumes.values() if state.uid == uid]
             assert released == [True] or self.cut_off, "its silos had no time to take it"
         for name in JOBS:
             live, found = self.job(name), await self.model_of(name, None)
-            if live is not None and isinstance(found, volumes.Volume):
+            if live is not None and isinstance(found, volumes.ModelVolume):
                 assert found.uid == live["metadata"]["uid"]
 
     async def ends(self) -> None:

@@ -103,8 +103,8 @@ class KubernetesBackend:
         """Returns the name of the claim with the state that a job has left; "" if there is none."""
         selector = f"{SILO}={self._silo},{CLIENT},{JOB}={job.name},{JOB_NAMESPACE}={job.namespace},{JOB_UID}={job.uid}"
         found = await _translated(self._api.list(kube.PVC, self._namespace, selector=selector))
-        kept = (it["metadata"] for it in found if self._is_ours(it) and "deletionTimestamp" not in it["metadata"])
-        return next((str(it["name"]) for it in kept), "")
+        kept = (obj["metadata"] for obj in found if self._is_ours(obj) and "deletionTimestamp" not in obj["metadata"])
+        return next((str(obj["name"]) for obj in kept), "")
 
     async def _secret_missing(self, client: str, dataset: SiteDataset) -> bool:
         for name, keys in datasets.secrets(dataset).items():

@@ -59,7 +59,9 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
     pod = deployment["spec"]["template"]["spec"]
     (client,) = pod["containers"]
     claims = {
-        it["name"]: it["persistentVolumeClaim"]["claimName"] for it in pod["volumes"] if "persistentVolumeClaim" in it
+        volume["name"]: volume["persistentVolumeClaim"]["claimName"]
+        for volume in pod["volumes"]
+        if "persistentVolumeClaim" in volume
     }
     read = (mount for mount in client["volumeMounts"] if mount["name"] in claims and mount.get("readOnly"))
     parts = sorted({(mount["name"], mount["subPath"]) for mount in read if "subPath" in mount})
@@ -92,12 +94,18 @@ def with_path_check(deployment: Object, image: AgentImage | None) -> Object:
 
 def needs_other_image(wanted: Object, found: Object, pods: Iterable[Object]) -> bool:
     """Whether a pod of the Deployment ``found`` cannot pull the check's image, and ``wanted`` pulls it another way."""
-    checks = (it for pod in pods for it in pod.get("status", {}).get("initContainerStatuses", ()))
-    reasons = (it.get("state", {}).get("waiting", {}).get("reason") for it in checks if it["name"] == CONTAINER)
+    checks = (container for pod in pods for container in pod.get("status", {}).get("initContainerStatuses", ()))
+    reasons = (
+        check.get("state", {}).get("waiting", {}).get("reason") for check in checks if check["name"] == CONTAINER
+    )
     return any(reason in PULL_ERRORS for reason in reasons) and _how_pulled(wanted) != _how_pulled(found)
 
 
 def _how_pulled(deployment: Object) -> tuple[object, ...]:
     pod = deployment["spec"]["template"]["spec"]
-    images = [(it["image"], it["imagePullPolicy"]) for it in pod.get("initContainers", ()) if it["name"] == CONTAINER]
+    images = [
+        (container["image"], container["imagePullPolicy"])
+        for container in pod.get("initContainers", ())
+        if container["name"] == CONTAINER
+    ]
     return images, pod.get("imagePullSecrets") or []
