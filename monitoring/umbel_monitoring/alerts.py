@@ -211,7 +211,7 @@ min {PER_JOB} ({{__name__=~"{CERTIFICATES_END}"}}) - time()
                     CERTIFICATE_HOURS,
                     (
                         "Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, "
- "when it is renewed."
+                        "when it is renewed."
                     ),
                 )
             },

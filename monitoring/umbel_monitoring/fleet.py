@@ -90,27 +90,27 @@ def _now() -> Sequence[Panel]:
 
 def _jobs() -> Panel:
     return rows(
-            "Jobs",
-            "As their status says; a job links to its own dashboard. The deadline is spec.activeDeadlineSeconds.",
-            {"fl_namespace": "Namespace", "fl_job": "Job", "phase": "Phase"},
-            [
-                Column("", by_job("fl_federatedjob_status_phase", "max", "phase") + " == 1"),
-                Column("Round", by_job("fl_federatedjob_round")),
-                Column("of", by_job("fl_federatedjob_rounds_target")),
-                Column(
-                    "Deadline in",
-                    f"{by_job('fl_federatedjob_deadline_timestamp_seconds')} - time() and {PROGRESSING}",
-                    "s",
-                    [(None, BAD), (HOUR, SOON), (DAY, "text")],
-                ),
-                Column("Silos ready", by_job("fl_federatedjob_silos", where='state="ready"')),
-                Column("not ready", by_job("fl_federatedjob_silos", where='state="not_ready"')),
-                Column("Abandoned in a row", by_job("fl_federatedjob_rounds_abandoned_in_a_row")),
-                Column("Loss", by_job("fl_federatedjob_model_loss", where='phase="evaluate"'), "short", decimals=4),
-            ],
-            to_job_of_row(),
-            leads="fl_job",
-        ).height(7)
+        "Jobs",
+        "As their status says; a job links to its own dashboard. The deadline is spec.activeDeadlineSeconds.",
+        {"fl_namespace": "Namespace", "fl_job": "Job", "phase": "Phase"},
+        [
+            Column("", by_job("fl_federatedjob_status_phase", "max", "phase") + " == 1"),
+            Column("Round", by_job("fl_federatedjob_round")),
+            Column("of", by_job("fl_federatedjob_rounds_target")),
+            Column(
+                "Deadline in",
+                f"{by_job('fl_federatedjob_deadline_timestamp_seconds')} - time() and {PROGRESSING}",
+                "s",
+                [(None, BAD), (HOUR, SOON), (DAY, "text")],
+            ),
+            Column("Silos ready", by_job("fl_federatedjob_silos", where='state="ready"')),
+            Column("not ready", by_job("fl_federatedjob_silos", where='state="not_ready"')),
+            Column("Abandoned in a row", by_job("fl_federatedjob_rounds_abandoned_in_a_row")),
+            Column("Loss", by_job("fl_federatedjob_model_loss", where='phase="evaluate"'), "short", decimals=4),
+        ],
+        to_job_of_row(),
+        leads="fl_job",
+    ).height(7)
 
 
 def _rounds() -> Sequence[Panel]:

@@ -1,4 +1,4 @@
-"""The table of settings that do not go with a strategy.
+"""The table of settings that are incompatible with a strategy.
 
 The manifest's refusals, the CRD's rules (hack/crdgen.py) and the matrix in docs/algorithms.md come from `CONFLICTS`,
 so they have the same verdicts and the same words. Only what cannot give a right result belongs here. What merely may
@@ -90,9 +90,9 @@ def _forced() -> Iterator[Conflict]:
     """Yields a conflict for each value other than the one that a strategy forces."""
     for path, values in rules.CHOICES.items():
         for forced in values:
-            names = tuple(name for name, it in rules.STRATEGIES.items() if it.forces.get(path) == forced)
+            names = tuple(name for name, profile in rules.STRATEGIES.items() if profile.forces.get(path) == forced)
             for other in (value for value in values if names and value != forced):
-                fault = f"{other} does not go with strategy %s"
+                fault = f"{other} is incompatible with strategy %s"
                 yield Conflict(names, equals(path, other), path, fault, f"use {forced}, or leave it out")
 
 
@@ -109,7 +109,7 @@ CONFLICTS = (
         rules.having(Trait.EVERY_UPDATE),
         SYNCHRONOUS,
         "rounds.mode",
-        "Synchronous does not go with strategy %s",
+        "Synchronous is incompatible with strategy %s",
         "use Buffered",
         simulated=False,  # a simulation sets the mode and the number of updates itself
     ),
@@ -127,7 +127,7 @@ CONFLICTS = (
             TOPK, holds=lambda spec: TOPK.holds(spec) and _drops_values(spec), cel=f"{TOPK.cel} && ({_DROPS_VALUES})"
         ),
         "compression.updates",
-        "TopK does not go with strategy %s, which would drop the few values that are sent as outliers",
+        "TopK is incompatible with strategy %s, which would drop the few values that are sent as outliers",
         "use Int8 or BFloat16, or change spec.strategy.name",
     ),
     Conflict(
@@ -141,12 +141,12 @@ CONFLICTS = (
         rules.having(Trait.MEMBER_COUNT),
         POOL,
         "pool",
-        f"does not go with strategy %s, which {Trait.MEMBER_COUNT.value}",
+        f"is incompatible with strategy %s, which {Trait.MEMBER_COUNT.value}",
         "use spec.silos, another strategy, or `umbel simulate`",
         simulated=False,
     ),
     Conflict(
-        tuple(name for name, it in rules.STRATEGIES.items() if it.forces.get("strategy.weighting") == "Uniform"),
+        tuple(name for name, profile in rules.STRATEGIES.items() if profile.forces.get("strategy.weighting") == "Uniform"),
         WEIGHTS,
         "strategy.weights",
         "is incompatible with strategy %s, in which all silos have the same weight",
@@ -157,7 +157,7 @@ CONFLICTS = (
 
 
 def refusals(spec: Spec, *, simulated: bool = False) -> Iterator[Fault]:
-    """Yields a fault for each setting that does not go with the job's strategy."""
+    """Yields a fault for each setting that is incompatible with the job's strategy."""
     name = spec.strategy.name
     for conflict in CONFLICTS:
         if name in conflict.strategies and (conflict.simulated or not simulated) and conflict.setting.holds(spec):

@@ -1,4 +1,4 @@
-"""The table of settings that do not go with an analysis or a program. The CRD's rules come from it too.
+"""The table of settings that are incompatible with an analysis or a program. The CRD's rules come from it too.
 
 A default is never refused, because a stored job cannot tell it from a value that was left out.
 """

@@ -1,4 +1,4 @@
-"""The table of settings that do not go with secure aggregation or differential privacy.
+"""The table of settings that are incompatible with secure aggregation or differential privacy.
 
 As with `compatibility`, the manifest's refusals and the CRD's rules come from this one table.
 """
@@ -34,7 +34,7 @@ class Exclusion:
 
     def refusal(self) -> Fault:
         what = self.setting.title.removeprefix(f"{self.field}: ")
-        fault = f"{what} does not go with spec.{self.protection.title}, {self.why}"
+        fault = f"{what} is incompatible with spec.{self.protection.title}, {self.why}"
         return Fault(f"spec.{self.field}", fault, self.remedy)
 
 
@@ -65,7 +65,7 @@ def _number(field: str, title: str, holds: Callable[[int, int], bool], cel: str)
 
 def _unbounded(path: str, name: Callable[[Spec], str | None]) -> Setting:
     def holds(spec: Spec) -> bool:
-        bounded = {it.name for it in spec.metrics if it.min is not None and it.max is not None}
+        bounded = {metric.name for metric in spec.metrics if metric.min is not None and metric.max is not None}
         return name(spec) is not None and name(spec) not in bounded
 
     bounded = f"self.metrics.exists(m, m.name == self.{path}.metric && has(m.min) && has(m.max))"
@@ -100,7 +100,7 @@ _ROSTER = Setting(
     lambda spec: 0 < len(spec.silos) < LEAST_THRESHOLD or len(spec.silos) > MOST_MASKED,
     f"size(self.silos) > 0 && size(self.silos) < {LEAST_THRESHOLD} || size(self.silos) > {MOST_MASKED}",
 )
-_OPTIONAL_AS_IS = [name for name, it in rules.STRATEGIES.items() if "rounds.partialUpdates" not in it.forces]
+_OPTIONAL_AS_IS = [name for name, profile in rules.STRATEGIES.items() if "rounds.partialUpdates" not in profile.forces]
 _PARTIAL = Setting(
     "partial work",
     lambda spec: (
@@ -116,14 +116,14 @@ _KEEPS = _unbounded("model.keep", lambda spec: spec.model.keep.metric if spec.mo
 _OTHER_RANGES = Setting(
     f"a range other than 0 to 1 for {', '.join(COUNTED[:-1])} or {COUNTED[-1]}",
     lambda spec: any(
-        None not in (it.min, it.max) and (it.name not in COUNTED or it.range != (0, 1)) for it in spec.metrics
+        None not in (metric.min, metric.max) and (metric.name not in COUNTED or metric.range != (0, 1)) for metric in spec.metrics
     ),
     f"self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in {COUNTED} && m.min == 0.0 && m.max == 1.0))",
 )
 
 _LIST = "list the silos in spec.silos"
 _OTHER = "use another strategy"
-_RANGE = "give the metric both in spec.metrics"
+_RANGE = "give the metric a min and a max in spec.metrics"
 _NOT_NOISED = "which adds no noise to that number"
 
 
@@ -131,12 +131,12 @@ def _thresholds(field: str) -> Iterator[Exclusion]:
     minority = _number(
         field,
         "this number",
-        lambda it, silos: it < LEAST_THRESHOLD or 2 * it <= silos,
+        lambda count, silos: count < LEAST_THRESHOLD or 2 * count <= silos,
         f"{{0}} < {LEAST_THRESHOLD} || 2 * {{0}} <= {{1}}",
     )
     why = f"which needs at least {LEAST_THRESHOLD} updates, from more than half of the silos"
     yield Exclusion(MASKS, minority, f"rounds.{field}", why, "raise it, or leave it out")
-    some = _number(field, "a number below that of the silos", lambda it, silos: it < silos, "{0} < {1}")
+    some = _number(field, "a number below that of the silos", lambda count, silos: count < silos, "{0} < {1}")
     yield Exclusion(EVERYONE, some, f"rounds.{field}", "which needs every silo", "leave it out, or use Quorum")
 
 
@@ -192,7 +192,7 @@ EXCLUSIONS = (
     ),
     Exclusion(NOISE, _strategies(Trait.TRAINING_LOSS), "strategy.name", _NOT_NOISED, _OTHER),
     Exclusion(NOISE, _strategies(Trait.STEP_COUNTS), "strategy.name", _NOT_NOISED, _OTHER),
-    Exclusion(NOISE, _strategies(Trait.PERSONAL_MODEL), "strategy.name", "which charges one training a round", _OTHER),
+    Exclusion(NOISE, _strategies(Trait.PERSONAL_MODEL), "strategy.name", "whose budget covers only one training per round", _OTHER),
     Exclusion(MEMBER, _strategies(Trait.SINGLE_UPDATES), "strategy.name", "which adds noise to a sum", _OTHER),
     Exclusion(
         MEMBER,
@@ -205,7 +205,7 @@ EXCLUSIONS = (
         DP_SGD,
         _OTHER_RANGES,
         "metrics",
-        "which knows of no other metric how far one example can move it",
+        "under which no other metric has a known per-example sensitivity",
         "remove min or max from the others, which then stay in the silos",
     ),
     Exclusion(NOISE, _STOPS, "rounds.stopWhen.metric", "which releases no such metric", _RANGE),
@@ -215,9 +215,9 @@ EXCLUSIONS = (
 
 
 def refusals(spec: Spec) -> Iterator[Fault]:
-    """Yields the first fault of each field that does not go with the job's protection."""
+    """Yields the first fault of each field that is incompatible with the job's protection."""
     found: dict[str, Fault] = {}
-    for it in EXCLUSIONS:
-        if it.protection.holds(spec) and it.setting.holds(spec):
-            found.setdefault(it.field, it.refusal())
+    for exclusion in EXCLUSIONS:
+        if exclusion.protection.holds(spec) and exclusion.setting.holds(spec):
+            found.setdefault(exclusion.field, exclusion.refusal())
     yield from found.values()

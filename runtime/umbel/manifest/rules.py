@@ -59,7 +59,7 @@ class Parameter:
 
     def misfit(self, value: float) -> tuple[str, str] | None:
         """Returns fault and remedy for an invalid value, or None."""
-        return next(((it.fault, it.remedy) for it in self.bounds() if not it.allows(value)), None)
+        return next(((bound.fault, bound.remedy) for bound in self.bounds() if not bound.allows(value)), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,12 +218,12 @@ def having(trait: Trait) -> tuple[str, ...]:
 
 SINGLE_UPDATES = {name: STRATEGIES[name] for name in having(Trait.SINGLE_UPDATES)}
 # The strategies that are one step of the server on the sum of the updates.
-BUILT_IN = {name: it for name, it in STRATEGIES.items() if not {Trait.SINGLE_UPDATES, Trait.SILO_STATE} & {*it.traits}}
+BUILT_IN = {name: profile for name, profile in STRATEGIES.items() if not {Trait.SINGLE_UPDATES, Trait.SILO_STATE} & {*profile.traits}}
 # The strategies that have a parameter, by its name.
 OWNERS = {
     key: tuple(name for name, other in STRATEGIES.items() if key in other.parameters)
-    for it in STRATEGIES.values()
-    for key in it.parameters
+    for profile in STRATEGIES.values()
+    for key in profile.parameters
 }
 
 
@@ -246,7 +246,7 @@ def check_name(name: str) -> Iterator[Fault]:
 def foreign_parameter(key: str, name: str) -> Fault:
     """Returns the fault of a parameter that only other strategies have."""
     remedy = f"leave it out, or use {' or '.join(OWNERS[key])}"
-    return Fault(f"spec.strategy.parameters.{key}", f"does not go with strategy {name}", remedy)
+    return Fault(f"spec.strategy.parameters.{key}", f"is incompatible with strategy {name}", remedy)
 
 
 def unknown_parameter(path: str, name: str) -> Fault:

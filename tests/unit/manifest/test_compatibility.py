@@ -32,7 +32,7 @@ def test_strategies_with_state_in_the_silos_get_their_defaults() -> None:
 @pytest.mark.parametrize("simulated", [False, True])
 @pytest.mark.parametrize("strategy", [{"name": "Median"}, trimmed(0.2)])
 def test_sparse_updates_are_refused_where_they_would_be_outliers(strategy: dict[str, Any], simulated: bool) -> None:
-    with pytest.raises(JobError, match=f"^spec.compression.updates: TopK does not go with strategy {strategy['name']}"):
+    with pytest.raises(JobError, match=f"^spec.compression.updates: TopK is incompatible with strategy {strategy['name']}"):
         resolve(parse(manifest(spec__strategy=strategy, **TOPK)), simulated=simulated)
 
 
@@ -44,7 +44,7 @@ def test_sparse_updates_go_with_strategies_that_use_an_update_whole(strategy: di
 def test_only_a_simulation_knows_how_many_devices_a_pool_has() -> None:
     job = Job("a:b", strategy=SCAFFOLD, pool={"name": "phones"}, rounds={"updates": 100}, privacy={"minCohort": 100})
     assert job.manifest.spec.silos == ()
-    with pytest.raises(JobError, match=r"^spec\.pool: does not go with strategy SCAFFOLD"):
+    with pytest.raises(JobError, match=r"^spec\.pool: is incompatible with strategy SCAFFOLD"):
         resolve(job.manifest)
 
 

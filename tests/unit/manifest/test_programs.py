@@ -67,7 +67,7 @@ def test_the_terms_bind_the_analysis_and_the_program() -> None:
 @pytest.mark.parametrize("field", [it.field for it in EXCLUSIONS])
 @pytest.mark.parametrize("kind", [{"analysis": ANALYSIS}, {"app": OWN}])
 def test_a_setting_that_would_do_nothing_or_harm_is_refused(kind: dict[str, Any], field: str) -> None:
-    with pytest.raises(JobError, match=rf"spec\.{field}: .* does not go with spec\.analysis or spec\.app\.program"):
+    with pytest.raises(JobError, match=rf"spec\.{field}: .* is incompatible with spec\.analysis or spec\.app\.program"):
         resolve(parse(manifest(**kind, **REFUSED[field])))
 
 

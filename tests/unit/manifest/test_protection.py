@@ -1,4 +1,4 @@
-"""What does not go with masks or noise is refused with both fields, and their defaults fit."""
+"""What is incompatible with masks or noise is refused with both fields, and their defaults fit."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def job(privacy, silos: int = 6, **spec):
 
 @pytest.mark.parametrize(("privacy", "spec", "field"), REFUSED, ids=[it[2] for it in REFUSED])
 def test_a_refusal_names_both_fields(privacy, spec, field: str) -> None:
-    with pytest.raises(JobError, match=rf"spec\.{field}: .* does not go with spec\.privacy\.{next(iter(privacy))}"):
+    with pytest.raises(JobError, match=rf"spec\.{field}: .* is incompatible with spec\.privacy\.{next(iter(privacy))}"):
         resolve(job(privacy, **spec))
 
 

@@ -47,7 +47,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"spec__strategy__name": "a:b\n"}, "spec.strategy.name: unknown strategy 'a:b\\n'; use one of FedAvg, "),
     (
         {"spec__strategy__parameters__mu": 1},
-        "spec.strategy.parameters.mu: does not go with strategy FedAvg; leave it out, or use FedProx",
+        "spec.strategy.parameters.mu: is incompatible with strategy FedAvg; leave it out, or use FedProx",
     ),
     ({**RULE, "spec__strategy__parameters__momentum": 1}, "momentum: 1 is not less than 1; use less than 1"),
     ({**RULE, "spec__strategy__parameters__momentum": -1}, "momentum: -1 is less than 0; use at least 0"),

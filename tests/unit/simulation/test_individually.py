@@ -117,7 +117,7 @@ def test_hostile_clients_spoil_only_a_mean(tmp_path: Path, name: str, parameters
         ),
         (
             {"name": "Median", "weighting": "Examples"},
-            "spec.strategy.weighting: Examples does not go with strategy Median",
+            "spec.strategy.weighting: Examples is incompatible with strategy Median",
         ),
     ],
 )

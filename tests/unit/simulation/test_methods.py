@@ -303,7 +303,7 @@ def test_a_client_that_ignores_the_correction_is_named(tmp_path: Path) -> None:
         (
             {"name": "SCAFFOLD", "weighting": "Examples", "parameters": {"clientLearningRate": 1}},
             {},
-            "spec.strategy.weighting: Examples does not go with strategy SCAFFOLD; use Uniform",
+            "spec.strategy.weighting: Examples is incompatible with strategy SCAFFOLD; use Uniform",
         ),
         ({"name": "Ditto"}, {"model": Model(localParameters=("w",))}, "spec.model.localParameters: Ditto keeps "),
     ],

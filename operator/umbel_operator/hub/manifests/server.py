@@ -5,13 +5,13 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from typing import Any
+from urllib.parse import urlsplit
 
 from umbel.job import FederatedJob
+from umbel.manifest.fields.tracking import Tracking
 from umbel.wire.pki import server_name
 from umbel_operator import names
 from umbel_operator.hub.manifests import tracing
-from urllib.parse import urlsplit
-from umbel.manifest.fields.tracking import Tracking
 from umbel_operator.hub.manifests.common import JobIdentity, Object, meta
 from umbel_operator.hub.manifests.pod import ADMIN, PLAIN
 from umbel_operator.hub.planning.observed import TlsFiles
@@ -76,7 +76,7 @@ def service(
     *,
     ended: bool = False,
 ) -> Object:
-    """The Service that silos connect to. It exposes the port for members only. 
+    """The Service that silos connect to. It exposes the port for members only.
 
     ``live``: the existing Service. A job that has ``ended`` releases its load balancer, because that costs money.
     """
