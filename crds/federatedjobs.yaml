@@ -22,7 +22,7 @@ spec:
     additionalPrinterColumns:
     - name: State
       type: string
-      description: Where the job stands, or what it waits for.
+      description: The job's state, or what it waits for.
       jsonPath: .status.conditions[?(@.type=="Progressing")].reason
     - name: Round
       type: string
@@ -30,7 +30,7 @@ spec:
       jsonPath: .status.round.progress
     - name: Silos
       type: string
-      description: Silos that are ready, of all.
+      description: Silos that are ready, out of all.
       jsonPath: .status.silos.summary
     - name: Age
       type: date
@@ -71,8 +71,8 @@ spec:
             type: object
             properties:
               name:
-                description: Name of the job, a DNS label; short, as names of other objects are made from
-                  it.
+                description: Name of the job, a DNS label. It must be short, because the names of other
+                  objects are derived from it.
                 type: string
           spec:
             description: What the job is to do.
@@ -177,18 +177,18 @@ spec:
             - rule: '!has(self.privacy.secureAggregation) || size(self.silos) == size(oldSelf.silos) &&
                 size(oldSelf.silos + self.silos) == size(self.silos)'
               message: cannot change under spec.privacy.secureAggregation; delete the job and apply it
-                anew
+                again
               fieldPath: .silos
               reason: FieldValueForbidden
             - rule: '!has(self.analysis) && !has(self.app.program) || size(self.silos) == size(oldSelf.silos)
                 && size(oldSelf.silos + self.silos) == size(self.silos)'
               message: cannot change under spec.analysis or spec.app.program; delete the job and apply
-                it anew
+                it again
               fieldPath: .silos
               reason: FieldValueForbidden
             - rule: '!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total'
               message: cannot change under spec.privacy.differentialPrivacy; delete the job and apply
-                it anew
+                it again
               fieldPath: .rounds.total
               reason: FieldValueForbidden
             - rule: >-
@@ -252,7 +252,7 @@ spec:
                 'Synchronous')) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['FedAsync']
                 && (has(oldSelf.value().rounds.mode) && oldSelf.value().rounds.mode == 'Synchronous')
               messageExpression: >-
-                'Synchronous does not go with strategy %s; use Buffered'.format([self.strategy.name])
+                'Synchronous is incompatible with strategy %s; use Buffered'.format([self.strategy.name])
               fieldPath: .rounds.mode
               optionalOldSelf: true
             - rule: >-
@@ -274,8 +274,8 @@ spec:
                 : 0.1) * double(has(oldSelf.value().rounds.updates) ? oldSelf.value().rounds.updates :
                 size(oldSelf.value().silos) > 0 ? size(oldSelf.value().silos) : 1000) >= 1.0))
               messageExpression: >-
-                'TopK does not go with strategy %s, which would drop the few values that are sent as outliers;
-                use Int8 or BFloat16, or change spec.strategy.name'.format([self.strategy.name])
+                'TopK is incompatible with strategy %s, which would drop the few values that are sent
+                as outliers; use Int8 or BFloat16, or change spec.strategy.name'.format([self.strategy.name])
               fieldPath: .compression.updates
               optionalOldSelf: true
             - rule: >-
@@ -291,7 +291,7 @@ spec:
                 !(self.strategy.name in ['SCAFFOLD'] && (has(self.pool))) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['SCAFFOLD'] && (has(oldSelf.value().pool))
               messageExpression: >-
-                'does not go with strategy %s, which needs the number of all members; use spec.silos,
+                'is incompatible with strategy %s, which needs the number of all members; use spec.silos,
                 another strategy, or `umbel simulate`'.format([self.strategy.name])
               fieldPath: .pool
               optionalOldSelf: true
@@ -311,7 +311,7 @@ spec:
                 in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
                 == 'Rescale')
               messageExpression: >-
-                'Rescale does not go with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
+                'Rescale is incompatible with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.partialUpdates
               optionalOldSelf: true
             - rule: >-
@@ -320,7 +320,7 @@ spec:
                 in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
                 == 'Refuse')
               messageExpression: >-
-                'Refuse does not go with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
+                'Refuse is incompatible with strategy %s; use AsIs, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.partialUpdates
               optionalOldSelf: true
             - rule: >-
@@ -328,7 +328,7 @@ spec:
                 == 'Uniform')) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['q-FedAvg']
                 && (has(oldSelf.value().rounds.selection) && oldSelf.value().rounds.selection == 'Uniform')
               messageExpression: >-
-                'Uniform does not go with strategy %s; use ByExamples, or leave it out'.format([self.strategy.name])
+                'Uniform is incompatible with strategy %s; use ByExamples, or leave it out'.format([self.strategy.name])
               fieldPath: .rounds.selection
               optionalOldSelf: true
             - rule: >-
@@ -338,7 +338,7 @@ spec:
                 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD'] && (has(oldSelf.value().strategy.weighting)
                 && oldSelf.value().strategy.weighting == 'Examples')
               messageExpression: >-
-                'Examples does not go with strategy %s; use Uniform, or leave it out'.format([self.strategy.name])
+                'Examples is incompatible with strategy %s; use Uniform, or leave it out'.format([self.strategy.name])
               fieldPath: .strategy.weighting
               optionalOldSelf: true
             - rule: >-
@@ -359,54 +359,54 @@ spec:
             - rule: >-
                 !(has(self.privacy.secureAggregation) && (has(self.rounds.mode) && self.rounds.mode ==
                 'Buffered'))
-              message: Buffered does not go with spec.privacy.secureAggregation, whose masks belong to
-                one round; use Synchronous
+              message: Buffered is incompatible with spec.privacy.secureAggregation, whose masks belong
+                to one round; use Synchronous
               fieldPath: .rounds.mode
             - rule: >-
                 !(has(self.privacy.secureAggregation) && (self.strategy.name in ['Median', 'TrimmedMean',
                 'Krum', 'MultiKrum', 'FedAsync']))
               message: a strategy that looks at single updates (Median, TrimmedMean, Krum, MultiKrum,
-                FedAsync) does not go with spec.privacy.secureAggregation, which hides them; use another
+                FedAsync) is incompatible with spec.privacy.secureAggregation, which hides them; use another
                 strategy
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.secureAggregation) && (self.compression.updates != 'None'))
-              message: an encoded update does not go with spec.privacy.secureAggregation, whose masked
+              message: an encoded update is incompatible with spec.privacy.secureAggregation, whose masked
                 values cannot be compressed; leave it out
               fieldPath: .compression.updates
             - rule: '!(has(self.privacy.secureAggregation) && (has(self.siloSelector)))'
-              message: siloSelector does not go with spec.privacy.secureAggregation, for which every silo
-                approves its peers; list the silos in spec.silos
+              message: siloSelector is incompatible with spec.privacy.secureAggregation, for which every
+                silo approves its peers; list the silos in spec.silos
               fieldPath: .siloSelector
             - rule: '!(has(self.privacy.secureAggregation) && (has(self.pool)))'
-              message: pool does not go with spec.privacy.secureAggregation, since the devices of a pool
-                have one key; list the silos in spec.silos
+              message: pool is incompatible with spec.privacy.secureAggregation, since the devices of
+                a pool have one key; list the silos in spec.silos
               fieldPath: .pool
             - rule: '!(has(self.privacy.secureAggregation) && (size(self.silos) > 0 && size(self.silos)
                 < 3 || size(self.silos) > 128))'
-              message: this number of silos does not go with spec.privacy.secureAggregation, in which
+              message: this number of silos is incompatible with spec.privacy.secureAggregation, in which
                 each silo agrees on a mask with every other one; list 3 to 128
               fieldPath: .silos
             - rule: '!(has(self.privacy.secureAggregation) && (has(self.rounds.quorum) && (self.rounds.quorum
                 < 3 || 2 * self.rounds.quorum <= size(self.silos))))'
-              message: this number does not go with spec.privacy.secureAggregation, which needs at least
-                3 updates, from more than half of the silos; raise it, or leave it out
+              message: this number is incompatible with spec.privacy.secureAggregation, which needs at
+                least 3 updates, from more than half of the silos; raise it, or leave it out
               fieldPath: .rounds.quorum
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
                 && (has(self.rounds.quorum) && (self.rounds.quorum < size(self.silos))))
-              message: 'a number below that of the silos does not go with spec.privacy.secureAggregation:
+              message: 'a number below that of the silos is incompatible with spec.privacy.secureAggregation:
                 Everyone, which needs every silo; leave it out, or use Quorum'
               fieldPath: .rounds.quorum
             - rule: '!(has(self.privacy.secureAggregation) && (has(self.rounds.updates) && (self.rounds.updates
                 < 3 || 2 * self.rounds.updates <= size(self.silos))))'
-              message: this number does not go with spec.privacy.secureAggregation, which needs at least
-                3 updates, from more than half of the silos; raise it, or leave it out
+              message: this number is incompatible with spec.privacy.secureAggregation, which needs at
+                least 3 updates, from more than half of the silos; raise it, or leave it out
               fieldPath: .rounds.updates
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
                 && (has(self.rounds.updates) && (self.rounds.updates < size(self.silos))))
-              message: 'a number below that of the silos does not go with spec.privacy.secureAggregation:
+              message: 'a number below that of the silos is incompatible with spec.privacy.secureAggregation:
                 Everyone, which needs every silo; leave it out, or use Quorum'
               fieldPath: .rounds.updates
             - rule: >-
@@ -415,259 +415,262 @@ spec:
                 == 'AsIs' && self.strategy.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam',
                 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'Ditto',
                 'APFL'])))
-              message: 'partial work does not go with spec.privacy.secureAggregation: Everyone, since
+              message: 'partial work is incompatible with spec.privacy.secureAggregation: Everyone, since
                 a server could cut the work of all silos but one; leave it out, or use Quorum'
               fieldPath: .rounds.partialUpdates
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
                 && (self.strategy.name in ['q-FedAvg']))
-              message: 'a strategy that needs each silo''s loss before training (q-FedAvg) does not go
+              message: 'a strategy that needs each silo''s loss before training (q-FedAvg) is incompatible
                 with spec.privacy.secureAggregation: Everyone, since a server could magnify one update;
                 use another strategy, or Quorum'
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
                 && (has(self.strategy.weights)))
-              message: 'strategy.weights does not go with spec.privacy.secureAggregation: Everyone, since
-                a large weight magnifies one update; leave it out, or use Quorum'
+              message: 'strategy.weights is incompatible with spec.privacy.secureAggregation: Everyone,
+                since a large weight magnifies one update; leave it out, or use Quorum'
               fieldPath: .strategy.weights
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
                 && (has(self.strategy.weights)))
-              message: 'strategy.weights does not go with spec.privacy.differentialPrivacy.unit: Member,
+              message: 'strategy.weights is incompatible with spec.privacy.differentialPrivacy.unit: Member,
                 which needs equal weights; leave it out'
               fieldPath: .strategy.weights
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
                 && (has(self.privacy.secureAggregation)))
-              message: 'privacy.secureAggregation does not go with spec.privacy.differentialPrivacy.unit:
+              message: 'privacy.secureAggregation is incompatible with spec.privacy.differentialPrivacy.unit:
                 Member, for which the server clips each update; use unit: Example, or leave one of the
                 two out'
               fieldPath: .privacy.secureAggregation
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && (self.strategy.name in ['q-FedAvg']))
-              message: a strategy that needs each silo's loss before training (q-FedAvg) does not go with
-                spec.privacy.differentialPrivacy, which adds no noise to that number; use another strategy
+              message: a strategy that needs each silo's loss before training (q-FedAvg) is incompatible
+                with spec.privacy.differentialPrivacy, which adds no noise to that number; use another
+                strategy
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && (self.strategy.name in ['FedNova', 'SCAFFOLD',
                 'APFL']))
-              message: a strategy that needs the number of local steps (FedNova, SCAFFOLD, APFL) does
-                not go with spec.privacy.differentialPrivacy, which adds no noise to that number; use
-                another strategy
+              message: a strategy that needs the number of local steps (FedNova, SCAFFOLD, APFL) is incompatible
+                with spec.privacy.differentialPrivacy, which adds no noise to that number; use another
+                strategy
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && (self.strategy.name in ['Ditto', 'APFL']))
-              message: a strategy that keeps a whole model for each client (Ditto, APFL) does not go with
-                spec.privacy.differentialPrivacy, which charges one training a round; use another strategy
+              message: a strategy that keeps a whole model for each client (Ditto, APFL) is incompatible
+                with spec.privacy.differentialPrivacy, whose budget covers only one training per round;
+                use another strategy
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
                 && (self.strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync']))
               message: 'a strategy that looks at single updates (Median, TrimmedMean, Krum, MultiKrum,
-                FedAsync) does not go with spec.privacy.differentialPrivacy.unit: Member, which adds noise
-                to a sum; use another strategy'
+                FedAsync) is incompatible with spec.privacy.differentialPrivacy.unit: Member, which adds
+                noise to a sum; use another strategy'
               fieldPath: .strategy.name
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == 'Member'
                 && (has(self.strategy.weighting) && self.strategy.weighting == 'Examples'))
-              message: 'Examples does not go with spec.privacy.differentialPrivacy.unit: Member, which
+              message: 'Examples is incompatible with spec.privacy.differentialPrivacy.unit: Member, which
                 needs equal weights; use Uniform, or leave it out'
               fieldPath: .strategy.weighting
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit != 'Member'
                 && (self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in ['accuracy', 'precision',
                 'recall', 'auc'] && m.min == 0.0 && m.max == 1.0))))
-              message: 'a range other than 0 to 1 for accuracy, precision, recall or auc does not go with
-                spec.privacy.differentialPrivacy.unit: Example or Person, which knows of no other metric
-                how far one example can move it; remove min or max from the others, which then stay in
-                the silos'
+              message: 'a range other than 0 to 1 for accuracy, precision, recall or auc is incompatible
+                with spec.privacy.differentialPrivacy.unit: Example or Person, under which no other metric
+                has a known per-example sensitivity; remove min or max from the others, which then stay
+                in the silos'
               fieldPath: .metrics
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.rounds.stopWhen) && has(self.rounds.stopWhen.metric)
                 && !self.metrics.exists(m, m.name == self.rounds.stopWhen.metric && has(m.min) && has(m.max))))'
-              message: a metric without min and max does not go with spec.privacy.differentialPrivacy,
-                which releases no such metric; give the metric both in spec.metrics
+              message: a metric without min and max is incompatible with spec.privacy.differentialPrivacy,
+                which releases no such metric; give the metric a min and a max in spec.metrics
               fieldPath: .rounds.stopWhen.metric
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.model.keep) && has(self.model.keep.metric)
                 && !self.metrics.exists(m, m.name == self.model.keep.metric && has(m.min) && has(m.max))))'
-              message: a metric without min and max does not go with spec.privacy.differentialPrivacy,
-                which releases no such metric; give the metric both in spec.metrics
+              message: a metric without min and max is incompatible with spec.privacy.differentialPrivacy,
+                which releases no such metric; give the metric a min and a max in spec.metrics
               fieldPath: .model.keep.metric
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.continueFrom)))'
-              message: continuing a job does not go with spec.privacy.differentialPrivacy, whose budget
+              message: continuing a job is incompatible with spec.privacy.differentialPrivacy, whose budget
                 is planned for one job; start a new job
               fieldPath: .continueFrom
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.pool)))'
-              message: pool does not go with spec.analysis or spec.app.program, whose sums need every
+              message: pool is incompatible with spec.analysis or spec.app.program, whose sums need every
                 silo; list the silos in spec.silos
               fieldPath: .pool
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.siloSelector)))'
-              message: siloSelector does not go with spec.analysis or spec.app.program, whose sums need
-                every silo; list the silos in spec.silos
+              message: siloSelector is incompatible with spec.analysis or spec.app.program, whose sums
+                need every silo; list the silos in spec.silos
               fieldPath: .siloSelector
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.quorum) && self.rounds.quorum
                 < size(self.silos)))'
-              message: a number below that of the silos does not go with spec.analysis or spec.app.program,
+              message: a number below that of the silos is incompatible with spec.analysis or spec.app.program,
                 whose sums need every silo; leave it out
               fieldPath: .rounds.quorum
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.updates) && self.rounds.updates
                 < size(self.silos)))'
-              message: a number below that of the silos does not go with spec.analysis or spec.app.program,
+              message: a number below that of the silos is incompatible with spec.analysis or spec.app.program,
                 whose sums need every silo; leave it out
               fieldPath: .rounds.updates
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.compression.updates) && self.compression.updates
                 != 'None'))
-              message: this value does not go with spec.analysis or spec.app.program, whose sums are exact;
-                leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, whose sums are
+                exact; leave it out
               fieldPath: .compression.updates
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.compression.model) && self.compression.model
                 != 'None'))
-              message: this value does not go with spec.analysis or spec.app.program, whose sums are exact;
-                leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, whose sums are
+                exact; leave it out
               fieldPath: .compression.model
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.privacy.differentialPrivacy)))'
-              message: privacy.differentialPrivacy does not go with spec.analysis or spec.app.program,
+              message: privacy.differentialPrivacy is incompatible with spec.analysis or spec.app.program,
                 whose sums get no noise; leave it out
               fieldPath: .privacy.differentialPrivacy
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.strategy.name) && self.strategy.name
                 != 'FedAvg'))
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .strategy.name
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.strategy.weighting) && self.strategy.weighting
                 != 'Examples'))
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .strategy.weighting
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.strategy.weights)))'
-              message: strategy.weights does not go with spec.analysis or spec.app.program, which has
-                no rounds of training; leave it out
+              message: strategy.weights is incompatible with spec.analysis or spec.app.program, which
+                has no rounds of training; leave it out
               fieldPath: .strategy.weights
             - rule: '!((has(self.analysis) || has(self.app.program)) && (self.strategy.parameters.exists(key,
                 self.strategy.parameters[key] != 1.0)))'
-              message: a parameter does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: a parameter is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .strategy.parameters
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.total) && self.rounds.total
                 != 50))'
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .rounds.total
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.mode) && self.rounds.mode
                 == 'Buffered'))
-              message: Buffered does not go with spec.analysis or spec.app.program, which has no rounds
+              message: Buffered is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .rounds.mode
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.partialUpdates) &&
                 self.rounds.partialUpdates != 'Rescale'))
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .rounds.partialUpdates
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.selection) && self.rounds.selection
                 != 'Uniform'))
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .rounds.selection
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.overSelection)))'
-              message: rounds.overSelection does not go with spec.analysis or spec.app.program, which
+              message: rounds.overSelection is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .rounds.overSelection
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.stopWhen.metric)))'
-              message: rounds.stopWhen.metric does not go with spec.analysis or spec.app.program, which
-                has no rounds of training; leave it out
+              message: rounds.stopWhen.metric is incompatible with spec.analysis or spec.app.program,
+                which has no rounds of training; leave it out
               fieldPath: .rounds.stopWhen.metric
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.evaluation.everyRounds)
                 && self.evaluation.everyRounds != 1))'
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .evaluation.everyRounds
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.evaluation.timeoutSeconds)
                 && self.evaluation.timeoutSeconds != 120))'
-              message: this value does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: this value is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .evaluation.timeoutSeconds
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (self.metrics.exists(m, m.name != 'loss')))
-              message: a metric does not go with spec.analysis or spec.app.program, which has no rounds
+              message: a metric is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .metrics
             - rule: >-
                 !((has(self.analysis) || has(self.app.program)) && (self.model.initial.from == 'Checkpoint'))
-              message: an initial model does not go with spec.analysis or spec.app.program, which has
-                no rounds of training; leave it out
+              message: an initial model is incompatible with spec.analysis or spec.app.program, which
+                has no rounds of training; leave it out
               fieldPath: .model.initial.from
             - rule: '!((has(self.analysis) || has(self.app.program)) && (size(self.model.localParameters)
                 > 0))'
-              message: model.localParameters does not go with spec.analysis or spec.app.program, which
+              message: model.localParameters is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .model.localParameters
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.model.keep)))'
-              message: model.keep does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: model.keep is incompatible with spec.analysis or spec.app.program, which has no
+                rounds of training; leave it out
               fieldPath: .model.keep
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.continueFrom)))'
-              message: continueFrom does not go with spec.analysis or spec.app.program, which has no rounds
-                of training; leave it out
+              message: continueFrom is incompatible with spec.analysis or spec.app.program, which has
+                no rounds of training; leave it out
               fieldPath: .continueFrom
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.tracking)))'
-              message: tracking does not go with spec.analysis or spec.app.program, which has no rounds
+              message: tracking is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .tracking
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .analysis
             - rule: 'has(self.continueFrom) ? has(oldSelf.continueFrom) && self.continueFrom == oldSelf.continueFrom
                 : !has(oldSelf.continueFrom)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .continueFrom
             - rule: 'has(self.tracking) ? has(oldSelf.tracking) && self.tracking == oldSelf.tracking :
                 !has(oldSelf.tracking)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .tracking
             - rule: 'has(self.siloSelector) ? has(oldSelf.siloSelector) && self.siloSelector == oldSelf.siloSelector
                 : !has(oldSelf.siloSelector)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .siloSelector
             - rule: 'has(self.pool) ? has(oldSelf.pool) && self.pool == oldSelf.pool : !has(oldSelf.pool)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .pool
             - rule: 'has(self.managedBy) ? has(oldSelf.managedBy) && self.managedBy == oldSelf.managedBy
                 : !has(oldSelf.managedBy)'
-              message: cannot change once the job exists; delete the job and apply it anew
+              message: cannot change once the job exists; delete the job and apply it again
               reason: FieldValueForbidden
               fieldPath: .managedBy
             properties:
               app:
-                description: The user's code. spec.analysis needs none.
+                description: The user's code. Not needed for spec.analysis.
                 type: object
                 properties:
                   image:
-                    description: Image of server and clients, built from the client image. `umbel run`
-                      and spec.analysis need none.
+                    description: Image of the server and the clients, built on Umbel's client image. Not
+                      needed for `umbel run` or spec.analysis.
                     type: string
                     maxLength: 512
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._/:-]*(@sha256:[0-9a-f]{64})?$
                   client:
-                    description: The umbel.Client, as module:object; with a program, the object that has
-                      the questions. spec.analysis needs none.
+                    description: The umbel.Client, as module:object. With a program, it is the object
+                      that has the questions. Not needed for spec.analysis.
                     type: string
                     maxLength: 253
                     pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
                   program:
-                    description: A function that asks the silos questions in place of training, as module:function.
+                    description: A function, as module:function, that runs in place of training and asks
+                      the silos questions.
                     type: string
                     maxLength: 253
                     pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
@@ -685,16 +688,16 @@ spec:
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.image) ? has(oldSelf.image) && self.image == oldSelf.image : !has(oldSelf.image)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .image
                 - rule: 'has(self.client) ? has(oldSelf.client) && self.client == oldSelf.client : !has(oldSelf.client)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .client
                 - rule: 'has(self.program) ? has(oldSelf.program) && self.program == oldSelf.program :
                     !has(oldSelf.program)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .program
               analysis:
@@ -1229,14 +1232,14 @@ spec:
                 format: int64
                 x-kubernetes-validations:
                 - rule: self == oldSelf
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
               model:
                 description: The initial model, the parameters that stay in the silos, and the final model.
                 type: object
                 properties:
                   initial:
-                    description: Where version 0 comes from.
+                    description: Where the initial model, version 0, comes from.
                     type: object
                     x-kubernetes-validations:
                     - rule: >-
@@ -1250,23 +1253,23 @@ spec:
                       fieldPath: .uri
                       reason: FieldValueForbidden
                     - rule: 'has(self.uri) ? has(oldSelf.uri) && self.uri == oldSelf.uri : !has(oldSelf.uri)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .uri
                     properties:
                       from:
-                        description: 'App: its `initial`, run once at the server. Checkpoint: a file at
-                          `uri`.'
+                        description: 'App: the server calls the client''s `initial` once. Checkpoint:
+                          it loads the file at `uri`.'
                         type: string
                         enum: [App, Checkpoint]
                         default: App
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                       uri:
-                        description: A safetensors file, as a path beside the manifest or any fsspec URI;
-                          Checkpoint only.
+                        description: A safetensors file, as a path relative to the manifest or any fsspec
+                          URI. Only for Checkpoint.
                         type: string
                         minLength: 1
                         maxLength: 1024
@@ -1312,7 +1315,7 @@ spec:
                         33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52,
                         53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: set
                     items:
@@ -1320,17 +1323,18 @@ spec:
                       maxLength: 253
                       pattern: ^[^\x00-\x20\x7f]+$
                   keep:
-                    description: 'Keep the best model too, and not only the last one. Default: no.'
+                    description: 'Also keep the best model, not only the last one. Default: only the last.'
                     type: object
                     required: [metric]
                     properties:
                       metric:
-                        description: '`loss`, or a metric of spec.metrics that says which values are `better`.'
+                        description: 'The metric that decides which model is best: `loss`, or a metric
+                          of spec.metrics that sets `better`.'
                         type: string
                         maxLength: 63
                         pattern: ^[A-Za-z][A-Za-z0-9_./-]*$
                   output:
-                    description: Where the final model goes.
+                    description: Where the final model is written.
                     type: object
                     properties:
                       uri:
@@ -1360,18 +1364,18 @@ spec:
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.keep) ? has(oldSelf.keep) && self.keep == oldSelf.keep : !has(oldSelf.keep)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .keep
                 - rule: 'has(self.credentialsSecret) ? has(oldSelf.credentialsSecret) && self.credentialsSecret
                     == oldSelf.credentialsSecret : !has(oldSelf.credentialsSecret)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .credentialsSecret
               continueFrom:
                 description: >-
-                  An ended job of this namespace. This one goes on with its round, its model, the strategy's
-                  state and the silos' private state.
+                  Name of an ended job in this namespace. This job continues from its round, with its
+                  model, the strategy's state and the silos' private state.
                 type: string
                 maxLength: 40
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -1418,105 +1422,105 @@ spec:
                     'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedAvgM or FedNova'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAvgM or FedNova'.format([self.name])
                   fieldPath: .parameters.momentum
                 - rule: >-
                     !has(self.parameters.beta1) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx', 'FedNova',
                     'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.beta1
                 - rule: >-
                     !has(self.parameters.tau) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx', 'FedNova',
                     'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.tau
                 - rule: >-
                     !has(self.parameters.biasCorrection) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx',
                     'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.biasCorrection
                 - rule: >-
                     !has(self.parameters.beta2) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
                     'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedYogi or FedAdam'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.beta2
                 - rule: >-
                     !has(self.parameters.mu) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedProx or FedNova'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedProx or FedNova'.format([self.name])
                   fieldPath: .parameters.mu
                 - rule: >-
                     !has(self.parameters.clientLearningRate) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedNova or q-FedAvg or SCAFFOLD'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedNova or q-FedAvg or SCAFFOLD'.format([self.name])
                   fieldPath: .parameters.clientLearningRate
                 - rule: >-
                     !has(self.parameters.cap) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedNova'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedNova'.format([self.name])
                   fieldPath: .parameters.cap
                 - rule: >-
                     !has(self.parameters.q) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'FedProx', 'FedNova', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use q-FedAvg'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use q-FedAvg'.format([self.name])
                   fieldPath: .parameters.q
                 - rule: >-
                     !has(self.parameters.trim) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use TrimmedMean'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use TrimmedMean'.format([self.name])
                   fieldPath: .parameters.trim
                 - rule: >-
                     !has(self.parameters.faulty) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use Krum or MultiKrum'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use Krum or MultiKrum'.format([self.name])
                   fieldPath: .parameters.faulty
                 - rule: >-
                     !has(self.parameters.kept) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use MultiKrum'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use MultiKrum'.format([self.name])
                   fieldPath: .parameters.kept
                 - rule: >-
                     !has(self.parameters.a) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
                     'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use FedAsync'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAsync'.format([self.name])
                   fieldPath: .parameters.a
                 - rule: >-
                     !has(self.parameters.lambda) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
                     'MultiKrum', 'FedAsync', 'SCAFFOLD', 'APFL'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use Ditto'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use Ditto'.format([self.name])
                   fieldPath: .parameters.lambda
                 - rule: >-
                     !has(self.parameters.alpha) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
                     'MultiKrum', 'FedAsync', 'SCAFFOLD', 'Ditto'])
                   messageExpression: >-
-                    'does not go with strategy %s; leave it out, or use APFL'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use APFL'.format([self.name])
                   fieldPath: .parameters.alpha
                 - rule: >-
                     self.name != 'FedAvg' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
@@ -1919,12 +1923,12 @@ spec:
                   fieldPath: .parameters.alpha
                 - rule: 'has(self.weighting) ? has(oldSelf.weighting) && self.weighting == oldSelf.weighting
                     : !has(oldSelf.weighting)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .weighting
                 - rule: 'has(self.weights) ? has(oldSelf.weights) && self.weights == oldSelf.weights :
                     !has(oldSelf.weights)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .weights
                 properties:
@@ -1936,7 +1940,7 @@ spec:
                     default: FedAvg
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   parameters:
                     description: Parameters of the strategy, which are numbers. Those left out have their
@@ -1949,11 +1953,12 @@ spec:
                     - rule: self.all(key, 1 <= key.size() && key.size() <= 63)
                       message: a key is empty or has more than 63 characters; use 1 to 63
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                     default: {}
                   weighting:
-                    description: 'Weights of the mean. Default: Examples, unless the strategy needs another.'
+                    description: 'How updates are weighted in the mean. Default: Examples, unless the
+                      strategy needs another weighting.'
                     type: string
                     enum: [Examples, Uniform]
                   weights:
@@ -1984,61 +1989,62 @@ spec:
                   fieldPath: .graceSeconds
                 - rule: 'has(self.updates) ? has(oldSelf.updates) && self.updates == oldSelf.updates :
                     !has(oldSelf.updates)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .updates
                 - rule: 'has(self.quorum) ? has(oldSelf.quorum) && self.quorum == oldSelf.quorum : !has(oldSelf.quorum)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .quorum
                 - rule: 'has(self.graceSeconds) ? has(oldSelf.graceSeconds) && self.graceSeconds == oldSelf.graceSeconds
                     : !has(oldSelf.graceSeconds)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .graceSeconds
                 - rule: 'has(self.partialUpdates) ? has(oldSelf.partialUpdates) && self.partialUpdates
                     == oldSelf.partialUpdates : !has(oldSelf.partialUpdates)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .partialUpdates
                 - rule: 'has(self.overSelection) ? has(oldSelf.overSelection) && self.overSelection ==
                     oldSelf.overSelection : !has(oldSelf.overSelection)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .overSelection
                 - rule: 'has(self.selection) ? has(oldSelf.selection) && self.selection == oldSelf.selection
                     : !has(oldSelf.selection)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .selection
                 properties:
                   total:
-                    description: 'Number of committed rounds; 0: evaluate the initial model and end.'
+                    description: Number of rounds to commit. With 0, the job only evaluates the initial
+                      model.
                     type: integer
                     minimum: 0
                     maximum: 100000
                     default: 50
                     format: int64
                   mode:
-                    description: 'Buffered: silos that still train when a round closes go on. Their updates
-                      count in a later round.'
+                    description: With Buffered, silos that are still training when a round closes continue,
+                      and their updates count in a later round.
                     type: string
                     enum: [Synchronous, Buffered]
                     default: Synchronous
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   updates:
-                    description: 'A round closes early with so many updates. Default: the number of silos;
-                      half of it if Buffered.'
+                    description: 'A round closes as soon as it has this many updates. Default: the number
+                      of silos, or half of it if Buffered.'
                     type: integer
                     minimum: 1
                     maximum: 1000
                     format: int64
                   quorum:
-                    description: 'The fewest updates for a commit. Default: 2/3 of `updates`, at least
-                      privacy.minCohort.'
+                    description: 'Minimum number of updates with which a round is committed. Default:
+                      2/3 of `updates`, at least privacy.minCohort.'
                     type: integer
                     minimum: 1
                     maximum: 1000
@@ -2052,11 +2058,11 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   gatherSeconds:
-                    description: How long a round waits for `updates` members before it opens with the
-                      quorum.
+                    description: How long a round waits for `updates` members to be available. After that
+                      it opens as soon as it has the quorum.
                     type: integer
                     minimum: 0
                     maximum: 86400
@@ -2064,7 +2070,7 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   graceSeconds:
                     description: 'How long before the deadline clients are told to finish. Default: timeout/10,
@@ -2072,33 +2078,33 @@ spec:
                     type: number
                     minimum: 0
                   partialUpdates:
-                    description: 'How partial updates count. Default: Rescale; AsIs under FedProx and
-                      FedNova.'
+                    description: 'How an update counts whose training was cut short. Default: Rescale;
+                      AsIs under FedProx and FedNova.'
                     type: string
                     enum: [Rescale, AsIs, Refuse]
                   rescaleCap:
-                    description: The largest factor for a partial update.
+                    description: Maximum factor by which a partial update is scaled up.
                     type: number
                     minimum: 1
                     maximum: 100
                     default: 4
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   overSelection:
-                    description: 'Members that train for each wanted update. Default: by the return rate;
-                      2 if Buffered.'
+                    description: 'How many members are invited for each update that a round needs. Default:
+                      derived from the share that responds; 2 if Buffered.'
                     type: number
                     minimum: 1
                     maximum: 1000
                   selection:
-                    description: 'Chances to be invited: equal, or by examples. Default: Uniform; ByExamples
-                      under q-FedAvg.'
+                    description: 'How members are sampled: with equal chances, or by their number of examples.
+                      Default: Uniform; ByExamples under q-FedAvg.'
                     type: string
                     enum: [Uniform, ByExamples]
                   maxConsecutiveAbandoned:
-                    description: The job fails after so many failed attempts in a row.
+                    description: The job fails after this many abandoned attempts in a row.
                     type: integer
                     minimum: 1
                     maximum: 1000
@@ -2106,7 +2112,7 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   stopWhen:
                     description: Ends the job before `total` rounds.
@@ -2127,22 +2133,22 @@ spec:
                         plateau' : 'none of atLeast, atMost, plateau'])
                     - rule: 'has(self.metric) ? has(oldSelf.metric) && self.metric == oldSelf.metric :
                         !has(oldSelf.metric)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .metric
                     - rule: 'has(self.atLeast) ? has(oldSelf.atLeast) && self.atLeast == oldSelf.atLeast
                         : !has(oldSelf.atLeast)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .atLeast
                     - rule: 'has(self.atMost) ? has(oldSelf.atMost) && self.atMost == oldSelf.atMost :
                         !has(oldSelf.atMost)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .atMost
                     - rule: 'has(self.plateau) ? has(oldSelf.plateau) && self.plateau == oldSelf.plateau
                         : !has(oldSelf.plateau)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .plateau
                     properties:
@@ -2163,14 +2169,15 @@ spec:
                         required: [patience]
                         properties:
                           patience:
-                            description: The job ends after so many evaluations in a row without an improvement.
+                            description: The job ends after this many evaluations in a row without an
+                              improvement.
                             type: integer
                             minimum: 1
                             maximum: 10000
                             format: int64
                           minDelta:
-                            description: An improvement is better than all earlier values by more than
-                              this.
+                            description: A value counts as an improvement if it beats all earlier values
+                              by more than this.
                             type: number
                             minimum: 0
                             default: 0
@@ -2190,7 +2197,7 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   timeoutSeconds:
                     description: Time from the opening of an evaluation to its deadline.
@@ -2201,12 +2208,12 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                 default: {}
               metrics:
-                description: 'The only names ever released: `loss`, also when it is not listed, and at
-                  most 16 others.'
+                description: 'The metrics that may be released: at most 16, besides `loss`, which need
+                  not be listed. No other metric is ever released.'
                 type: array
                 maxItems: 17
                 default: []
@@ -2238,7 +2245,7 @@ spec:
                     47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j <
                     i && self[j].name == self[i].name)[0]]))[0]
                 - rule: self == oldSelf
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [name]
@@ -2273,7 +2280,7 @@ spec:
                       type: string
                       enum: [Higher, Lower]
               privacy:
-                description: Privacy thresholds, masks and noise.
+                description: Privacy thresholds, secure aggregation and differential privacy.
                 type: object
                 x-kubernetes-validations:
                 - rule: self.minCohort >= 3 || self.allowSmallCohort
@@ -2282,17 +2289,17 @@ spec:
                   fieldPath: .minCohort
                 - rule: 'has(self.secureAggregation) ? has(oldSelf.secureAggregation) && self.secureAggregation
                     == oldSelf.secureAggregation : !has(oldSelf.secureAggregation)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .secureAggregation
                 - rule: 'has(self.differentialPrivacy) ? has(oldSelf.differentialPrivacy) && self.differentialPrivacy
                     == oldSelf.differentialPrivacy : !has(oldSelf.differentialPrivacy)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .differentialPrivacy
                 properties:
                   minCohort:
-                    description: The fewest members behind anything that is released.
+                    description: Minimum number of members behind a released value.
                     type: integer
                     minimum: 1
                     maximum: 1000
@@ -2300,10 +2307,10 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   minExamples:
-                    description: The fewest examples behind anything that is released.
+                    description: Minimum number of examples behind a released value.
                     type: integer
                     minimum: 1
                     maximum: 1000000000000
@@ -2311,7 +2318,7 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   allowSmallCohort:
                     description: Permits minCohort below 3, and below 100 with spec.pool.
@@ -2319,7 +2326,7 @@ spec:
                     default: false
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   allowIndividualRelease:
                     description: Permits strategies that look at single updates, such as Median and Krum.
@@ -2327,11 +2334,11 @@ spec:
                     default: false
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   secureAggregation:
-                    description: 'Silos mask what they send, so that the server gets only sums. Quorum
-                      bears dropouts; Everyone needs every silo in every sum. Default: no masks.'
+                    description: 'Silos mask what they send, so that the server learns only sums. Quorum
+                      tolerates dropouts; Everyone needs every silo in every sum. Default: off.'
                     type: string
                     enum: [Quorum, Everyone]
                   differentialPrivacy:
@@ -2340,8 +2347,9 @@ spec:
                     required: [unit, epsilon, delta, clip]
                     properties:
                       unit:
-                        description: 'What is protected. Example, or Person for all rows of one person:
-                          by DP-SGD in each silo. Member: by clipping and noise at the server.'
+                        description: 'What is protected. Example: one row. Person: all rows of one person.
+                          Both use DP-SGD in each silo. Member: one silo or device, by clipping and noise
+                          at the server.'
                         type: string
                         enum: [Example, Person, Member]
                       epsilon:
@@ -2350,21 +2358,21 @@ spec:
                         minimum: 0.01
                         maximum: 1000
                       delta:
-                        description: The δ; well below one over the number of protected units.
+                        description: The δ. Choose it well below 1 divided by the number of protected
+                          units.
                         type: number
                         minimum: 1.0e-15
                         maximum: 0.1
                       clip:
                         description: >-
-                          The largest 2-norm of one example's or person's gradient, or of one member's
-                          update.
+                          Maximum L2 norm of one example's or person's gradient, or of one member's update.
                         type: number
                         maximum: 1000000
                         minimum: 0
                         exclusiveMinimum: true
                       accounting:
-                        description: 'How the noise of DP-SGD is worked out. PLD needs less noise for
-                          the same ε, and Umbel 0.3 or later in every silo. Default: Renyi.'
+                        description: 'The privacy accountant of DP-SGD. PLD needs less noise for the same
+                          ε, but requires Umbel 0.3 or later in every silo. Default: Renyi.'
                         type: string
                         enum: [Renyi, PLD]
                 default:
@@ -2375,7 +2383,7 @@ spec:
                 type: object
                 properties:
                   maxExamples:
-                    description: The most examples that one member may declare.
+                    description: Maximum number of examples that one member may declare.
                     type: integer
                     minimum: 1
                     maximum: 1000000000000
@@ -2383,10 +2391,10 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   maxAbs:
-                    description: The largest absolute value of a component of an update.
+                    description: Maximum absolute value of any component of an update.
                     type: number
                     maximum: 1000000
                     default: 1024
@@ -2394,7 +2402,7 @@ spec:
                     exclusiveMinimum: true
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                 default: {}
               compression:
@@ -2402,24 +2410,25 @@ spec:
                 type: object
                 properties:
                   updates:
-                    description: 'Bytes of an update: BFloat16 1/2, Int8 1/4, TopK 1/16. Clients that
-                      cannot do it send all. Auto: None over gRPC, Int8 over HTTP.'
+                    description: 'Encoding of updates. It reduces their size to 1/2 (BFloat16), 1/4 (Int8)
+                      or 1/16 (TopK). A client without support sends them uncompressed. Auto: None over
+                      gRPC, Int8 over HTTP.'
                     type: string
                     enum: [None, BFloat16, Int8, TopK, Auto]
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                   model:
-                    description: 'Bytes of the model on its way to the silos: BFloat16 1/2, Int8 1/4.
-                      The final model is exact.'
+                    description: Encoding of the model that is sent to the silos. It reduces its size
+                      to 1/2 (BFloat16) or 1/4 (Int8). The final model is exact.
                     type: string
                     enum: [None, BFloat16, Int8]
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                 default: {}
               tracking:
@@ -2446,7 +2455,8 @@ spec:
                     maxLength: 1024
                     pattern: ^([a-z0-9+]+://)?[^\x00-\x20\x7f:]+$
               silos:
-                description: The silos that take part. Give one of this, `siloSelector` and `pool`.
+                description: The silos that take part. Set exactly one of `silos`, `siloSelector` and
+                  `pool`.
                 type: array
                 maxItems: 1000
                 default: []
@@ -2487,7 +2497,8 @@ spec:
                       maxLength: 50
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     dataset:
-                      description: Name of the data set there; the silo's site file maps it to a path.
+                      description: Name of the dataset in that silo; the silo's site file maps it to a
+                        path.
                       type: string
                       maxLength: 63
                       pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
@@ -2551,7 +2562,7 @@ spec:
                     - rule: self.all(key, key.size() <= 317)
                       message: a key has more than 317 characters; use at most 317
                   dataset:
-                    description: Name of the data set, the same at every silo.
+                    description: Name of the dataset, the same at every silo.
                     type: string
                     maxLength: 63
                     pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
@@ -2596,7 +2607,7 @@ spec:
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   waiting:
-                    description: The most devices that stay connected without a task. Others are told
+                    description: Maximum number of idle devices that stay connected. The others are told
                       when to come back.
                     type: integer
                     minimum: 1
@@ -2611,11 +2622,12 @@ spec:
                     default: 0
                     format: int64
               server:
-                description: 'The server: how clients speak to it, and its pod.'
+                description: The server's transports and its pod.
                 type: object
                 properties:
                   transports:
-                    description: What members may speak. The silos' own clients use the first.
+                    description: The transports that the server offers. The clients that agents start
+                      use the first.
                     type: array
                     minItems: 1
                     maxItems: 2
@@ -2644,7 +2656,7 @@ spec:
                         34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
                         54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: set
                     items:
@@ -2667,7 +2679,7 @@ spec:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                         default: {}
                       limits:
@@ -2683,13 +2695,13 @@ spec:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                         default: {}
                     default: {}
                   uploadMemory:
-                    description: 'Memory for incoming updates; the others wait. Default: 64Mi. Two updates
-                      always fit.'
+                    description: 'Memory for updates that are being received; further uploads wait. Two
+                      updates always fit. Default: 64Mi.'
                     maxLength: 32
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
                     x-kubernetes-int-or-string: true
@@ -2724,7 +2736,7 @@ spec:
                         51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j].name
                         == self[i].name)[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: map
                     x-kubernetes-list-map-keys: [name]
@@ -2751,7 +2763,7 @@ spec:
                         minimum: 0
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                       storageClassName:
                         description: 'StorageClass. Default: the cluster''s.'
@@ -2789,7 +2801,7 @@ spec:
                             38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56,
                             57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                         x-kubernetes-list-type: set
                         items:
@@ -2799,7 +2811,7 @@ spec:
                     x-kubernetes-validations:
                     - rule: 'has(self.storageClassName) ? has(oldSelf.storageClassName) && self.storageClassName
                         == oldSelf.storageClassName : !has(oldSelf.storageClassName)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .storageClassName
                   expose:
@@ -2824,17 +2836,17 @@ spec:
                       fieldPath: .loadBalancerClass
                       reason: FieldValueForbidden
                     - rule: 'has(self.host) ? has(oldSelf.host) && self.host == oldSelf.host : !has(oldSelf.host)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .host
                     - rule: 'has(self.gatewayRef) ? has(oldSelf.gatewayRef) && self.gatewayRef == oldSelf.gatewayRef
                         : !has(oldSelf.gatewayRef)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .gatewayRef
                     - rule: 'has(self.loadBalancerClass) ? has(oldSelf.loadBalancerClass) && self.loadBalancerClass
                         == oldSelf.loadBalancerClass : !has(oldSelf.loadBalancerClass)'
-                      message: cannot change once the job exists; delete the job and apply it anew
+                      message: cannot change once the job exists; delete the job and apply it again
                       reason: FieldValueForbidden
                       fieldPath: .loadBalancerClass
                     properties:
@@ -2845,7 +2857,7 @@ spec:
                         default: ClusterIP
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it anew
+                          message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                       host:
                         description: 'Host name that clients connect to. Default: the one of the Service
@@ -2864,12 +2876,12 @@ spec:
                             maxLength: 253
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                           namespace:
-                            description: 'Its namespace. Default: the job''s.'
+                            description: 'Namespace of the Gateway. Default: the job''s.'
                             type: string
                             maxLength: 63
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           sectionName:
-                            description: 'Its listener. Default: any that fits.'
+                            description: 'Name of the Gateway''s listener. Default: any that matches.'
                             type: string
                             maxLength: 253
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -2896,23 +2908,23 @@ spec:
                 x-kubernetes-validations:
                 - rule: 'has(self.uploadMemory) ? has(oldSelf.uploadMemory) && self.uploadMemory == oldSelf.uploadMemory
                     : !has(oldSelf.uploadMemory)'
-                  message: cannot change once the job exists; delete the job and apply it anew
+                  message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .uploadMemory
               suspend:
-                description: While true, no round opens. The open one is abandoned, which does not count
+                description: While true, no round opens. An open round is abandoned, which does not count
                   as a failure.
                 type: boolean
                 default: false
               activeDeadlineSeconds:
-                description: The job fails after it was active for so many seconds.
+                description: The job fails once it has been active for this many seconds.
                 type: integer
                 minimum: 1
                 maximum: 100000000
                 default: 604800
                 format: int64
               ttlSecondsAfterFinished:
-                description: 'The job is deleted so many seconds after its end. Default: never.'
+                description: 'The job is deleted this many seconds after it has ended. Default: never.'
                 type: integer
                 minimum: 0
                 maximum: 2147483647
@@ -2933,7 +2945,7 @@ spec:
                 format: int64
                 minimum: 0
               startTime:
-                description: When the operator took the job up.
+                description: When the operator started the job.
                 type: string
                 format: date-time
               originalUid:
@@ -2982,14 +2994,14 @@ spec:
                 type: string
                 format: date-time
               conditions:
-                description: Progressing (its reason is where the job stands), Complete, Failed, ServerReady,
+                description: Progressing (its reason is the job's state), Complete, Failed, ServerReady,
                   SilosReady, Suspended, OutputWritten, SettingsAtRisk, SpecAccepted, Reconciled.
                 type: array
                 maxItems: 32
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]
                 items:
-                  description: One thing that is so, is not so, or is not known.
+                  description: One aspect of the job's state.
                   type: object
                   required: [type, status, reason, message, lastTransitionTime]
                   properties:
@@ -3031,7 +3043,7 @@ spec:
                     format: int64
                     minimum: 0
                   total:
-                    description: Rounds that the job wants.
+                    description: The number of rounds to commit, from spec.rounds.total.
                     type: integer
                     format: int64
                     minimum: 0
@@ -3061,7 +3073,7 @@ spec:
                       format: int64
                       minimum: 0
                     attempt:
-                      description: Its attempt.
+                      description: The number of the attempt.
                       type: integer
                       format: int64
                       minimum: 0
@@ -3093,17 +3105,17 @@ spec:
                           format: int64
                           minimum: 0
                         full:
-                          description: Whole updates.
+                          description: Updates whose training ran to its end.
                           type: integer
                           format: int64
                           minimum: 0
                         partial:
-                          description: Updates of unfinished work.
+                          description: Updates whose training was cut short.
                           type: integer
                           format: int64
                           minimum: 0
                         declined:
-                          description: Members that had nothing to bring.
+                          description: Members that declined the task.
                           type: integer
                           format: int64
                           minimum: 0
@@ -3126,7 +3138,7 @@ spec:
                             format: int64
                             minimum: 0
                     examples:
-                      description: Examples behind the round, where they may be released.
+                      description: Examples behind the round, if they may be released.
                       type: integer
                       format: int64
                       minimum: 0
@@ -3145,15 +3157,15 @@ spec:
                           format: int64
                           minimum: 0
                         examples:
-                          description: Their examples, where they may be released.
+                          description: Their examples, if they may be released.
                           type: integer
                           format: int64
                           minimum: 0
                     updateNorm:
-                      description: Norm of the change of the model, where it may be released.
+                      description: Norm of the change of the model, if it may be released.
                       type: number
                     metrics:
-                      description: The round's metrics, where they may be released.
+                      description: The round's metrics, if they may be released.
                       type: array
                       maxItems: 34
                       x-kubernetes-list-type: map

@@ -7,45 +7,47 @@ global: {}
 image:
   # Registry and name, without tag.
   repository: "registry.local/umbel-control"
-  # Tag; empty: the chart's appVersion.
+  # Tag of the image. If empty, the chart's appVersion.
   tag: ""
-  # Digest, as sha256:…; where it is given, it counts and the tag does not.
+  # Digest of the image, as sha256:…. If it is set, the tag is ignored.
   digest: ""
   # When the image is pulled.
   pullPolicy: "IfNotPresent"
 
-# Secrets of the namespace with which images are pulled.
+# Secrets in the release's namespace for pulling images.
 imagePullSecrets: []
 
-# Whether pods of the chart and servers of jobs name user and group 65532. Set it to false where the cluster chooses
+# Whether the chart's pods and the jobs' servers run as user and group 65532. Set it to false if the cluster chooses
 # users itself and refuses pods that name one, as OpenShift does.
 fixedUser: true
 
-# Trust domain of every certificate's SPIFFE id. Another one later is another federation: every client is made anew.
+# Trust domain in the SPIFFE id of every certificate. Changing it later makes a new federation: every client is
+# created again.
 trustDomain: "umbel.local"
 
 # The CustomResourceDefinitions of FederatedJob, FederatedClient and Silo.
 crds:
-  # Whether the chart installs and upgrades them. Where not, apply crds/ before.
+  # Whether the chart installs and upgrades the CRDs. If false, apply crds/ first.
   enabled: true
-  # Whether they, and with them jobs and silos, stay when the chart is uninstalled: servers are stopped then, and go
-  # on when the chart is installed again. Where not, all of them are deleted.
+  # Whether the CRDs, and with them jobs and silos, stay when the chart is uninstalled. If true, the servers are
+  # stopped, and continue when the chart is installed again. If false, all jobs and silos are deleted.
   keep: true
 
 # The hook that runs before the chart is uninstalled.
 uninstall:
-  # Whether it runs. Without it jobs that are deleted later hang on their finalizer.
+  # Whether the hook runs. Without it, jobs that are deleted later hang on their finalizer.
   enabled: true
-  # How long it waits for jobs, servers and silos to be gone before it goes on without.
+  # How long the hook waits for jobs, servers and silos to be deleted. After that it continues anyway.
   timeoutSeconds: 240
-  # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
-  # with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never with kustomize.
+  # Whether the hook first checks, in Helm's release Secret, that the release is being uninstalled, and otherwise does
+  # nothing. Use false only with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never
+  # with kustomize.
   checkRelease: true
 
 # The resources of the operator's container. A CPU limit below the request is raised to it.
 resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {cpu: '1', memory: 512Mi}}
-  # requests: What the scheduler keeps free.
-  # limits: What it may use.
+  # requests: Resource requests of the container.
+  # limits: Resource limits of the container.
 
 # More labels of the chart's pods: the operator's, the test's and the hook's.
 podLabels: {}
@@ -56,14 +58,14 @@ podAnnotations: {}
 # Labels of the nodes that the operator may run on.
 nodeSelector: {}
 
-# Taints that the operator's pod bears.
+# Tolerations of the operator's pod.
 tolerations: []
 
 # Affinity of the operator's pod, as in a pod.
 affinity: {}
-  # nodeAffinity: To nodes.
-  # podAffinity: To other pods.
-  # podAntiAffinity: Away from other pods.
+  # nodeAffinity: Affinity to nodes.
+  # podAffinity: Affinity to other pods.
+  # podAntiAffinity: Anti-affinity to other pods.
 
 # PriorityClass of the operator's pod.
 priorityClassName: ""
@@ -73,11 +75,11 @@ env: {}
 
 # The account that the operator runs as.
 serviceAccount:
-  # Whether the chart makes it.
+  # Whether the chart creates the ServiceAccount.
   create: true
-  # Its name; empty: the chart's own.
+  # Name of the ServiceAccount. If empty, the chart chooses it.
   name: ""
-  # Its annotations.
+  # Annotations of the ServiceAccount.
   annotations: {}
 
 # Whether an admission policy checks a job's annotation umbel.dev/submitter, which silos then record. Required also
@@ -86,138 +88,143 @@ submitters: "Unchecked"
 
 # What the operator may do.
 rbac:
-  # Whether the chart makes the ClusterRole, the Role and their bindings.
+  # Whether the chart creates the ClusterRole, the Role and their bindings.
   create: true
-  # Whether it also makes the ClusterRoles umbel-job-author, umbel-job-reader, umbel-silo-reader and umbel-client-
-  # reader, which it binds to nobody.
+  # Whether the chart also creates the ClusterRoles umbel-job-author, umbel-job-reader, umbel-silo-reader and umbel-
+  # client-reader. It binds them to nobody.
   userRoles: true
   # Whether everybody with the role admin or edit in a namespace may also create jobs there.
   aggregate: false
 
 # The Service of the operator's /metrics and /healthz.
 service:
-  # Its port.
+  # Port of the Service.
   port: 8080
-  # Its annotations.
+  # Annotations of the Service.
   annotations: {}
 
 # The join service, by which invited silos join and renew their access.
 join:
-  # Whether there is one. Without it silos are added by `umbel silo add`.
+  # Whether the hub has a join service. Without it, silos are added by `umbel silo add`.
   enabled: true
-  # URL by which silos reach it, as https://host:port; empty: its Service, for silos in this very cluster.
+  # URL at which silos reach the join service, as https://host:port. If empty, its Service is used, which works only
+  # for silos in the same cluster.
   url: ""
-  # URL by which silos reach the API server; empty: as the operator does, for silos in this very cluster.
+  # URL at which silos reach the API server. If empty, they use the operator's address for it, which works only for
+  # silos in the same cluster.
   apiUrl: ""
-  # The CAs of apiUrl: a PEM file, by --set-file, or `system` for the public ones; empty: the cluster's CA.
+  # The CAs of apiUrl: a PEM file, given with --set-file, or `system` for the public ones. If empty, the cluster's CA.
   apiAuthorities: ""
-  # Its Service.
+  # The Service in front of the join service.
   service:
-    # Its type. What is before it must pass TLS through.
+    # Type of the Service. A load balancer or proxy in front of it must pass TLS through.
     type: "ClusterIP"
-    # Its port.
+    # Port of the Service.
     port: 8444
-    # Its port of nodes; 0: any. For NodePort and LoadBalancer.
+    # Node port, for NodePort and LoadBalancer. With 0, Kubernetes chooses one.
     nodePort: 0
-    # Its annotations.
+    # Annotations of the Service.
     annotations: {}
-    # Its externalTrafficPolicy, for NodePort and LoadBalancer: with Local the service sees the silos' own addresses;
-    # empty: the cluster's default.
+    # The Service's externalTrafficPolicy, for NodePort and LoadBalancer. With Local, the join service sees the silos'
+    # own addresses. If empty, the cluster's default.
     externalTrafficPolicy: ""
-    # Its loadBalancerClass, for LoadBalancer; empty: the cluster's default.
+    # The Service's loadBalancerClass, for LoadBalancer. If empty, the cluster's default.
     loadBalancerClass: ""
 
-# Image for analyses that name none. A released chart has its own, by digest, as silos want it.
+# Image for analyses that do not name one. A released chart names its own by digest, because silos usually require
+# that.
 analysisImage: "registry.local/umbel-analysis:dev"
 
-# What the servers of all jobs need in this cluster. Those that run are started anew when settings of their pods are
-# changed, which costs the open round.
+# Settings for the servers of all jobs. If a setting of their pods changes, running servers are restarted and lose
+# their open round.
 servers:
-  # More labels of their pods.
+  # Additional labels of the servers' pods.
   podLabels: {}
-  # Annotations of their pods.
+  # Annotations of the servers' pods.
   podAnnotations: {}
   # The Services of jobs with `spec.server.expose.type: LoadBalancer`.
   loadBalancer:
-    # Their annotations, by which a cloud's balancer is told what to be. A job's own are merged into them.
+    # Annotations of these Services, which configure a cloud's load balancer. A job's own annotations are merged into
+    # them.
     annotations: {}
-    # Their loadBalancerClass, for jobs that begin later and name none; empty: the cluster's default.
+    # The loadBalancerClass for new jobs that do not name one. If empty, the cluster's default.
     class: ""
-    # Their externalTrafficPolicy; empty: the cluster's default.
+    # The externalTrafficPolicy of these Services. If empty, the cluster's default.
     externalTrafficPolicy: ""
-  # Labels of the nodes that they may run on.
+  # Labels of the nodes that servers may run on.
   nodeSelector: {}
-  # Taints that their pods tolerate.
+  # Tolerations of the servers' pods.
   tolerations: []
-  # Affinity of their pods, as in a pod.
+  # Affinity of the servers' pods, as in a pod.
   affinity: {}
-    # nodeAffinity: To nodes.
-    # podAffinity: To other pods.
-    # podAntiAffinity: Away from other pods.
-  # PriorityClass of their pods.
+    # nodeAffinity: Affinity to nodes.
+    # podAffinity: Affinity to other pods.
+    # podAntiAffinity: Anti-affinity to other pods.
+  # PriorityClass of the servers' pods.
   priorityClassName: ""
 
-# A disruption budget for the operator. Servers get none, because a moved server goes on where it was.
+# A PodDisruptionBudget for the operator. Servers need none, because an evicted server resumes from its checkpoint.
 podDisruptionBudget:
-  # Whether the chart makes one.
+  # Whether the chart creates the PodDisruptionBudget.
   enabled: false
-  # 0 holds up the draining of its node, 1 documents that it may go.
+  # 0 blocks the draining of the operator's node. 1 allows it.
   maxUnavailable: 1
 
-# What the operator's pod, the hook and the test may speak with. It holds where the cluster's network enforces
-# policies.
+# NetworkPolicies for the pods of the operator, the hook and the test. They take effect only if the cluster's network
+# enforces them.
 networkPolicy:
-  # Whether the chart makes policies.
+  # Whether the chart creates the NetworkPolicies.
   enabled: true
-  # Labels of the namespaces whose pods may read /metrics; empty: all.
+  # Labels of the namespaces whose pods may read /metrics. If empty, all may.
   metricsNamespaces: {}
   # Where the API server is.
   apiServer:
-    # Its ports, at the Service and behind it.
+    # Ports of the API server, both of its Service and of the endpoints behind it.
     ports: [443, 6443]
-    # Its ranges of addresses; empty: any.
+    # Address ranges of the API server. If empty, any address.
     cidrs: []
 
-# OpenTelemetry traces of the servers of all jobs: one a round. Servers that run when it is changed are started anew,
-# which costs the open round.
+# OpenTelemetry traces from the servers of all jobs, one for each round. If these settings change, running servers are
+# restarted and lose their open round.
 tracing:
-  # URL of a collector of OTLP over HTTP, such as http://collector.observability:4318; empty: no traces.
+  # URL of a collector for OTLP over HTTP, such as http://collector.observability:4318. If empty, no traces are sent.
   endpoint: ""
-  # Secret with headers to send, as name=value,name=value under the key headers. It belongs into the namespace of each
-  # job; where it is not there, none are sent.
+  # Name of a Secret with HTTP headers to send, as name=value,name=value under the key headers. It is read from each
+  # job's namespace; if it is missing there, no headers are sent.
   headersSecret: ""
-  # Namespace of the collector, to which the servers' policies open; empty, and no cidrs: any address at its port.
+  # Namespace of the collector, which the servers' NetworkPolicies then allow. If this and cidrs are empty, they allow
+  # any address at the collector's port.
   namespace: ""
-  # Ranges of addresses of a collector outside the cluster.
+  # Address ranges of a collector outside the cluster.
   cidrs: []
-  # Ports of the collector's pods, where they are not the endpoint's.
+  # Ports of the collector's pods, if they differ from the endpoint's.
   ports: []
 
-# A ServiceMonitor of Prometheus Operator for the operator, and of one for the servers of jobs.
+# Two ServiceMonitors for Prometheus Operator: one for the operator, and one for the servers of jobs.
 serviceMonitor:
-  # Whether the chart makes it; its CustomResourceDefinition must be there.
+  # Whether the chart creates the ServiceMonitors. Their CustomResourceDefinition must be installed.
   enabled: false
   # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
-  # How often it is scraped.
+  # Time between two scrapes.
   interval: "30s"
 
 # The alerts, as a PrometheusRule of Prometheus Operator.
 prometheusRule:
-  # Whether the chart makes it; its CustomResourceDefinition must be there.
+  # Whether the chart creates the PrometheusRule. Its CustomResourceDefinition must be installed.
   enabled: false
   # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
 
 # The Grafana dashboards, as ConfigMaps that Grafana's sidecar finds.
 dashboards:
-  # Whether the chart makes them.
+  # Whether the chart creates the dashboards.
   enabled: false
   # Labels by which the sidecar finds them.
   labels: {grafana_dashboard: '1'}
-  # Annotations, such as the folder.
+  # Annotations of the ConfigMaps, such as the one that names Grafana's folder.
   annotations: {}
-  # Where they are made; empty: the release's namespace.
+  # Namespace of the ConfigMaps. If empty, the release's namespace.
   namespace: ""
 
 # The alerts of prometheusRule: whether, and from when on, each fires. docs/runbooks/ explains them.
@@ -232,7 +239,7 @@ alerts:
     for: "1m"
     # Its label severity.
     severity: "critical"
-    # After the deadline, for the sum and the checkpoint.
+    # Time allowed after the deadline for the aggregation and the checkpoint.
     graceSeconds: 60
   # UmbelRoundsAbandoned: fl_namespace/fl_job abandons its rounds.
   roundsAbandoned:
@@ -242,9 +249,9 @@ alerts:
     for: "0m"
     # Its label severity.
     severity: "critical"
-    # In a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
+    # Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
     rounds: 3
-    # How long it is still told of a job that has ended.
+    # How long the alert keeps firing after the job has ended.
     endedSeconds: 3600
   # UmbelUpdatesRejected: fl_namespace/fl_job refuses many updates.
   updatesRejected:
@@ -284,7 +291,7 @@ alerts:
     for: "0m"
     # Its label severity.
     severity: "critical"
-    # How long it is told.
+    # How long the alert keeps firing after the job has failed.
     endedSeconds: 3600
   # UmbelServerNotReady: The server of fl_namespace/fl_job cannot be reached.
   serverNotReady:
@@ -302,7 +309,7 @@ alerts:
     for: "5m"
     # Its label severity.
     severity: "critical"
-    # That may be held.
+    # Bytes of updates that an idle server may hold.
     bytes: 0
   # UmbelMetricsWithheld: Metrics of fl_namespace/fl_job are withheld.
   metricsWithheld:
@@ -312,9 +319,9 @@ alerts:
     for: "0m"
     # Its label severity.
     severity: "warning"
-    # In a row; at most 20, as many as a job's status keeps.
+    # Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.
     rounds: 10
-    # How long it is still told of a job that has ended.
+    # How long the alert keeps firing after the job has ended.
     endedSeconds: 3600
   # UmbelCertificateExpires: A certificate of fl_namespace/fl_job ends soon.
   certificateExpires:
@@ -324,7 +331,7 @@ alerts:
     for: "5m"
     # Its label severity.
     severity: "critical"
-    # Left; less than the third of a life that renewal has.
+    # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
     hours: 6
   # UmbelAuthorityExpires: The hub's CA expires soon.
   authorityExpires:
@@ -334,7 +341,7 @@ alerts:
     for: "1h"
     # Its label severity.
     severity: "warning"
-    # Left: long enough to rotate it in every silo.
+    # Remaining validity at which it fires. It should be enough to rotate the CA in every silo.
     days: 30
   # UmbelReconcileErrors: The operator cannot reconcile kinds.
   reconcileErrors:
@@ -344,7 +351,7 @@ alerts:
     for: "5m"
     # Its label severity.
     severity: "warning"
-    # That may happen: each is tried again.
+    # Number of errors that are tolerated; each failed reconcile is retried.
     errors: 5
     # In which.
     window: "15m"
@@ -356,7 +363,7 @@ alerts:
     for: "5m"
     # Its label severity.
     severity: "warning"
-    # That may be Unknown.
+    # Number of silos that may be Unknown.
     silos: 0
   # UmbelOperatorDeaf: The operator does not hear the hub's API.
   operatorDeaf:
@@ -366,7 +373,7 @@ alerts:
     for: "2m"
     # Its label severity.
     severity: "critical"
-    # Since its last heartbeat came back.
+    # Time since the operator last saw its own heartbeat on a watch.
     seconds: 120
   # UmbelOperatorAbsent: Nothing is heard of the operator.
   operatorAbsent:

@@ -6,33 +6,36 @@ global: {}
 # The site file: the silo's name, what may run here, its data sets. docs/site.md explains it.
 site: {}
   # silo: Name of the silo, as the hub knows it.
-  # policy.approval: Manual: each job waits for umbel agent approve. Auto: what the policy allows runs at once, and
-  #   clients, namespaces and jobs must be given. Default: "Manual"
+  # policy.approval: Manual: each job waits for umbel agent approve. Auto: a job that the policy allows runs at once;
+  #   clients, namespaces and jobs must then be set. Default: "Manual"
   # policy.images: Patterns of images that may run. An empty list allows none. Default: []
   # policy.requireDigest: Allow only images that are named by digest. Can be false only with approval Auto. Default:
   #   true
-  # policy.clients: Patterns of spec.app.client, as module:object. Default: ['*']
-  # policy.algorithms: Patterns of a user's algorithms, as module:Class, whose client half may run here. Default: []
-  # policy.namespaces: Patterns of the jobs' namespaces at the hub. Default: ['*']
-  # policy.jobs: Patterns of the jobs' names. Default: ['*']
-  # policy.maxSeconds: The longest activeDeadlineSeconds that a job may have, and the longest that its client may
-  #   stay.
-  # policy.privacy.minCohort: The least spec.privacy.minCohort that a job may have. Default: 0
-  # policy.privacy.minExamples: The least spec.privacy.minExamples that a job may have. Default: 0
-  # policy.privacy.secureAggregation: The least spec.privacy.secureAggregation that a job may have. Default: none.
-  # policy.privacy.peers: The fingerprint of each other silo's agent by the silo's name, or Hub to trust the hub's CA
-  #   for their keys. It goes with secureAggregation. Default: Hub.
-  # policy.privacy.declaredLoss: Whether a job with DP-SGD needs a client from umbel.torch.federate_loss, whose loop
-  #   Umbel runs. Default: false
-  # policy.privacy.allowOldEncoding: Whether a client takes part in secure aggregation with a server or silos of Umbel
-  #   0.2, whose encoding reveals more about metrics and answers than their sum. Default: false
-  # datasets: Data sets by name, at most 256. {} makes a data set known by name only.
+  # policy.clients: Patterns of the values of spec.app.client that may run, as module:object. Default: ['*']
+  # policy.algorithms: Patterns of custom algorithms, as module:Class, whose client-side logic may run here. Default:
+  #   []
+  # policy.namespaces: Patterns of the hub's namespaces whose jobs may run. Default: ['*']
+  # policy.jobs: Patterns of the names of jobs that may run. Default: ['*']
+  # policy.maxSeconds: Maximum activeDeadlineSeconds of a job. It also limits how long the job's client stays in this
+  #   silo.
+  # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. Default: 0
+  # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
+  # policy.privacy.secureAggregation: Weakest spec.privacy.secureAggregation that a job may have. Default: none is
+  #   required.
+  # policy.privacy.peers: Whose keys secure aggregation trusts: the fingerprint of each other silo's agent, by silo
+  #   name, or Hub to rely on the hub's CA. Requires secureAggregation. Default: Hub.
+  # policy.privacy.declaredLoss: Require that a job with DP-SGD has a client from umbel.torch.federate_loss, where
+  #   Umbel runs the training loop. Default: false
+  # policy.privacy.allowOldEncoding: Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of
+  #   metrics and answers reveals more than the sum. Default: false
+  # datasets: The silo's datasets by name, at most 256. An empty entry, {}, declares only the name.
   # datasets.NAME.volumeClaim: PersistentVolumeClaim in the agent's namespace. Pods mount it read-only at /data.
   # datasets.NAME.subPath: Folder or file in that volume. Default: the whole volume.
-  # datasets.NAME.namespaces: Patterns of the hub's namespaces whose jobs may use it. Default: ['*']
-  # datasets.NAME.jobs: Patterns of the names of jobs that may use it. Default: ['*']
-  # datasets.NAME.budget.unit: The unit that each job has to protect. A budget for Example also takes jobs for Person.
-  # datasets.NAME.budget.epsilon: The ε of all jobs together.
+  # datasets.NAME.namespaces: Patterns of the hub's namespaces whose jobs may use the dataset. Default: ['*']
+  # datasets.NAME.jobs: Patterns of the names of jobs that may use the dataset. Default: ['*']
+  # datasets.NAME.budget.unit: The unit that each job must protect. A budget for Example also accepts jobs that
+  #   protect a Person.
+  # datasets.NAME.budget.epsilon: The total ε that all jobs together may spend.
   # datasets.NAME.budget.delta: The δ at which that ε holds.
   # datasets.NAME.table.columns: The columns on offer. A job that declares another is refused.
   # datasets.NAME.table.localNames: The name in the file, for each column that jobs know by another name.
@@ -44,12 +47,16 @@ site: {}
   # datasets.NAME.table.sheet: The sheet of a workbook. By default it is the only one that has the columns.
   # datasets.NAME.table.allowTrees: Whether jobs may train boosted trees, whose sums often reveal single rows to the
   #   hub. Default: false
-  # datasets.NAME.env: Environment variables of its clients, merged into the site's.
-  # datasets.NAME.secretEnv: Environment variables of its clients that come from Secrets or files. Default: []
-  # datasets.NAME.volumes: Further volumes of its clients: Secrets, a base model, a cache. Default: []
-  # datasets.NAME.serviceAccountName: ServiceAccount of its pods, for workload identity. Its API token is not mounted.
-  # datasets.NAME.supplementalGroups: Further group ids of its pods, for files that only a group can read. Default: []
-  # datasets.NAME.egress: Addresses that only its pods may reach, such as a database's. Default: []
+  # datasets.NAME.env: Environment variables of the dataset's clients, merged into the site's.
+  # datasets.NAME.secretEnv: Environment variables of the dataset's clients whose values come from Secrets or files.
+  #   Default: []
+  # datasets.NAME.volumes: Additional volumes of the dataset's clients, such as Secrets, a base model or a cache.
+  #   Default: []
+  # datasets.NAME.serviceAccountName: ServiceAccount of the dataset's pods, for workload identity. Its API token is
+  #   not mounted.
+  # datasets.NAME.supplementalGroups: Additional group ids of the dataset's pods, for files that only a group can
+  #   read. Default: []
+  # datasets.NAME.egress: Addresses that only the dataset's pods may reach, such as a database's. Default: []
   # pods.imagePullPolicy: When a node pulls the image. Default: "IfNotPresent"
   # pods.imagePullSecrets: Names of Secrets in the agent's namespace with which images are pulled. Default: []
   # pods.env: Environment variables of clients, such as a proxy's.
@@ -62,11 +69,11 @@ site: {}
   # pods.runtimeClassName: RuntimeClass of the pods, for example for GPUs.
   # pods.fixedUser: Run pods as user and group 65532. Use false if the cluster chooses users, as OpenShift does.
   #   Default: true
-  # pods.labels: More labels of the pods. Umbel's own labels stay.
+  # pods.labels: Additional labels of the pods. They cannot replace Umbel's own.
   # pods.annotations: Annotations of the pods.
-  # pods.defaults: Requests and limits where the job gives none. A value here replaces the whole default. Default:
-  #   {requests: {cpu: 100m, memory: 256Mi}, limits: {cpu: '1', memory: 2Gi}}
-  # pods.ceilings: The most of each resource that one client may ask for.
+  # pods.defaults: Requests and limits for a job that sets none. Setting this replaces the whole built-in default.
+  #   Default: {requests: {cpu: 100m, memory: 256Mi}, limits: {cpu: '1', memory: 2Gi}}
+  # pods.ceilings: Maximum of each resource that one client may request.
   # state.size: Size of each client's state volume. Default: "1Gi"
   # state.storageClassName: StorageClass of the volume. Default: the cluster's.
   # state.accessModes: Access modes of the volume. Default: [ReadWriteOnce]
@@ -81,52 +88,54 @@ site: {}
   # eligibility.charging: Take part only while the machine is on mains power. Default: false
   # eligibility.unmeteredInterfaces: Patterns of network interfaces. Default routes may use no others. Default: []
 
-# How the silo joins the hub: once, by an invitation. What it then has, the agent keeps in a Secret.
+# The invitation with which the silo joins the hub. It is used once; the agent stores the credentials that it gets in
+# a Secret.
 join:
-  # What `umbel silo invite` printed, by --set-file join.bundle=FILE. The chart keeps it in a Secret.
+  # The output of `umbel silo invite`, given with --set-file join.bundle=FILE. The chart stores it in a Secret.
   bundle: ""
-  # Or the name of a Secret that holds it, by the key bundle.
+  # Instead of join.bundle: the name of a Secret that holds the bundle under the key bundle.
   existingSecret: ""
 
-# Instead of joining: access that was made by `umbel silo add`.
+# An alternative to an invitation: the kubeconfig from `umbel silo add`.
 hub:
-  # What `umbel silo add` printed, by --set-file hub.kubeconfig=FILE. The chart keeps it in a Secret.
+  # The output of `umbel silo add`, given with --set-file hub.kubeconfig=FILE. The chart stores it in a Secret.
   kubeconfig: ""
-  # Or the name of a Secret that holds it, by the key kubeconfig.
+  # Instead of hub.kubeconfig: the name of a Secret that holds it under the key kubeconfig.
   existingSecret: ""
 
 # The image of the agent, and of the test and the uninstall hook.
 image:
   # Registry and name, without tag.
   repository: "registry.local/umbel-control"
-  # Tag; empty: the chart's appVersion.
+  # Tag of the image. If empty, the chart's appVersion.
   tag: ""
-  # Digest, as sha256:…; where it is given, it counts and the tag does not.
+  # Digest of the image, as sha256:…. If it is set, the tag is ignored.
   digest: ""
   # When the image is pulled.
   pullPolicy: "IfNotPresent"
 
-# Secrets of the namespace with which images are pulled.
+# Secrets in the release's namespace for pulling images.
 imagePullSecrets: []
 
-# Whether pods of the chart and of clients name user and group 65532. Set it to false where the cluster chooses users
+# Whether the chart's pods and the clients run as user and group 65532. Set it to false if the cluster chooses users
 # itself and refuses pods that name one, as OpenShift does.
 fixedUser: true
 
-# The hook that runs before the chart is uninstalled: it removes the clients. State that is to be retained stays.
+# The hook that removes the clients before the chart is uninstalled. State that the site file retains stays.
 uninstall:
-  # Whether it runs. Without it the clients go on, but nothing manages them.
+  # Whether the hook runs. Without it, the clients keep running, but nothing manages them.
   enabled: true
-  # How long it waits for the clients' pods to be gone.
+  # How long the hook waits for the clients' pods to be deleted.
   timeoutSeconds: 240
-  # Whether it does nothing unless Helm's release Secret says that the release is being uninstalled. Use false only
-  # with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never with kustomize.
+  # Whether the hook first checks, in Helm's release Secret, that the release is being uninstalled, and otherwise does
+  # nothing. Use false only with Argo CD's PreDelete hooks, another HELM_DRIVER or Flux's targetNamespace, and never
+  # with kustomize.
   checkRelease: true
 
 # The resources of the agent's container. A CPU limit below the request is raised to it.
 resources: {requests: {cpu: 20m, memory: 96Mi}, limits: {cpu: '1', memory: 256Mi}}
-  # requests: What the scheduler keeps free.
-  # limits: What it may use.
+  # requests: Resource requests of the container.
+  # limits: Resource limits of the container.
 
 # More labels of the chart's pods: the agent's, the test's and the hook's.
 podLabels: {}
@@ -137,14 +146,14 @@ podAnnotations: {}
 # Labels of the nodes that the agent may run on.
 nodeSelector: {}
 
-# Taints that the agent's pod bears.
+# Tolerations of the agent's pod.
 tolerations: []
 
 # Affinity of the agent's pod, as in a pod.
 affinity: {}
-  # nodeAffinity: To nodes.
-  # podAffinity: To other pods.
-  # podAntiAffinity: Away from other pods.
+  # nodeAffinity: Affinity to nodes.
+  # podAffinity: Affinity to other pods.
+  # podAntiAffinity: Anti-affinity to other pods.
 
 # PriorityClass of the agent's pod.
 priorityClassName: ""
@@ -154,53 +163,53 @@ env: {}
 
 # The account that the agent runs as.
 serviceAccount:
-  # Whether the chart makes it.
+  # Whether the chart creates the ServiceAccount.
   create: true
-  # Its name; empty: the chart's own.
+  # Name of the ServiceAccount. If empty, the chart chooses it.
   name: ""
-  # Its annotations.
+  # Annotations of the ServiceAccount.
   annotations: {}
 
 # What the agent may do in its namespace.
 rbac:
-  # Whether the chart makes the Role and its binding.
+  # Whether the chart creates the Role and its binding.
   create: true
 
-# What the agent's pod may speak with. It holds where the cluster's network enforces policies.
+# A NetworkPolicy for the agent's pod. It takes effect only if the cluster's network enforces it.
 networkPolicy:
-  # Whether the chart makes a policy.
+  # Whether the chart creates the NetworkPolicy.
   enabled: true
-  # Labels of the namespaces whose pods may read /metrics; empty: all.
+  # Labels of the namespaces whose pods may read /metrics. If empty, all may.
   metricsNamespaces: {}
   # Where the API server of this cluster is.
   apiServer:
-    # Its ports, at the Service and behind it.
+    # Ports of the API server, both of its Service and of the endpoints behind it.
     ports: [443, 6443]
-    # Its ranges of addresses; empty: any.
+    # Address ranges of the API server. If empty, any address.
     cidrs: []
   # Where the hub is.
   hub:
-    # Its ports: of its API server and of its join service.
+    # Ports of the hub's API server and of its join service.
     ports: [443, 6443, 8444]
-    # Its ranges of addresses; empty: any.
+    # Address ranges of the hub. If empty, any address.
     cidrs: []
 
 # A PodMonitor of Prometheus Operator for the agent.
 podMonitor:
-  # Whether the chart makes it; its CustomResourceDefinition must be there.
+  # Whether the chart creates the PodMonitor. Its CustomResourceDefinition must be installed.
   enabled: false
   # More labels, by which a Prometheus selects it. kube-prometheus-stack needs `release: <its release's name>`.
   labels: {}
-  # How often it is scraped.
+  # Time between two scrapes.
   interval: "30s"
 
 # The silo's Grafana dashboard, as a ConfigMap that Grafana's sidecar finds.
 dashboards:
-  # Whether the chart makes it. One is enough for all silos that share a Grafana.
+  # Whether the chart creates the dashboard. One is enough for all silos that share a Grafana.
   enabled: false
   # Labels by which the sidecar finds it.
   labels: {grafana_dashboard: '1'}
-  # Annotations, such as the folder.
+  # Annotations of the ConfigMaps, such as the one that names Grafana's folder.
   annotations: {}
-  # Where it is made; empty: the release's namespace.
+  # Namespace of the ConfigMaps. If empty, the release's namespace.
   namespace: ""

@@ -4,16 +4,16 @@ roundPastDeadline:
   enabled: true
   for: 1m
   severity: critical
-  # After the deadline, for the sum and the checkpoint.
+  # Time allowed after the deadline for the aggregation and the checkpoint.
   graceSeconds: 60
 # UmbelRoundsAbandoned: fl_namespace/fl_job abandons its rounds
 roundsAbandoned:
   enabled: true
   for: 0m
   severity: critical
-  # In a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
+  # Abandoned rounds in a row. A job with rounds.maxConsecutiveAbandoned: 3 fails at the third.
   rounds: 3
-  # How long it is still told of a job that has ended.
+  # How long the alert keeps firing after the job has ended.
   endedSeconds: 3600
 # UmbelUpdatesRejected: fl_namespace/fl_job refuses many updates
 updatesRejected:
@@ -41,7 +41,7 @@ jobFailed:
   enabled: true
   for: 0m
   severity: critical
-  # How long it is told.
+  # How long the alert keeps firing after the job has failed.
   endedSeconds: 3600
 # UmbelServerNotReady: The server of fl_namespace/fl_job cannot be reached
 serverNotReady:
@@ -53,37 +53,37 @@ updatesHeldWhileIdle:
   enabled: true
   for: 5m
   severity: critical
-  # That may be held.
+  # Bytes of updates that an idle server may hold.
   bytes: 0
 # UmbelMetricsWithheld: Metrics of fl_namespace/fl_job are withheld
 metricsWithheld:
   enabled: true
   for: 0m
   severity: warning
-  # In a row; at most 20, as many as a job's status keeps.
+  # Rounds in a row with a withheld metric; at most 20, which is as many as a job's status keeps.
   rounds: 10
-  # How long it is still told of a job that has ended.
+  # How long the alert keeps firing after the job has ended.
   endedSeconds: 3600
 # UmbelCertificateExpires: A certificate of fl_namespace/fl_job ends soon
 certificateExpires:
   enabled: true
   for: 5m
   severity: critical
-  # Left; less than the third of a life that renewal has.
+  # Remaining validity at which it fires. Keep it below a third of a certificate's lifetime, when it is renewed.
   hours: 6
 # UmbelAuthorityExpires: The hub's CA expires soon
 authorityExpires:
   enabled: true
   for: 1h
   severity: warning
-  # Left: long enough to rotate it in every silo.
+  # Remaining validity at which it fires. It should be enough to rotate the CA in every silo.
   days: 30
 # UmbelReconcileErrors: The operator cannot reconcile kinds
 reconcileErrors:
   enabled: true
   for: 5m
   severity: warning
-  # That may happen: each is tried again.
+  # Number of errors that are tolerated; each failed reconcile is retried.
   errors: 5
   # In which.
   window: 15m
@@ -92,14 +92,14 @@ siloUnknown:
   enabled: true
   for: 5m
   severity: warning
-  # That may be Unknown.
+  # Number of silos that may be Unknown.
   silos: 0
 # UmbelOperatorDeaf: The operator does not hear the hub's API
 operatorDeaf:
   enabled: true
   for: 2m
   severity: critical
-  # Since its last heartbeat came back.
+  # Time since the operator last saw its own heartbeat on a watch.
   seconds: 120
 # UmbelOperatorAbsent: Nothing is heard of the operator
 operatorAbsent:

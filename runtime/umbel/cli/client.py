@@ -168,14 +168,27 @@ def client_command(
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
-    connect = _dialler(server, credentials, server_name or urlsplit(server).hostname or "")
+    connect = _connector(server, credentials, server_name or urlsplit(server).hostname or "")
     rest = Rest(state, server_name or server)
     options = _RunOptions(where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding)
+    return _run(setup, algorithm, scratch, connect, credentials, approved, options)
+
+
+def _run(
+    setup: ClientSetup,
+    algorithm: str,
+    scratch: Path,
+    connect: Connect,
+    credentials: Credentials | None,
+    approved: PrivacyFile | None,
+    options: _RunOptions,
+) -> int:
+    """Runs the client in a working directory below ``scratch``, and returns its exit code."""
     try:
-        with workdir.provided(scratch, alone=where.size == 1 and not token) as own:
+        with workdir.provided(scratch, alone=options.place.size == 1 and not options.token) as own:
             if approved is not None and approved.terms.program:
                 return asyncio.run(_answer(replace(setup, workdir=own), connect, credentials, approved, options))
-            run = _follow if where.rank else _take_part
+            run = _follow if options.place.rank else _take_part
             return asyncio.run(run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options))
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
@@ -203,7 +216,7 @@ class _RunOptions(NamedTuple):
     old_encoding: bool
 
 
-def _dialler(server: str, credentials: Credentials | None, server_name: str) -> Connect:
+def _connector(server: str, credentials: Credentials | None, server_name: str) -> Connect:
     transport = transport_for(server)
 
     async def connect() -> Connection:

@@ -146,7 +146,9 @@ CONFLICTS = (
         simulated=False,
     ),
     Conflict(
-        tuple(name for name, profile in rules.STRATEGIES.items() if profile.forces.get("strategy.weighting") == "Uniform"),
+        tuple(
+            name for name, profile in rules.STRATEGIES.items() if profile.forces.get("strategy.weighting") == "Uniform"
+        ),
         WEIGHTS,
         "strategy.weights",
         "is incompatible with strategy %s, in which all silos have the same weight",

@@ -116,7 +116,8 @@ _KEEPS = _unbounded("model.keep", lambda spec: spec.model.keep.metric if spec.mo
 _OTHER_RANGES = Setting(
     f"a range other than 0 to 1 for {', '.join(COUNTED[:-1])} or {COUNTED[-1]}",
     lambda spec: any(
-        None not in (metric.min, metric.max) and (metric.name not in COUNTED or metric.range != (0, 1)) for metric in spec.metrics
+        None not in (metric.min, metric.max) and (metric.name not in COUNTED or metric.range != (0, 1))
+        for metric in spec.metrics
     ),
     f"self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in {COUNTED} && m.min == 0.0 && m.max == 1.0))",
 )
@@ -192,7 +193,13 @@ EXCLUSIONS = (
     ),
     Exclusion(NOISE, _strategies(Trait.TRAINING_LOSS), "strategy.name", _NOT_NOISED, _OTHER),
     Exclusion(NOISE, _strategies(Trait.STEP_COUNTS), "strategy.name", _NOT_NOISED, _OTHER),
-    Exclusion(NOISE, _strategies(Trait.PERSONAL_MODEL), "strategy.name", "whose budget covers only one training per round", _OTHER),
+    Exclusion(
+        NOISE,
+        _strategies(Trait.PERSONAL_MODEL),
+        "strategy.name",
+        "whose budget covers only one training per round",
+        _OTHER,
+    ),
     Exclusion(MEMBER, _strategies(Trait.SINGLE_UPDATES), "strategy.name", "which adds noise to a sum", _OTHER),
     Exclusion(
         MEMBER,

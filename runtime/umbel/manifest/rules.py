@@ -218,7 +218,11 @@ def having(trait: Trait) -> tuple[str, ...]:
 
 SINGLE_UPDATES = {name: STRATEGIES[name] for name in having(Trait.SINGLE_UPDATES)}
 # The strategies that are one step of the server on the sum of the updates.
-BUILT_IN = {name: profile for name, profile in STRATEGIES.items() if not {Trait.SINGLE_UPDATES, Trait.SILO_STATE} & {*profile.traits}}
+BUILT_IN = {
+    name: profile
+    for name, profile in STRATEGIES.items()
+    if not {Trait.SINGLE_UPDATES, Trait.SILO_STATE} & {*profile.traits}
+}
 # The strategies that have a parameter, by its name.
 OWNERS = {
     key: tuple(name for name, other in STRATEGIES.items() if key in other.parameters)

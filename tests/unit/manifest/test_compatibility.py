@@ -32,7 +32,9 @@ def test_strategies_with_state_in_the_silos_get_their_defaults() -> None:
 @pytest.mark.parametrize("simulated", [False, True])
 @pytest.mark.parametrize("strategy", [{"name": "Median"}, trimmed(0.2)])
 def test_sparse_updates_are_refused_where_they_would_be_outliers(strategy: dict[str, Any], simulated: bool) -> None:
-    with pytest.raises(JobError, match=f"^spec.compression.updates: TopK is incompatible with strategy {strategy['name']}"):
+    with pytest.raises(
+        JobError, match=f"^spec.compression.updates: TopK is incompatible with strategy {strategy['name']}"
+    ):
         resolve(parse(manifest(spec__strategy=strategy, **TOPK)), simulated=simulated)
 
 

@@ -58,7 +58,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: What the hub asks the silo to do.
+            description: 'The spec of a FederatedClient: what the hub asks the silo to do.'
             type: object
             required: [job, silo, desiredState, trustDomain, app, dataset, privacy, activeDeadlineSeconds]
             properties:
@@ -230,7 +230,7 @@ spec:
                 type: string
                 maxLength: 65536
           status:
-            description: What the silo's agent reports.
+            description: 'The status of a FederatedClient: what the silo''s agent reports.'
             type: object
             properties:
               observedGeneration:

@@ -28,7 +28,7 @@ spec:
           jsonPath: .status.conditions[?(@.type=="Ready")].reason
         - name: Since
           type: date
-          description: Since when Ready is as it is.
+          description: When Ready last changed.
           jsonPath: .status.conditions[?(@.type=="Ready")].lastTransitionTime
         - name: Backend
           type: string
@@ -40,7 +40,7 @@ spec:
           jsonPath: .status.agentVersion
         - name: Datasets
           type: string
-          description: Names of its data sets.
+          description: Names of its datasets.
           jsonPath: .status.datasets
           priority: 1
         - name: Age
@@ -85,7 +85,7 @@ spec:
                   type: boolean
                   default: false
                 allowedNamespaces:
-                  description: Namespaces of the hub whose jobs it takes part in; empty, all.
+                  description: Namespaces of the hub whose jobs it takes part in. If empty, all.
                   type: array
                   maxItems: 256
                   default: []
@@ -112,7 +112,7 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
-                    description: One thing that is so, is not so, or is not known.
+                    description: One aspect of the silo's state.
                     type: object
                     required: [type, status, reason, message, lastTransitionTime]
                     properties:
@@ -153,7 +153,7 @@ spec:
                   type: string
                   maxLength: 63
                 datasets:
-                  description: Names of its data sets, as its agent says.
+                  description: Names of its datasets, as its agent says.
                   type: array
                   maxItems: 256
                   x-kubernetes-list-type: set
