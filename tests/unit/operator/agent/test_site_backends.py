@@ -92,7 +92,8 @@ def test_sections_of_other_backends_are_refused(backend: BackendName, data: dict
     [
         (
             {"process": {}},
-            "process.python: is missing; add it: Python of a virtual environment with umbel and what the jobs import",
+            "process.python: is missing; add it: Python of a virtual environment that has umbel and the packages "
+            "that the jobs import",
         ),
         (
             {"process": {"python": "venv/bin/python"}},
