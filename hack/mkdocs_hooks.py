@@ -37,6 +37,7 @@ LIST = re.compile(r"^- .*(?:\n(?:- |  ).*)*", re.MULTILINE)
 MERMAID = "assets/javascripts/mermaid.min.js"
 # The digest of dist/mermaid.min.js in Mermaid's own release 11.16.0, as `npm pack mermaid@11.16.0` fetches it.
 MERMAID_SHA256 = "74d7c46dabca328c2294733910a8aa1ed0c37451776e8d5295da38a2b758fb9b"
+DIAGRAM_COLORS = "assets/diagrams.js"
 
 log = logging.getLogger("mkdocs.hooks")
 
@@ -62,7 +63,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -> str:
     if '<pre class="mermaid">' not in html:
         return html
-    return f'{html}\n<script src="{get_relative_url(MERMAID, page.url)}"></script>'
+    scripts = (get_relative_url(script, page.url) for script in (MERMAID, DIAGRAM_COLORS))
+    return html + "".join(f'\n<script src="{script}"></script>' for script in scripts)
 
 
 def _mermaid_script() -> bytes:
