@@ -5,6 +5,7 @@ site_dir: build/site
 strict: true
 use_directory_urls: false
 hooks: [hack/mkdocs_hooks.py]
+extra_css: [assets/manual.css]
 
 theme:
   name: material
