@@ -127,8 +127,8 @@ class Accumulator:
                 for first in range(0, len(updates), rows):
                     group = slice(first, first + rows)
                     if region.trained:
-                        anew = not (self.members or first)
-                        self._add_rows(values[group, block], factors[group], index, block, anew=anew)
+                        overwrite = not (self.members or first)
+                        self._add_rows(values[group, block], factors[group], index, block, overwrite=overwrite)
                     else:
                         self._values[index].add(values[group, block], whole[group], block)
         self.members += len(updates)
@@ -139,8 +139,10 @@ class Accumulator:
         self._value_weight += int(whole.sum())
         return whole
 
-    def _add_rows(self, values: NDArray[np.generic], factors: Floats, index: int, block: slice, *, anew: bool) -> None:
-        """``anew``: overwrite the sums of the last round."""
+    def _add_rows(
+        self, values: NDArray[np.generic], factors: Floats, index: int, block: slice, *, overwrite: bool
+    ) -> None:
+        """``overwrite``: the sums still hold the previous round's values."""
         offset = self._magic
         products = self._block[: values.size].reshape(values.shape)
         products[...] = values
@@ -153,7 +155,7 @@ class Accumulator:
             products += offset * REST
             targets.append((products, self._rests[index][block]))
         for terms, total in targets:
-            if anew:
+            if overwrite:
                 total[...] = 0
             total += np.add.reduce(terms.view(np.int64), axis=0)
 
@@ -180,7 +182,7 @@ class Accumulator:
         else:
             total += products.view(np.int64)
 
-    # ---- under masks, each silo rounds its own update and the server only adds
+    # ---- under secure aggregation, each silo rounds its own update and the server only adds
 
     @staticmethod
     def words_in(layout: Layout, *, fine: bool) -> int:

@@ -54,7 +54,7 @@ def _rounded(interval: tuple[float, float]) -> list[float]:
 
 
 def _groups(bins: Any, negatives: Floats, positives: Floats, least: int) -> list[list[Any]]:
-    """Merges neighbouring bins. Returns (negatives, positives, mean score) from the highest scores down. The mean is
+    """Merges neighboring bins. Returns (negatives, positives, mean score) from the highest scores down. The mean is
     None unless the scores are probabilities."""
     lowest, highest = pooled.bins_of(np.array([0.0, 1.0]))
     probabilities = lowest <= bins[-1] and bins[0] <= highest

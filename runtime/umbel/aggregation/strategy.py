@@ -79,7 +79,7 @@ class UpdateFacts:
 class Admission:
     """A strategy's decision on how an update enters the sum.
 
-    ``weight``: positive; it need not be normalised. The weights of all invited members together must not exceed
+    ``weight``: positive; it need not be normalized. The weights of all invited members together must not exceed
     `Strategy.weight_bound`. ``scale``: factor for the trained components, in magnitude at most `Strategy.scale_bound`.
     ``sums``: numbers that are added up by name and returned in `Aggregate.sums`. ``departure``: the name of a cap that
     has acted on this update, under which the round's record counts it.

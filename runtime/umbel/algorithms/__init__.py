@@ -114,7 +114,7 @@ def create(
     settings = {"strategy.weighting": weighting, **{f"rounds.{key}": value for key, value in (rounds or {}).items()}}
     for path, forced in forces.items():
         if settings.get(path, forced) != forced:
-            raise StrategyError(f"spec.{path}: {settings[path]} does not go with {name}; set it to {forced}")
+            raise StrategyError(f"spec.{path}: {settings[path]} is incompatible with {name}; set it to {forced}")
     try:
         return made(complete, weighting)
     except StrategyError:
@@ -164,7 +164,7 @@ def _imported(name: str) -> type[Strategy]:
         raise StrategyError(f"{NAME}: {name} is not an umbel.aggregation.strategy.Strategy; make it a subclass")
     if inspect.isabstract(found):
         missing = ", ".join(sorted(found.__abstractmethods__))
-        raise StrategyError(f"{NAME}: {name} leaves methods out ({missing}); write them")
+        raise StrategyError(f"{NAME}: {name} does not implement all abstract methods ({missing}); write them")
     for path, value in found.forces.items():
         if path in rules.CHOICES and value not in rules.CHOICES[path]:
             remedy = f"use one of {', '.join(rules.CHOICES[path])}"

@@ -32,9 +32,9 @@ class FedNova(FedAvg):
         self._shrink = self.parameters["mu"] * self.parameters["clientLearningRate"]
         if self.parameters["mu"] and not 0 < self._shrink <= 1:
             remedy = "give the clients' learning rate as clientLearningRate, with mu × learning rate at most 1"
-            raise StrategyError(f"{where}: the proximal term needs the step size that it shrinks; {remedy}")
+            raise StrategyError(f"{where}: the proximal term needs the clients' step size; {remedy}")
         if self.parameters["mu"] and self.parameters["momentum"]:
-            raise StrategyError(f"{where}: cannot go with momentum under FedNova; leave one of them 0")
+            raise StrategyError(f"{where}: is incompatible with momentum under FedNova; leave one of them 0")
 
     def configure(self, start: RoundStart) -> None:
         super().configure(start)

@@ -13,6 +13,7 @@ from umbel.privacy.server import unnoised
 from umbel.tensors.layout import Layout
 
 MASKS = "spec.privacy.secureAggregation"
+REVEALING = "for a model in half precision, whose sum could reveal single updates"
 WEIGHING = ("admit", "weight_of", "weight_bound", "scale_bound")
 
 
@@ -26,20 +27,20 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
     for field, given in ((MASKS, privacy.secure_aggregation), (NOISE, privacy.differential_privacy)):
         if given and weighs:
             remedy = "make it a subclass of FedAvg without its own `admit`"
-            raise StrategyError(f"spec.strategy.name: {name} weighs single updates, which {field} rules out; {remedy}")
+            raise StrategyError(f"spec.strategy.name: {name} weights single updates, which {field} rules out; {remedy}")
     if privacy.secure_aggregation and isinstance(strategy, Algorithm) and strategy.scalar_replies:
         fault = f"{name} has `scalar_replies`, which {MASKS} does not hide"
         raise StrategyError(f"spec.strategy.name: {fault}; return these numbers in a vector of its `replies`")
     if privacy.secure_aggregation and model.half_precision and job.spec.strategy.weights:
-        fault = f"is incompatible with {MASKS} for a model in half precision, whose sum could be solved"
+        fault = f"is incompatible with {MASKS} {REVEALING}"
         raise StrategyError(f"spec.strategy.weights: {fault}; use `weighting: Uniform` instead, or a float32 model")
     if privacy.secure_aggregation and model.half_precision and not strategy.uniform:
-        fault = f"Examples does not go with {MASKS} for a model in half precision, whose sum could be solved"
+        fault = f"Examples is incompatible with {MASKS} {REVEALING}"
         raise StrategyError(f"spec.strategy.weighting: {fault}; use Uniform, or float32 weights")
     if privacy.differential_privacy is None:
         return
     if isinstance(strategy, Algorithm):
-        fault = f"{name} has a half in the silo, which does not go with {NOISE}"
-        raise StrategyError(f"spec.strategy.name: {fault}; use a strategy of the server alone")
+        fault = f"{name} has client-side logic, which is incompatible with {NOISE}"
+        raise StrategyError(f"spec.strategy.name: {fault}; use a strategy that runs only at the server")
     if privacy.differential_privacy.unit == "Member" and (fault := unnoised(model)):
         raise StrategyError(fault)

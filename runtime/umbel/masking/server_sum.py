@@ -6,7 +6,7 @@ them.
 
     Keys ──► Shares ──► Collecting ──► Confirming ──► Revealing ──► Done        (too few silos at any step: Failed)
 
-The first two steps end when every silo has answered, or after a patience. `close` ends the third. The last two end as
+The first two steps end when every silo has answered, or after a timeout. `close` ends the third. The last two end as
 soon as the threshold has answered.
 """
 

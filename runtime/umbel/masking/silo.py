@@ -32,7 +32,7 @@ from umbel.wire import umbel_pb2 as pb
 
 PIECE_BYTES = 60_000  # of words in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
-ANEW = "a second one could reveal the difference, so start a new job from the last model, with another seed"
+START_AGAIN = "a second one could reveal the difference, so start a new job from the last model, with another seed"
 UPDATES, ANSWERS = pb.SumContext.UPDATES, pb.SumContext.ANSWERS
 
 Token = tuple[int, int, int]  # server epoch, round, attempt
@@ -157,7 +157,7 @@ class MaskingSilo:
             held.revealed = True
             yield {"reveal": pb.BySilo(of=shares)}
         else:
-            raise Objection("the server has sent a step out of turn")
+            raise Objection("the server has sent a step of the protocol in the wrong order")
 
     def _begin(self, held: OpenSum, begin: bytes) -> pb.SignedKeys:
         context, identity = held.context, self._identity()
@@ -171,7 +171,7 @@ class MaskingSilo:
                 raise Objection("this process has not measured the metrics of this sum, as after a restart")
         held.sum, earlier = SiloSum(self.silo, begin, identity), self._journal.find(context)
         if earlier is not None and earlier.round == context.round and not earlier.fits(context):
-            raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {ANEW}")
+            raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {START_AGAIN}")
         shapes = shapes_of(held.measured.own) if held.measured else []
         return held.sum.advertise(shapes, sorted(earlier.survivors) if earlier else [])
 
@@ -244,6 +244,6 @@ class MaskingSilo:
         if subject != held.context.subject:
             raise Objection("this silo got another model or question than the one that all silos have signed")
         if self.steps_before(held) not in (None, held.steps):
-            raise Objection(f"{REPEATED}, and this training did other steps, or does not count them; {ANEW}")
+            raise Objection(f"{REPEATED}, and this training took other steps, or does not count them; {START_AGAIN}")
         taken, carried = held.sum.take_masks(), long if held.sum.has_carries else ()
         return lambda: masks.masked(blocks(), taken, carried)

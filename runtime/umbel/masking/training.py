@@ -38,11 +38,11 @@ def masked_update(
     if told != (dict(context.parameters), context.rounds, context.layout):
         raise Objection("this silo got other settings or layouts than those that all silos have signed")
     if job.algorithm and dict(job.parameters) != dict(context.parameters):
-        raise Objection("this silo's half of the algorithm has other parameters than all silos have signed")
+        raise Objection("this silo's algorithm has other parameters than those that all silos have signed")
     if context.cohort[silo.silo] not in examples:
         raise Objection("the server gives this silo a weight that it has not declared")
     if query.down.half_precision and silo.terms.weighting != "Uniform":
-        raise Objection("a sum of half-precision updates with unequal weights could be solved for them")
+        raise Objection("a sum of half-precision updates with unequal weights could reveal the single updates")
     if held.sum is not None and not held.sum.has_carries and has_buffers(query):
         raise Objection("in the encoding of Umbel 0.2, a sum of buffers shows each silo's; update server and silos")
     words = UpdateWords(silo.terms, query, context, silo.silo, header, frames)

@@ -59,7 +59,7 @@ class Noise:
         The noise is meant for a sum of one value for each unit. The metrics share the budget of an evaluation equally.
         """
         bounded = {name: high - low for name, (low, high) in ranges.items() if math.isfinite(high - low)}
-        if self.terms.in_silos:  # a range is the hub's word, and the noise must not depend on that
+        if self.terms.in_silos:  # the hub chooses the ranges, so the noise must not depend on them
             bounded = dict.fromkeys(counts.counted(ranges), 1.0)
         if not bounded or not self.terms.evaluations:
             return {}

@@ -14,7 +14,7 @@ import numpy as np
 
 from umbel.privacy import counts
 from umbel.privacy.dp_sgd import DpSgd
-from umbel.privacy.noise import NOISE, Noise
+from umbel.privacy.noise import NOISE, Noise, Range
 from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.bounded_counts import BoundedCounts
 from umbel.sdk.context import Context, changed
@@ -59,7 +59,7 @@ def check(app: Client, noise: Noise, context: Context) -> str:
 
 
 def noised(
-    noise: Noise, ranges: counts.Ranges, examples: int, metrics: Mapping[str, float], *place: object
+    noise: Noise, ranges: Mapping[str, Range], examples: int, metrics: Mapping[str, float], *place: object
 ) -> dict[str, float]:
     """Returns what may leave the silo: each metric's counts with noise, divided by the number of examples."""
     found: dict[str, float] = {}

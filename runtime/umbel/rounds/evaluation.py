@@ -45,7 +45,7 @@ class EvaluationAttempt:
                 self._reporters.setdefault(name, set()).add(silo)
 
     def unmasked(self, silos: frozenset[str], reporters: Mapping[str, frozenset[str]]) -> None:
-        """Under masks, only the silos in the secure sum count."""
+        """Under secure aggregation, only the silos in the secure sum count."""
         self.declined |= self.counted - silos
         self.counted &= silos
         self._reporters = {name: set(of) for name, of in reporters.items()}

@@ -93,7 +93,7 @@ async def serve_admin(
         return await handler(request)
 
     async def close_connection(request: web.Request, response: web.StreamResponse) -> None:
-        response.headers["Connection"] = "close"  # so that each request proves the identity anew
+        response.headers["Connection"] = "close"  # so that each request proves the identity again
         response.force_close()
 
     app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[guard])

@@ -17,7 +17,7 @@ LOOK_SECONDS = 0.5
 
 async def follow_starting(file: Path | None, names: Sequence[str], feed: Callable[[ev.Event], None]) -> None:
     """``file``: has one place in ``names`` in each line, since no file of the server names a silo. Tells the engine
-    of each change, until cancelled."""
+    of each change, until canceled."""
     known: frozenset[str] = frozenset()
     while file is not None:
         if (places := _listed(file)) != known:

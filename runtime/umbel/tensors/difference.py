@@ -1,7 +1,7 @@
 """Computes an update, local − received, in the order of the update's layout, one frame at a time.
 
 The model's and the update's layout hold the same tensors in different orders, and integers are wider in the update.
-Tensors that are neighbours in both layouts form one segment. So a frame takes only a few vector operations, however
+Tensors that are neighbors in both layouts form one segment. So a frame takes only a few vector operations, however
 many tensors there are.
 """
 

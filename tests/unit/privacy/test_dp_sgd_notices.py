@@ -14,7 +14,7 @@ from torch.utils.checkpoint import checkpoint
 from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset
 
 import umbel
-from umbel.sdk.adapters.torch_dp import comparison, tally
+from umbel.sdk.adapters.torch_dp import comparison, gradient_counts
 from umbel.sdk.reported_metrics import valid_metrics
 
 from .scripts import DATA, Silo, network, sgd
@@ -51,7 +51,7 @@ def without_the_rare_class():
         ({"loss": entropy(weight=WEIGHTS)}, [comparison.WEIGHTS_CANCEL]),
         ({"loss": entropy(weight=WEIGHTS), "loader": without_the_rare_class()}, [comparison.WEIGHTS_CANCEL]),
         ({"loss": root_in_bfloat16}, [comparison.DIFFERS]),
-        ({"loss": cox}, [comparison.COMPARES, tally.ALL_ZERO]),
+        ({"loss": cox}, [comparison.COMPARES, gradient_counts.ALL_ZERO]),
     ],
 )
 def test_a_loss_that_means_something_else_for_one_example_gets_a_notice(given, expected):

@@ -1,6 +1,6 @@
 """Decides how long the server of a job that has ended waits for its members to store the final model.
 
-It waits for those that are connected, and for those that left a moment ago, since they may be dialling again. After
+It waits for those that are connected, and for those that left a moment ago, since they may be reconnecting. After
 `ASK_SECONDS` it waits only for members that have begun their download. Does no IO.
 """
 

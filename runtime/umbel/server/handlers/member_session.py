@@ -78,7 +78,7 @@ class MemberSession:
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
         """Yields the messages for the client until the session ends."""
         version = await self._greet(inbound)
-        if version is None:  # nothing has come: the client may dial again
+        if version is None:  # nothing has come: the client may reconnect
             return
         if isinstance(version, str):
             yield self._refuse(version)

@@ -17,8 +17,8 @@ import torch
 from torch import Tensor, nn
 
 from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp.gradient_counts import GradientCounts
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.adapters.torch_dp.tally import GradientCounts
 from umbel.sdk.adapters.torch_dp.units import ExampleStack, UnitGroup
 from umbel.sdk.api import Unsupported
 
@@ -49,7 +49,7 @@ class ClippedGradients:
         }
         self.parameters = list(self._named.values())
         self._at_once = part_size(module)
-        self.tally = GradientCounts()
+        self.counts = GradientCounts()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
 
@@ -75,7 +75,7 @@ class ClippedGradients:
         norms = (
             torch.stack([torch.linalg.vector_norm(row, dim=1).cpu().double() for row in rows]).square().sum(0).sqrt()
         )
-        self.tally.count(norms)
+        self.counts.count(norms)
         if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
             for total, values in zip(totals, rows, strict=True):
                 total += values.sum(0).view(total.shape)

@@ -48,8 +48,8 @@ class DeclaredTraining:
 
     def report(self, round_: int) -> tuple[Remark, ...]:
         """Returns remarks about the round's gradients. Without DP-SGD none is dropped, so none is reported as that."""
-        tally = self._gradients.tally
-        return () if self.noise is None and tally.not_finite else tally.report(round_)
+        counts = self._gradients.counts
+        return () if self.noise is None and counts.not_finite else counts.report(round_)
 
     def try_loss(self) -> None:
         """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""

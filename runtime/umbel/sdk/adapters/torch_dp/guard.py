@@ -46,7 +46,7 @@ class ModuleGuard:
             yield
 
     def check(self) -> None:
-        """Raises Unsupported if anything but an optimiser has changed the module."""
+        """Raises Unsupported if anything but an optimizer has changed the module."""
         self._check_frozen(p for p in self._frozen if p.requires_grad)
         now = dict((*self._module.named_parameters(), *self._module.named_buffers()))
         for name, kept in self._kept.items():

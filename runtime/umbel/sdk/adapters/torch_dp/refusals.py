@@ -17,7 +17,7 @@ BATCH_NORM = (
     "`.eval()` on that part in the factory, and no `.train()` later"
 )
 LAYER = f"Opacus has no gradients by example for {{found}}; {DECLARE}"
-SPARSE = "noise goes into all rows of {found}; remove `sparse=True`, and use a dense optimiser"
+SPARSE = "noise goes into all rows of {found}; remove `sparse=True`, and use a dense optimizer"
 ROWS = (
     "{found} must get and return one tensor with one row for each example of the batch; train on the batches alone, "
     "keep the batch in the first dimension, and give positions, such as `position_ids`, that dimension with "
@@ -26,7 +26,7 @@ ROWS = (
 NO_GRADIENTS = f"Opacus cannot compute the gradients by example of {{found}}; {DECLARE}"
 OUTSIDE_LAYER = (
     "the gradient of {found} is not the sum over the examples; use a parameter only by calling its layer, and the "
-    "optimiser's `weight_decay` or the strategy FedProx in place of a penalty in the loss; "
+    "optimizer's `weight_decay` or the strategy FedProx in place of a penalty in the loss; "
     f"or {DECLARE}"
 )
 OTHER_DATA = (
@@ -44,7 +44,7 @@ FEWER_STEPS = (
     "`train` trained the module on {found} batches, and a number that depends on the data would reveal it; remove "
     "`break` and `continue`, and limit the steps with `federate(…, steps=…)`"
 )
-CHANGED = "{found} changed outside an optimiser's step; change the module only by `optimizer.step()` of torch.optim"
+CHANGED = "{found} changed outside an optimizer's step; change the module only by `optimizer.step()` of torch.optim"
 FOREIGN = "`train` trains parameters outside the module, which get no noise; make them part of the module"
 THAWED = "`train` trains {found}, which was frozen and gets no noise; set `requires_grad` where the module is made"
 LINE_SEARCH = "LBFGS reads the loss, which has no noise; use SGD or Adam"

@@ -12,11 +12,11 @@ from torch import Tensor, nn
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import PoissonBatches
+from umbel.sdk.adapters.torch_dp.gradient_counts import GradientCounts
 from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
 from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
 from umbel.sdk.adapters.torch_dp.noise import RandomSource, needed_noise
 from umbel.sdk.adapters.torch_dp.refusals import refusal
-from umbel.sdk.adapters.torch_dp.tally import GradientCounts
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, passes_of
 
@@ -71,7 +71,7 @@ class RoundNoise:
 
 class PrivateTraining:
     """One round of a script's own loop. ``is_mean``: whether its loss is a mean over the examples, or else their sum.
-    Each batch is one step, whether or not the optimiser takes one."""
+    Each batch is one step, whether or not the optimizer takes one."""
 
     def __init__(
         self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
@@ -80,7 +80,7 @@ class PrivateTraining:
         self.batches = PoissonBatches(loader, draws.uniform)
         self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
         self._parameters: list[Tensor] = []
-        self._tally, self._round, self._progress = GradientCounts(), ctx.round, ctx._progress
+        self._counts, self._round, self._progress = GradientCounts(), ctx.round, ctx._progress
 
     def __str__(self) -> str:
         return str(self._noise)
@@ -96,7 +96,7 @@ class PrivateTraining:
 
     def finish(self) -> None:
         """Vouches for the round. Raises Unsupported."""
-        self._progress.remarks += self._tally.report(self._round)
+        self._progress.remarks += self._counts.report(self._round)
         self._noise.vouch()
 
     def _add_gradient(self, backward: BackwardPass) -> None:
@@ -104,7 +104,7 @@ class PrivateTraining:
         totals, rows = self._noise.for_step(trained), backward.batch.rows
         undo_mean = rows if self._is_mean else 1
         norms = backward.norms() * undo_mean
-        self._tally.count(norms[: backward.batch.examples])
+        self._counts.count(norms[: backward.batch.examples])
         counted = torch.isfinite(norms) & (torch.arange(rows) < backward.batch.examples)
         factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
         for parameter, total in zip(trained, totals, strict=True):
