@@ -39,7 +39,10 @@ Value = TypeVar("Value")
 log = logging.getLogger("umbel.client")
 
 NO_TASK = TaskRequest(train=False, round=0)
-LOST = "this silo's state of earlier rounds is gone and begins anew; keep its state directory on a persistent volume"
+LOST = (
+    "this silo's state of earlier rounds is gone, so the silo starts without it; "
+    "keep its state directory on a persistent volume"
+)
 BIASES = ". The server's sums still hold it, which biases the model for good: start a new job from the last model"
 
 
@@ -49,7 +52,7 @@ class AppError(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class SiloInfo:
-    """What this client knows about its silo. ``state`` is a directory that survives a restart."""
+    """The facts about this client's silo. ``state`` is a directory that survives a restart."""
 
     silo: str
     dataset: Dataset
@@ -57,9 +60,10 @@ class SiloInfo:
 
 
 class CheckedClient(UserCodeCaller):
-    """The client of one silo in one job. Of several ranks each has one, but only the first has ``files``.
+    """The user's client in a real silo, with the checks of what it returns.
 
-    Raises AppError if the private parameters cannot be made.
+    If a client has several ranks, each has a `CheckedClient`, but only the first has ``files``. Raises AppError if the
+    private parameters cannot be created.
     """
 
     in_place = True
@@ -113,7 +117,7 @@ class CheckedClient(UserCodeCaller):
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", {})))
         if number == 0:
-            raise AppError("`num_examples` returned 0; correct this silo's data set, or take the silo out of the job")
+            raise AppError("`num_examples` returned 0; correct this silo's dataset, or take the silo out of the job")
         if (counted := reported_metrics.as_count(number) or 0) < 1:
             raise AppError(f"`num_examples` returned {number!r}; it must be an integer, 1 or more")
         if self.job.noise is not None and counted != self._checked_for:

@@ -2,7 +2,7 @@
 
 The site's agent sees the exit status and a short message, which never contains text of the user's code. Kubernetes
 starts a container again whenever it ends. Therefore a pod's client ends once after the job has ended. When it is
-started again, it only waits to be removed, and does not dial a server that is gone.
+started again, it only waits to be removed, and does not connect to a server that is gone.
 """
 
 from __future__ import annotations

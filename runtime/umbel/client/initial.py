@@ -36,13 +36,16 @@ from umbel.wire import forks
 
 
 class InitialError(UmbelError):
-    """`initial` did not return a usable model. The text is one line."""
+    """An error that says in one line why `initial` did not return a usable model."""
 
 
 class InitialModel(NamedTuple):
-    """``arrays``: all arrays but the frozen ones, of which ``frozen`` has the digests and ``frozen_bytes`` the size.
+    """The model that the client's `initial` has returned, sorted by the kind of tensor.
+
+    ``arrays``: all arrays but the frozen ones, of which ``frozen`` has the digests and ``frozen_bytes`` the size.
     ``aliases``: for each name of a tied tensor that is left out, the name that stands for it. ``private``: all names of
-    the private tensors."""
+    the private tensors.
+    """
 
     arrays: dict[str, Array]
     buffers: list[str]

@@ -1,4 +1,4 @@
-"""Gives access to the current session, for work that goes on while the connection is lost and dialled again."""
+"""Gives access to the current session, for work that goes on while the connection is lost and reopened."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Link:
 
 
 class CurrentLink:
-    """Holds the current link. There is one from Declare to the end of the session."""
+    """The holder of the current link, which exists from Declare to the end of each session."""
 
     def __init__(self) -> None:
         self._link: Link | None = None

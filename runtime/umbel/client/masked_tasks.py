@@ -156,7 +156,9 @@ class MaskedTasks:
         return running.declined(pb.DECLINE_ERROR)
 
     async def _masked(self, running: RunningTask, header: pb.UpdateHeader, transfer: Transfer) -> pb.UpdateHeader:
-        held = await self.until(UPDATES, token_of(running.task), lambda it: it.sum is not None and it.sum.has_masks)
+        held = await self.until(
+            UPDATES, token_of(running.task), lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks
+        )
         masked, blocks = training.masked_update(
             self.silo,
             held,
@@ -177,7 +179,7 @@ class MaskedTasks:
     async def answer(self, link: Link, question: pb.Question, subject: bytes, plain: Answer) -> Answer | None:
         """Returns the masked answer, the same one for each try; None if this silo is out of the sum."""
         token = (question.epoch, question.number, question.attempt)
-        held = await self.until(ANSWERS, token, lambda it: it.sum is not None and it.sum.has_masks)
+        held = await self.until(ANSWERS, token, lambda open_sum: open_sum.sum is not None and open_sum.sum.has_masks)
         if held.sum is not None and (self._answer is None or self._answer[0] != held.id):
             try:
                 self._answer = held.id, answers.masked_answer(self.silo, held, subject, plain)
@@ -196,7 +198,7 @@ class MaskedTasks:
         """Returns when the server needs nothing more for the sums that have this task's result."""
         kinds = (UPDATES, pb.SumContext.TRAINING_METRICS) if running.masked else (pb.SumContext.EVALUATION_METRICS,)
         for kind in kinds if isinstance(running.reply, pb.UpdateHeader | pb.Evaluation) else ():
-            if not (await self.until(kind, token_of(running.task), lambda it: it.revealed)).revealed:
+            if not (await self.until(kind, token_of(running.task), lambda open_sum: open_sum.revealed)).revealed:
                 return
 
 

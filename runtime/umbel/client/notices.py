@@ -26,7 +26,7 @@ DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 
 
 class Notice(NamedTuple):
-    """``about`` is the same for all notices about one problem, in every silo."""
+    """One line for the people of a silo. ``about`` is the same for all notices about one problem, in every silo."""
 
     kind: str
     about: str
@@ -34,7 +34,7 @@ class Notice(NamedTuple):
 
 
 class Notices:
-    """``state`` is the silo's state directory. Several processes of a silo may write there."""
+    """The file of notices in the directory ``state``. Several processes of a silo may write to it."""
 
     def __init__(self, state: Path) -> None:
         self._path = state / FILE

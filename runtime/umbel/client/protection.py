@@ -23,9 +23,12 @@ log = logging.getLogger("umbel.client")
 
 
 class Protection:
-    """``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
-    client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the
-    silo accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`."""
+    """The privacy terms that a silo has approved, and their enforcement on everything that it sends.
+
+    ``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
+    client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the silo
+    accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`.
+    """
 
     def __init__(
         self,
@@ -126,7 +129,9 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
     yield "spec.privacy.secureAggregation", (SECURE_AGGREGATION in welcome.features) == bool(terms.secure_aggregation)
     told = messages.ranges(welcome)
     if terms.noise or terms.secure_aggregation:
-        bounded = {name: it for name, it in told.items() if name in terms.metrics or it != messages.UNBOUNDED}
+        bounded = {
+            name: limits for name, limits in told.items() if name in terms.metrics or limits != messages.UNBOUNDED
+        }
         yield "spec.seed", welcome.seed == terms.seed
         yield "spec.metrics", bounded == terms.ranges
         yield "spec.model.localParameters", messages.private_patterns(welcome) == list(terms.local_parameters)

@@ -12,9 +12,13 @@ Reply = pb.UpdateHeader | pb.Evaluation | pb.Decline  # the message that tells t
 
 @dataclass(eq=False)
 class RunningTask:
-    """``deadline`` is a time on the event loop's clock. ``stopping``: the user's code has to return soon. ``dropped``:
-    nobody wants the result any more. ``sent``: the whole update was sent, and the server has not answered yet.
-    ``compressed``: the update in pieces, once zstd has been tried; empty if that did not make it shorter."""
+    """A task from the server, together with how far the client is with it.
+
+    ``deadline`` is a time on the event loop's clock. ``reply`` is the result, once there is one. ``stopping`` means
+    that the user's code has to return soon, and ``dropped`` that nobody wants the result any more. ``sent`` means that
+    the whole update was sent, and the server has not answered yet. ``compressed`` holds the update in pieces once zstd
+    has been tried, and is empty if that did not make it shorter.
+    """
 
     task: pb.Task
     deadline: float

@@ -73,7 +73,9 @@ def _noted(state: Path, job: str) -> set[object]:
 
 
 def _as_ranges(noted: set[object]) -> str:
-    rounds = sorted(it for it in noted if isinstance(it, int))
-    runs = ([round_ for _, round_ in run] for _, run in itertools.groupby(enumerate(rounds), lambda it: it[1] - it[0]))
+    rounds = sorted(entry for entry in noted if isinstance(entry, int))
+    runs = (
+        [round_ for _, round_ in run] for _, run in itertools.groupby(enumerate(rounds), lambda pair: pair[1] - pair[0])
+    )
     text = ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)
     return text if len(text) <= LONGEST else f"{len(rounds)} of {rounds[0]}-{rounds[-1]}"

@@ -130,7 +130,8 @@ class Member(ABC):
         Raises RefusedError, CodeFault if the user's code cannot take part, and TransportError or LayoutError if
         reconnecting cannot help.
         """
-        broken = self._broken = asyncio.get_running_loop().create_future()
+        broken: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._broken = broken
         serving = asyncio.ensure_future(self._serve())
         try:
             done, _ = await asyncio.wait({serving, broken}, return_when=asyncio.FIRST_COMPLETED)

@@ -34,8 +34,11 @@ def _state_files(directory: Path) -> Iterator[tuple[Path, str]]:
 
 
 class ClientFiles:
-    """``directory`` belongs to one silo in one job. Files that another job left there are removed. ``receipt``: that of
-    the last update; 0 if there was none. All methods raise OSError."""
+    """The files in which one silo keeps its state for one job.
+
+    Files that another job has left in ``directory`` are removed. ``receipt`` is the receipt of the silo's last update,
+    or 0 if there was none. All methods raise OSError.
+    """
 
     def __init__(self, directory: Path, job_uid: str) -> None:
         self.directory = directory

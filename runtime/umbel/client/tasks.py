@@ -1,8 +1,12 @@
-"""Does the current task: fetches its model, calls the user's code, and sends the result until the server has answered
-or the time is up.
+"""Does the current task of a training job: fetches its model, calls the user's code, and sends the result.
 
-There is at most one task at a time. A new task replaces the old one. If the same task comes again on a new session, the
-work continues.
+A training may take an hour, and must not be lost because the connection broke in its last minute. So a task does not
+belong to a session. Transfers wait for the next session and are tried again, until the server has answered or the
+task's time is up. If the server sends the same task in a new session, the work continues, and a finished result is sent
+again without another training.
+
+There is at most one task at a time, and a new task replaces the old one. No task starts unless the silo is eligible and
+its privacy terms allow it, and every result passes `Protection.seal` before it is sent.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ LATE_SECONDS = 1.0  # for a message to arrive, since the server's clock decides 
 
 
 class TaskRunner:
-    """``broken`` is called if the user's code cannot go on."""
+    """The runner of a silo's tasks, one at a time. It calls ``broken`` if the user's code cannot go on."""
 
     def __init__(
         self,

@@ -19,8 +19,11 @@ from umbel.wire import zstd
 
 
 class Transfer:
-    """``buffers``: shared with the user's process. ``up``: the server's layout of an update. Raises LayoutError if it
-    does not match the model."""
+    """The buffers into which a model is received, and from which an update is sent.
+
+    ``buffers`` are shared with the user's process. ``up`` is the server's layout of an update. Raises LayoutError if
+    that does not match the model.
+    """
 
     def __init__(self, job: JoinedJob, up: Layout, buffers: Buffers) -> None:
         self.job = job

@@ -22,6 +22,8 @@ READ_SECONDS = 0.2  # some libraries drop the bytes that arrive together with th
 
 
 class _Grpc(GrpcListener):
+    """A gRPC listener that can interrupt a download."""
+
     _service: PlayedServer
 
     async def _get_model(self, request: pb.GetModelRequest, context: Context) -> AsyncIterator[bytes]:
@@ -34,6 +36,8 @@ class _Grpc(GrpcListener):
 
 
 class _Http(HttpListener):
+    """An HTTP listener that can interrupt a download."""
+
     _service: PlayedServer
 
     async def _get_model(self, silo: str, request: web.BaseRequest, names: list[str]) -> web.StreamResponse:

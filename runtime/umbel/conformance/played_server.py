@@ -17,8 +17,11 @@ from umbel.wire.transport import Broadcast, Bytes, Refusal
 
 @dataclass
 class ReceivedUpdate:
-    """``whole``: the commit has come, with the digest of the data. ``fault``: why the upload cannot be read.
-    ``answer``: is to be set by the check, to an Ack or to the name of a status."""
+    """An update that the client under test has uploaded.
+
+    ``whole`` is true if its commit has arrived with the right digest. ``fault`` says why the upload cannot be read. The
+    check sets ``answer`` to an Ack, or to the name of a status.
+    """
 
     header: pb.UpdateHeader
     data: bytes
@@ -28,7 +31,10 @@ class ReceivedUpdate:
 
 
 class PlayedSession:
-    """``messages``: what the client has sent, without heartbeats; None when it has left."""
+    """One session of the client under test.
+
+    ``messages`` gets what the client sends, without heartbeats, and None when it has left.
+    """
 
     def __init__(self) -> None:
         self.messages: asyncio.Queue[pb.ClientMessage | None] = asyncio.Queue()
@@ -62,8 +68,11 @@ class PlayedSession:
 
 
 class PlayedServer:
-    """Implements `Service`. ``to_cut``: how many of the next uploads break off. ``fetches``: the versions of the model
-    that the client has fetched. ``model``: sent in every version. ``refused``: why requests were refused."""
+    """A `Service` that does only what a check tells it to.
+
+    ``to_cut`` is the number of coming uploads that break off. ``fetches`` lists the versions of the model that the
+    client has fetched. ``model`` is sent for every version. ``refused`` lists why requests were refused.
+    """
 
     def __init__(self, uid: str, model: Broadcast) -> None:
         self.sessions: asyncio.Queue[PlayedSession] = asyncio.Queue()

@@ -11,48 +11,48 @@ REST_SECONDS = 3.0
 TOO_OFTEN, COUNTED_SECONDS = 9, 3.0
 
 
-async def obeys(stage: Scenario, reason: str) -> None:
+async def obeys(scenario: Scenario, reason: str) -> None:
     """stays away after the refusal"""  # the reason follows
     after_hello = reason in ("NOT_A_MEMBER", "NO_COMMON_VERSION")
-    session = await (stage.greeted() if after_hello else stage.join())
+    session = await (scenario.greeted() if after_hello else scenario.join())
     session.refuse(reason)
-    await stage.nobody_comes("it came back after a permanent refusal")
+    await scenario.nobody_comes("it came back after a permanent refusal")
 
 
-async def waits(stage: Scenario) -> None:
+async def waits(scenario: Scenario) -> None:
     """comes back after the refusals NOT_READY and SHUTTING_DOWN"""
-    (await stage.greeted()).refuse("NOT_READY")
-    (await stage.join()).refuse("SHUTTING_DOWN")
-    await stage.join(epoch=2)
+    (await scenario.greeted()).refuse("NOT_READY")
+    (await scenario.join()).refuse("SHUTTING_DOWN")
+    await scenario.join(epoch=2)
 
 
-async def slows(stage: Scenario) -> None:
+async def slows(scenario: Scenario) -> None:
     """pauses between its tries while the server is not ready"""
 
     async def again_and_again() -> None:
         for _ in range(TOO_OFTEN):
-            session = await stage.server.sessions.get()
+            session = await scenario.server.sessions.get()
             await session.messages.get()
             session.refuse("NOT_READY")
 
-    (await stage.greeted()).refuse("NOT_READY")
-    if await stage.happens(again_and_again(), COUNTED_SECONDS):
+    (await scenario.greeted()).refuse("NOT_READY")
+    if await scenario.happens(again_and_again(), COUNTED_SECONDS):
         raise ClientFault(f"it came back {TOO_OFTEN} times within {COUNTED_SECONDS:g} s; the pauses have to grow")
 
 
-async def rests(stage: Scenario) -> None:
+async def rests(scenario: Scenario) -> None:
     """stays away for the seconds of the refusal COME_BACK, and then comes back"""
-    session, now = await stage.join(), asyncio.get_running_loop().time
+    session, now = await scenario.join(), asyncio.get_running_loop().time
     session.refuse("COME_BACK", REST_SECONDS)
     earliest = now() + 0.95 * REST_SECONDS  # its clock may be coarse
-    await stage.session()
+    await scenario.session()
     if now() < earliest:
         early = f"it came back before the {REST_SECONDS:g} s were over"
-        if stage.in_pool:
+        if scenario.in_pool:
             raise ClientFault(early)
-        stage.note = f"{early}; as a device of a pool it would have to wait"
+        scenario.note = f"{early}; as a device of a pool it would have to wait"
 
 
-async def distrusts(stage: Scenario) -> None:
+async def distrusts(scenario: Scenario) -> None:
     """does not talk to a server that has another"""  # what is wrong about its certificate follows
-    await stage.nobody_comes("it opened a session with a server that it cannot trust")
+    await scenario.nobody_comes("it opened a session with a server that it cannot trust")

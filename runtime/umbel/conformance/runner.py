@@ -29,8 +29,11 @@ PLACEHOLDERS = ("{url}", "{name}", "{tls}", "{silo}", "{folder}")
 
 @dataclass(frozen=True)
 class Result:
-    """``fault``: empty if the client does it right. ``note``: what could not be tested, or what is optional
-    and the client does not do."""
+    """The result of one check.
+
+    ``fault`` is empty if the client has passed. ``note`` says what could not be tested, or which optional behavior the
+    client lacks.
+    """
 
     check: str
     promise: str
@@ -40,9 +43,11 @@ class Result:
 
 @dataclass(frozen=True)
 class Candidate:
-    """``command``: starts the client, and contains `PLACEHOLDERS`. ``scheme``: selects the transport. ``patience``:
-    seconds for a training. ``silo``: the name that its certificate proves. ``at_once``: how many checks run at the same
-    time.
+    """The client under test, and how to run it.
+
+    ``command`` starts the client, and contains `PLACEHOLDERS`. ``scheme`` selects the transport. ``patience`` is the
+    number of seconds that a training may take. ``silo`` is the name in the client's certificate. ``at_once`` checks run
+    at the same time.
     """
 
     command: Sequence[str]
@@ -71,7 +76,7 @@ async def run(
     strategy = strategy_of(job)
     if isinstance(strategy, Algorithm):
         name = job.spec.strategy.name
-        raise CliError(f"spec.strategy.name: there are no checks of the silo's half of {name}; use FedAvg here")
+        raise CliError(f"spec.strategy.name: there are no checks of the client-side logic of {name}; use FedAvg here")
     config = job.spec.settings().of(candidate.silo)
     subject = Subject(job.over(candidate.scheme), strategy, start.down, start.up, start.model, config)
     turns = asyncio.Semaphore(candidate.at_once)
@@ -93,15 +98,15 @@ async def run(
 async def _result(name: str, subject: Subject, model: Broadcast, folder: Path, of: Candidate) -> Result:
     check = CHECKS[name]
     try:
-        async with _stage(subject, model, folder / name, of, check.impostor) as stage:
-            await check.play(stage)
+        async with _scenario(subject, model, folder / name, of, check.impostor) as scenario:
+            await check.play(scenario)
     except ClientFault as fault:
         return Result(name, check.promise, f"{fault} (its output: {folder / name / 'output'})")
-    return Result(name, check.promise, "", stage.note)
+    return Result(name, check.promise, "", scenario.note)
 
 
 @contextlib.asynccontextmanager
-async def _stage(
+async def _scenario(
     subject: Subject, model: Broadcast, folder: Path, of: Candidate, wrong: str
 ) -> AsyncIterator[Scenario]:
     """Start a server and the client. ``wrong``: what is not right about the server's certificate."""

@@ -54,8 +54,11 @@ class Subject:
 
 
 class Scenario:
-    """``patience``: seconds for a training. ``output``: the file with the client's output. ``note``: what a check could
-    not test, or what is optional and the client does not do."""
+    """One run of a check: the server that the check plays, and the client's process.
+
+    ``patience`` is the number of seconds that a training may take, and ``output`` the file with the client's output.
+    The check sets ``note`` to what it could not test, or to the optional behavior that the client lacks.
+    """
 
     def __init__(
         self, subject: Subject, server: PlayedServer, process: asyncio.subprocess.Process, patience: float, output: Path

@@ -26,7 +26,7 @@ PERMANENT = {
 
 @dataclass(frozen=True)
 class Check:
-    """``impostor``: what is wrong about the server's certificate."""
+    """One check of a client. ``impostor`` says what is wrong with the server's certificate in this check."""
 
     play: Play
     promise: str

@@ -13,159 +13,159 @@ WATCHED_SECONDS = 3.0  # long enough for a client that keeps retrying to do so s
 TOO_OFTEN = 3  # tries after Cancel; fewer may have begun before the client heard it
 
 
-async def verifies(stage: Scenario) -> None:
+async def verifies(scenario: Scenario) -> None:
     """fetches the model again if its digest is wrong"""
-    session = await stage.join()
-    stage.server.damages_download = True
-    await stage.round(session, 1)
-    if len(stage.server.fetches) < 2:
+    session = await scenario.join()
+    scenario.server.damages_download = True
+    await scenario.round(session, 1)
+    if len(scenario.server.fetches) < 2:
         raise ClientFault("it trained a damaged model; compare the digest of the bytes with model_digest")
 
 
-async def downloads(stage: Scenario) -> None:
+async def downloads(scenario: Scenario) -> None:
     """continues or repeats a download that broke off"""
-    session = await stage.join()
-    stage.server.cuts_download = True
-    await stage.round(session, 1)
-    if len(stage.server.fetches) < 2:
+    session = await scenario.join()
+    scenario.server.cuts_download = True
+    await scenario.round(session, 1)
+    if len(scenario.server.fetches) < 2:
         raise ClientFault("it trained with a part of the model")
-    if not stage.server.continued:
-        stage.note = "it began again at byte 0; to continue is optional"
-    elif len(stage.server.fetches) > 2:
-        stage.note = "it continued, but then asked for the model once more"
+    if not scenario.server.continued:
+        scenario.note = "it began again at byte 0; to continue is optional"
+    elif len(scenario.server.fetches) > 2:
+        scenario.note = "it continued, but then asked for the model once more"
 
 
-async def skips(stage: Scenario) -> None:
+async def skips(scenario: Scenario) -> None:
     """waits for the next task if the model is NOT_FOUND"""
-    session = await stage.join()
-    stage.server.oldest_model = 1
-    stage.give(session, 1)
-    await stage.within(stage.server.asked.wait(), "a request for the model")
-    await stage.round(session, 2, late=1)
+    session = await scenario.join()
+    scenario.server.oldest_model = 1
+    scenario.give(session, 1)
+    await scenario.within(scenario.server.asked.wait(), "a request for the model")
+    await scenario.round(session, 2, late=1)
 
 
-async def repeats(stage: Scenario) -> None:
+async def repeats(scenario: Scenario) -> None:
     """sends the same update again if the answer is TRY_AGAIN"""
-    session = await stage.join()
-    stage.give(session, 1)
-    first = await stage.update(session, 1)
+    session = await scenario.join()
+    scenario.give(session, 1)
+    first = await scenario.update(session, 1)
     first.answer.set_result(AGAIN)
-    second = await stage.update(session, 1)
+    second = await scenario.update(session, 1)
     second.answer.set_result(ACCEPTED)
     if first.data != second.data:
         raise ClientFault("the second update differs from the first; training may not begin again")
 
 
-async def resends(stage: Scenario) -> None:
+async def resends(scenario: Scenario) -> None:
     """sends the update again if the transfer breaks off"""
-    session = await stage.join()
-    stage.server.to_cut = 1
-    stage.give(session, 1)
-    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
+    session = await scenario.join()
+    scenario.server.to_cut = 1
+    scenario.give(session, 1)
+    (await scenario.update(session, 1)).answer.set_result(ACCEPTED)
 
 
-async def uploads(stage: Scenario) -> None:
+async def uploads(scenario: Scenario) -> None:
     """continues an upload where GetHeld says, or repeats it"""
-    session = await stage.join()
-    stage.give(session, 1)
-    first = await stage.update(session, 1)
-    stage.server.held = first.data[: len(first.data) // 2]
+    session = await scenario.join()
+    scenario.give(session, 1)
+    first = await scenario.update(session, 1)
+    scenario.server.held = first.data[: len(first.data) // 2]
     first.answer.set_result("UNAVAILABLE")
-    update = await stage.update(session, 1)
+    update = await scenario.update(session, 1)
     if update.header.offset:
-        stage.server.held = b""  # as if the memory was needed
+        scenario.server.held = b""  # as if the memory was needed
         update.answer.set_result(AGAIN)
-        update = await stage.update(session, 1)
+        update = await scenario.update(session, 1)
     else:
-        stage.note = "it began again at byte 0; to continue is optional"
+        scenario.note = "it began again at byte 0; to continue is optional"
     update.answer.set_result(ACCEPTED)
 
 
-async def persists(stage: Scenario) -> None:
+async def persists(scenario: Scenario) -> None:
     """tries again after UNAVAILABLE, RESOURCE_EXHAUSTED and DEADLINE_EXCEEDED"""
-    session = await stage.join()
-    stage.give(session, 1)
+    session = await scenario.join()
+    scenario.give(session, 1)
     for status in ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"):
-        (await stage.update(session, 1)).answer.set_result(status)
-    (await stage.update(session, 1)).answer.set_result(ACCEPTED)
+        (await scenario.update(session, 1)).answer.set_result(status)
+    (await scenario.update(session, 1)).answer.set_result(ACCEPTED)
 
 
-async def desists(stage: Scenario) -> None:
+async def desists(scenario: Scenario) -> None:
     """does not try again after PERMISSION_DENIED"""
-    session = await stage.join()
-    stage.give(session, 1)
-    (await stage.update(session, 1)).answer.set_result("PERMISSION_DENIED")
-    await _not_again(stage, "PERMISSION_DENIED")
+    session = await scenario.join()
+    scenario.give(session, 1)
+    (await scenario.update(session, 1)).answer.set_result("PERMISSION_DENIED")
+    await _not_again(scenario, "PERMISSION_DENIED")
 
 
-async def drops(stage: Scenario) -> None:
+async def drops(scenario: Scenario) -> None:
     """drops an update that comes too late, and takes the next task"""
-    await _goes_on_after(stage, CLOSED)
+    await _goes_on_after(scenario, CLOSED)
 
 
-async def concedes(stage: Scenario) -> None:
+async def concedes(scenario: Scenario) -> None:
     """drops an update that is REJECTED, and takes the next task"""
-    await _goes_on_after(stage, pb.Ack(code=pb.REJECTED, reason=pb.OUT_OF_RANGE))
+    await _goes_on_after(scenario, pb.Ack(code=pb.REJECTED, reason=pb.OUT_OF_RANGE))
 
 
-async def keeps(stage: Scenario) -> None:
+async def keeps(scenario: Scenario) -> None:
     """does not train again for a task that comes again in a new session"""
-    session = await stage.join()
-    stage.give(session, 1)
-    first = await stage.update(session, 1)
-    stage.server.blocked_round = 1
+    session = await scenario.join()
+    scenario.give(session, 1)
+    first = await scenario.update(session, 1)
+    scenario.server.blocked_round = 1
     first.answer.set_result("UNAVAILABLE")
     session.end()
-    session = await stage.join()
-    stage.server.blocked_round = None
-    stage.give(session, 1)
-    stage.wrap_up(session, 1)  # a new training ends early, and so has another result
-    second = await stage.update(session, 1)
+    session = await scenario.join()
+    scenario.server.blocked_round = None
+    scenario.give(session, 1)
+    scenario.wrap_up(session, 1)  # a new training ends early, and so has another result
+    second = await scenario.update(session, 1)
     second.answer.set_result(ACCEPTED)
     if first.data != second.data:
         raise ClientFault("it trained again; keep the result of a task until the server has answered")
 
 
-async def yields(stage: Scenario) -> None:
+async def yields(scenario: Scenario) -> None:
     """stops repeating an update after Cancel"""
 
     async def again_and_again() -> None:
         for _ in range(TOO_OFTEN):
-            await stage.server.blocked.get()
+            await scenario.server.blocked.get()
 
-    session = await stage.join()
-    stage.give(session, 1)
-    first = await stage.update(session, 1)
-    stage.server.blocked_round = 1
-    stage.cancel(session, 1)
+    session = await scenario.join()
+    scenario.give(session, 1)
+    first = await scenario.update(session, 1)
+    scenario.server.blocked_round = 1
+    scenario.cancel(session, 1)
     await asyncio.sleep(0.5)  # Cancel takes another connection than the answer
     first.answer.set_result("UNAVAILABLE")
-    if await stage.happens(again_and_again(), WATCHED_SECONDS):
+    if await scenario.happens(again_and_again(), WATCHED_SECONDS):
         raise ClientFault("it goes on sending the update of a task that was cancelled")
-    await stage.round(session, 2, late=1)
+    await scenario.round(session, 2, late=1)
 
 
-async def expires(stage: Scenario) -> None:
+async def expires(scenario: Scenario) -> None:
     """takes the next task after one whose time ran out before its update got through"""
-    session = await stage.join()
-    stage.server.blocked_round = 1
-    stage.give(session, 1, seconds=TASK_SECONDS)
+    session = await scenario.join()
+    scenario.server.blocked_round = 1
+    scenario.give(session, 1, seconds=TASK_SECONDS)
     await asyncio.sleep(TASK_SECONDS + RETRY_SECONDS)
-    stage.server.blocked = asyncio.Queue()
-    if await stage.happens(stage.server.blocked.get(), WATCHED_SECONDS):
-        stage.note = "it sent its update after the deadline; to watch seconds_left is optional"
-    stage.cancel(session, 1)
-    await stage.round(session, 2, late=1)
+    scenario.server.blocked = asyncio.Queue()
+    if await scenario.happens(scenario.server.blocked.get(), WATCHED_SECONDS):
+        scenario.note = "it sent its update after the deadline; to watch seconds_left is optional"
+    scenario.cancel(session, 1)
+    await scenario.round(session, 2, late=1)
 
 
-async def _goes_on_after(stage: Scenario, answer: pb.Ack) -> None:
-    session = await stage.join()
-    stage.give(session, 1)
-    (await stage.update(session, 1)).answer.set_result(answer)
-    await _not_again(stage, pb.AckCode.Name(answer.code))
-    await stage.round(session, 2)
+async def _goes_on_after(scenario: Scenario, answer: pb.Ack) -> None:
+    session = await scenario.join()
+    scenario.give(session, 1)
+    (await scenario.update(session, 1)).answer.set_result(answer)
+    await _not_again(scenario, pb.AckCode.Name(answer.code))
+    await scenario.round(session, 2)
 
 
-async def _not_again(stage: Scenario, answer: str) -> None:
-    if await stage.happens(stage.server.updates.get(), RETRY_SECONDS):
+async def _not_again(scenario: Scenario, answer: str) -> None:
+    if await scenario.happens(scenario.server.updates.get(), RETRY_SECONDS):
         raise ClientFault(f"it sent the update again after {answer}")

@@ -17,7 +17,9 @@ def better(
     ``silos``: how those behind the values relate to those behind ``best``. Only values over the same ones are compared.
     """
     keep = job.spec.model.keep
-    metric = next((it for it in job.spec.metrics if keep is not None and it.name == keep.metric), None)
+    metric = next(
+        (declared for declared in job.spec.metrics if keep is not None and declared.name == keep.metric), None
+    )
     if metric is None or metric.name not in values:
         return {}
     value = values[metric.name]

@@ -31,7 +31,10 @@ TOO_LONG = (
 
 
 class _StepWatcher:
-    """``weights``: those of each client when they were last set, at first from ``models``."""
+    """The base of the objects that see a client's weights after each step.
+
+    ``weights`` holds each client's weights as they were last set. At first they come from ``models``.
+    """
 
     def __init__(self, query: Query, models: Bytes, count: int) -> None:
         self._down = down = query.down
@@ -51,7 +54,7 @@ class _StepWatcher:
 
 
 class StepRecorder(_StepWatcher):
-    """Keeps each client's weights after each step."""
+    """A record of each client's weights after each step."""
 
     def __init__(self, query: Query, models: Bytes, count: int) -> None:
         super().__init__(query, models, count)
@@ -87,7 +90,7 @@ class StepRecorder(_StepWatcher):
 
 
 class Steering(_StepWatcher):
-    """Sets the weights that the algorithm returns after each step."""
+    """A hook that lets the algorithm replace a client's weights after each step."""
 
     def __init__(self, query: Query, models: Bytes, count: int, after_step: AfterStep) -> None:
         super().__init__(query, models, count)

@@ -1,7 +1,14 @@
 """Calls the methods of the user's client, and checks what comes back.
 
-A real silo and a simulation each have a subclass, which says where the client object, its context and its time come
-from, and who is told about a fault.
+The user's code may raise, return the wrong type, leave the model unchanged, or ignore what the algorithm needs. Found
+late, such a mistake is a wrong model. So every call of `fit`, `evaluate` and `training_loss` goes through this module,
+which explains the mistake where it happens.
+
+It promises the user's code a fresh working copy of the model, and random seeds that depend only on the job, the round
+and the silo. It promises the rest of Umbel that a result has the model's layout and only finite weights.
+
+A real silo and a simulation each have a subclass of `UserCodeCaller`. It says where the client object, its context and
+its time come from, and who is told about a fault.
 """
 
 from __future__ import annotations
@@ -49,12 +56,16 @@ class Unfinished(ReturnError):
 
 
 class Unsuitable(Unsupported):
-    """The client's code does not go with the job's algorithm, in any silo."""
+    """The client's code is incompatible with the job's algorithm, so it would fail in every silo."""
 
 
 class UserCodeCaller(ABC):
-    """``working``: a buffer for the model that the user's code gets. ``follows``: this is a further rank of a client,
-    whose results are not looked at. ``in_place``: there is one client, whose trained model stays in ``working``."""
+    """The one place that calls the methods of the user's client, and checks their results.
+
+    ``working`` is a buffer for the model that the user's code gets. ``follows`` is true at a client's further ranks,
+    whose results are ignored. ``in_place`` is true if there is only one client, whose trained model stays in
+    ``working``.
+    """
 
     in_place = False
 
@@ -151,7 +162,7 @@ class UserCodeCaller(ABC):
             self.require_used(context._terms, "fit")
             if proximal_notice.is_ignored(context.strategy_parameters):
                 self.remark(silo, MODEL, f"`fit` {proximal_notice.IGNORED}", proximal_notice.IGNORED)
-        if not self._learns:  # one that has learnt everything may come back unchanged
+        if not self._learns:  # one that has learned everything may come back unchanged
             self._learns = update.gradients or not self._copy.is_unchanged() or _differ(kept, private)
             if not self._learns:
                 self.remark(silo, MODEL, UNCHANGED, UNCHANGED)

@@ -1,15 +1,14 @@
-"""Carries out the rounds of a job: it owns the round engine, the global model and each round's record.
+"""The server's side of a job: takes the silos' updates, and turns them into the next model, round after round.
 
-A server, a simulation and the fault tests have to run a round in the same way, or a simulation would say nothing about
-a real job. So everything between the engine's decision and the outside world is here, once.
+The real server, the simulator and the fault tests must agree to the last bit, so they all run this one coordinator. It
+does no IO and reads no clock. Each of them gives it a `Host` and a `Storage` for that.
 
-The coordinator promises an order. An update that the engine counts is in the sum. A new model is in a checkpoint before
-any silo can get it. A round's metrics are published only after they have passed the privacy thresholds and the state is
-saved. If the strategy raises an exception, the job fails with a reason.
+The round engine decides what happens next, and the coordinator carries it out. It promises an order that is safe
+against a crash at any moment: a model is in a checkpoint before any silo can get it, and the state is saved before a
+round's metrics are published. If a round cannot be committed, the last checkpoint is restored.
 
-It does no IO and reads no clock. The server, the simulator and the fault tests each give it a `Host` and a `Storage`.
-`handle` does at once what is quick. What waits for arithmetic or for the disk is queued as a step, together with the
-engine's state at that moment, since the engine may go on before the step's turn comes.
+`handle` does at once what is quick. Whatever waits for arithmetic or for the disk is queued as a step. A step carries
+the engine's state at that moment, because the engine may go on before the step's turn comes.
 """
 
 from __future__ import annotations
@@ -39,10 +38,10 @@ Snapshot = dict[str, Any]  # the round engine's state
 
 
 class Coordinator:
-    """The part of a server or a simulation that carries out what the round engine decides.
+    """The server's side of a job: it owns the round engine, the global model and the record of each round.
 
-    ``saved``: the state of an earlier process, with its released rounds under ``board``. ``population``: the number of
-    all clients, if they are not the engine's members. Faults are names of the protocol's RejectReason.
+    ``saved`` is the state of an earlier process, with its released rounds under ``board``. ``population`` is the number
+    of all clients, if they are not the engine's members. Faults are names of the protocol's RejectReason.
     """
 
     def __init__(

@@ -94,7 +94,9 @@ class GlobalModel:
         self._replies = Accumulator(self.query.reply_vectors) if self.query.replies else None
         # An update is a difference to the model that its silo got. These parts of that model are needed to read it.
         self._needed = [
-            it for it in segments(down, up) if not it.trained or isinstance(self.strategy, RebasingStrategy)
+            segment
+            for segment in segments(down, up)
+            if not segment.trained or isinstance(self.strategy, RebasingStrategy)
         ]
         self._earlier: dict[int, list[NDArray[Any]]] = {}  # by version
         self._masters: dict[str, NDArray[np.float32]] = {}
@@ -120,9 +122,9 @@ class GlobalModel:
             self.model[:] = model
         self.strategy.restore({name: array for name, array in arrays.items() if not name.startswith(MASTER)})
         self._masters = {
-            it.dtype: arrays.get(MASTER + it.dtype, it.of(model)).astype(np.float32)
-            for it in trained(self.query.down)
-            if it.dtype in HALVES
+            region.dtype: arrays.get(MASTER + region.dtype, region.of(model)).astype(np.float32)
+            for region in trained(self.query.down)
+            if region.dtype in HALVES
         }
         self._fill_broadcast()
 
@@ -150,7 +152,7 @@ class GlobalModel:
         if self._replies is None:
             return found
         vectors = checks.examine_rows(replies, self._replies.layout, self.reply_bound)
-        return [other if other.fault and not it.fault else it for it, other in zip(found, vectors, strict=True)]
+        return [other if other.fault and not own.fault else own for own, other in zip(found, vectors, strict=True)]
 
     def open(self, start: RoundStart) -> None:
         self._round = start.round
@@ -179,14 +181,16 @@ class GlobalModel:
             self.aggregation.fold(self.query.update_in(arrival.reply), admitted)
             return
         rows = self._rows([arrival for arrival, _ in accepted])
-        self.aggregation.fold_rows(self.query.update_in(rows), [it for _, it in accepted])
+        self.aggregation.fold_rows(self.query.update_in(rows), [admitted for _, admitted in accepted])
         if self._replies is not None:
-            self._replies.fold_rows(rows, np.array([it.admission.weight for _, it in accepted]), np.ones(len(rows)))
+            self._replies.fold_rows(
+                rows, np.array([admitted.admission.weight for _, admitted in accepted]), np.ones(len(rows))
+            )
 
     def _rows(self, arrivals: Sequence[Arrival]) -> Bytes:
         """Returns one reply in each row. A whole batch needs no copy."""
         batch = arrivals[0].batch
-        if batch is not None and len(batch) == len(arrivals) and all(it.batch is batch for it in arrivals):
+        if batch is not None and len(batch) == len(arrivals) and all(arrival.batch is batch for arrival in arrivals):
             return batch
         rows = self.query.reply.rows(len(arrivals))
         for place, arrival in enumerate(arrivals):

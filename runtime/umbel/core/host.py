@@ -17,6 +17,8 @@ Step = Callable[[], Coroutine[Any, Any, None]]
 
 
 class Host(Protocol):
+    """The program that a `Coordinator` runs in: it has the clock, the way to the silos, and a place to compute."""
+
     def clock(self) -> float:
         """Returns the time of the round engine."""
 
@@ -40,6 +42,8 @@ class Host(Protocol):
 
 
 class Storage(Protocol):
+    """The place where a `Coordinator` stores checkpoints and publishes rounds."""
+
     async def checkpoint(self, round: int, state: SavedState) -> bool:
         """Stores the global model with the state, and serves it as version ``round``. False: nothing was stored."""
 

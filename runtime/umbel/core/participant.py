@@ -1,7 +1,15 @@
-"""Answers the server's tasks for a real silo or for a batch of virtual clients.
+"""The silo's side of a job: turns a task into an update or an evaluation.
 
-It runs the algorithm's half, which has the user's code called, and returns the replies together with each client's next
-state. It stores nothing: a state counts only once the server has committed the round.
+A simulation is only useful if it computes what the real job would. So there is one implementation of what a silo does,
+and it works on batches. A real silo is a batch of one client, and a simulation passes many virtual clients at once.
+What differs between the two, such as the clock and where an error is reported, is in the `UserCodeCaller` that the
+participant is given.
+
+The participant runs the algorithm's client-side logic, if there is any, and has the caller call the user's code. It
+returns the replies together with each client's next state.
+
+It does no IO and stores nothing. A new state counts only once the server has committed the round, and its owner keeps
+it until then. So an update that is refused or comes too late leaves no trace in the silo.
 """
 
 from __future__ import annotations
@@ -21,7 +29,10 @@ if TYPE_CHECKING:
 
 
 class Participant:
-    """``reply``: a real silo's memory for a whole reply. Raises StrategyError if the job's algorithm is unknown."""
+    """The silo's side of a job: it answers tasks for one real silo, or for a batch of virtual clients.
+
+    ``reply`` is a real silo's memory for a whole reply. Raises StrategyError if the job's algorithm is unknown.
+    """
 
     def __init__(self, caller: UserCodeCaller, reply: Bytes | None = None) -> None:
         self.caller = caller

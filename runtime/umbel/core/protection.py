@@ -22,7 +22,7 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
     name, privacy = job.spec.strategy.name, job.spec.privacy
     weighs = name not in BUILT_IN and (
         isinstance(strategy, SingleUpdateStrategy)
-        or any(getattr(type(strategy), it) is not getattr(FedAvg, it) for it in WEIGHING)
+        or any(getattr(type(strategy), method) is not getattr(FedAvg, method) for method in WEIGHING)
     )
     for field, given in ((MASKS, privacy.secure_aggregation), (NOISE, privacy.differential_privacy)):
         if given and weighs:

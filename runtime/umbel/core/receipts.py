@@ -12,7 +12,7 @@ MOST = 65_536  # devices of a pool may never come back for theirs; the oldest go
 
 
 class Receipts:
-    """``saved``: what `to_json` has returned."""
+    """The receipts of the committed updates, each with its round. ``saved`` is an earlier result of `to_json`."""
 
     def __init__(self, saved: Iterable[Sequence[int]] = ()) -> None:
         self._rounds = {pair[0]: pair[1] for pair in saved}  # by receipt, oldest first

@@ -19,7 +19,9 @@ from umbel.rounds import events as ev
 
 
 class Recorder:
-    """``scalars``: names of numbers for the strategy, which are no metrics. ``saved``: as for the `Coordinator`.
+    """The writer of each round's `RoundRecord`.
+
+    ``scalars``: names of numbers for the strategy, which are no metrics. ``saved``: as for the `Coordinator`.
 
     ``unreleased``: the record of the committed round until it is released. It is saved, so that a server that starts
     again can release it. ``best``: describes the best model of the released rounds.

@@ -47,7 +47,7 @@ def carry(job: JoinedJob, updates: Bytes, trained: TrainedBatch) -> None:
         put_vector(up, update, sent)
         kept = {kind: total - sent, AGE: np.where(chosen, 0.0, age)}
         trained.states[place] = with_part(
-            state, RESIDUAL, {key: it.astype(job.query.dtype) for key, it in kept.items()}
+            state, RESIDUAL, {key: vector.astype(job.query.dtype) for key, vector in kept.items()}
         )
 
 

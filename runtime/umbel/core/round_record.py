@@ -17,13 +17,16 @@ PHASES = ("gather", "train", "close", "checkpoint", "evaluate", "release")
 
 @dataclass
 class RoundRecord:
-    """``client_seconds``: from the opening of the round until each update arrived, added up; None unless it may be
+    """The record of one round: its outcome, timings, traffic and released metrics.
+
+    ``client_seconds``: from the opening of the round until each update arrived, added up; None unless it may be
     released. ``seconds``: by phase. ``withheld``: number of values that were not released, by reason. ``clipped``:
     number of silos whose value was outside the declared range, by phase and metric. ``best``: describes this round's
     model if it is the best one so far. ``bytes_saved``: by encoding updates. ``update_error``: what rounding has
     changed in the updates that count, as a part of their norm; None if nothing, or unless it may be released.
     ``evaluation``: the numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``.
-    ``departures``: counts by the kinds in `umbel.aggregation.departures`; empty unless they may be released."""
+    ``departures``: counts by the kinds in `umbel.aggregation.departures`; empty unless they may be released.
+    """
 
     round: int
     attempt: int

@@ -1,4 +1,4 @@
-"""Runs an algorithm's half in the silo for one task. This is the `Silo` that the algorithm sees."""
+"""Runs an algorithm's client-side logic for one task."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ from umbel.tensors.layout import FLOATS
 
 
 class SiloHalf:
+    """The `Silo` that an algorithm's client-side logic sees during one task."""
+
     def __init__(self, algorithm: Algorithm, caller: UserCodeCaller, difference: Difference, batch: TaskBatch) -> None:
         self._algorithm = algorithm
         self._caller = caller
@@ -54,7 +56,9 @@ class SiloHalf:
         for key in self._algorithm.scalar_replies:
             self._add_scalar(self._trained, key, returned[key])
         kept = self._kept.items()
-        states = [{**it, **{key: rows[n, ...] for key, rows in kept}} for n, it in enumerate(self._trained.states)]
+        states = [
+            {**state, **{key: rows[n, ...] for key, rows in kept}} for n, state in enumerate(self._trained.states)
+        ]
         for place, arrays in self._personal_adapters.items():
             states[place] = dict(with_part(states[place], PERSONAL_ADAPTER, arrays))
         return replace(self._trained, models=replies[:0], replies=replies, states=[*states], failed=self._failed)
@@ -88,7 +92,7 @@ class SiloHalf:
 
     @cached_property
     def received(self) -> Mapping[str, Floats]:
-        return {name: it.astype(np.float64) for name, it in self._query.broadcast_in(self._broadcast).items()}
+        return {name: vector.astype(np.float64) for name, vector in self._query.broadcast_in(self._broadcast).items()}
 
     def get(self, name: str, default: Floats | float | None = None) -> Floats:
         key = ALGORITHM + name
@@ -148,9 +152,9 @@ class SiloHalf:
         steering = Steering(self._query, starts, self._count, after_step) if after_step else None
         batch = replace(batch, model=starts, parameters=parameters, anchor=anchor, personal=True, after_step=steering)
         # The personal model has an optimizer and a schedule of its own, although the script has one object for both.
-        states = [with_part(it, ADAPTER, part(it, PERSONAL_ADAPTER)) for it in batch.states]
+        states = [with_part(state, ADAPTER, part(state, PERSONAL_ADAPTER)) for state in batch.states]
         trained = self._call(replace(batch, states=states))
-        self._personal_adapters = {place: part(it, ADAPTER) for place, it in enumerate(trained.states)}
+        self._personal_adapters = {place: part(state, ADAPTER) for place, state in enumerate(trained.states)}
         tensors = tensors_of(self._down, trained.models)
         self._kept |= {PERSONAL + name: tensors[name].copy() for name in self._untrained}
         ends, gradients = vector_of(self._down, trained.models), np.array(trained.gradients)[:, np.newaxis]
@@ -160,7 +164,10 @@ class SiloHalf:
     def _call(self, batch: TaskBatch) -> TrainedBatch:
         """The trainings of a virtual client take equally long, and come one after the other."""
         algorithm = self._algorithm
-        shares = [it if it >= 1 else min(1.0, max(0.0, it * algorithm.trainings - self._fits)) for it in batch.shares]
+        shares = [
+            share if share >= 1 else min(1.0, max(0.0, share * algorithm.trainings - self._fits))
+            for share in batch.shares
+        ]
         self._fits += 1
         rate = algorithm.parameters[algorithm.plain_rate] if algorithm.plain_rate else None
         with np.errstate(**self._errors):

@@ -21,14 +21,18 @@ Bytes = NDArray[np.uint8]
 
 @dataclass(frozen=True)
 class JoinedJob:
-    """What a silo learns when it joins.
+    """The settings of a job that a silo learns when it joins.
 
-    ``local_parameters``: patterns for the names that stay in the silo. ``ranges``: the range of each metric that the
-    server uses. ``algorithm``: its name, if it has a half in the silo, with its ``parameters`` and the names of its
-    vectors. ``codec``: that of updates. Older servers tell neither ``ranges`` nor ``max_abs``. ``noise``: set if the
-    silo has approved differential privacy for examples. ``weight``: the silo's weight in the mean; 0: its number of
-    examples. ``weights``: those of virtual silos that have their own. ``single_updates``: the strategy picks among
-    single updates.
+    ``local_parameters`` has patterns for the names of parameters that stay in the silo. ``ranges`` has the range of
+    each metric that the server uses. Older servers send neither ``ranges`` nor ``max_abs``. ``codec`` is the codec of
+    updates.
+
+    If the algorithm has client-side logic, ``algorithm`` is its name, ``parameters`` are its settings, and
+    ``broadcasts`` and ``replies`` name its vectors. ``single_updates`` is true if the strategy picks among single
+    updates.
+
+    ``noise`` is set if the silo has approved differential privacy for examples. ``weight`` is the silo's weight in the
+    mean, where 0 stands for its number of examples. ``weights`` has the weights of virtual silos that have their own.
     """
 
     uid: str
@@ -63,21 +67,24 @@ class JoinedJob:
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> JoinedJob:
         model = message["model"]
-        tensors = tuple(Tensor(**{**it, "shape": tuple(it["shape"])}) for it in model["tensors"])
+        tensors = tuple(Tensor(**{**tensor, "shape": tuple(tensor["shape"])}) for tensor in model["tensors"])
         noise = Noise.from_message(message["noise"]) if message["noise"] else None
         return cls(**{**message, "noise": noise, "model": Layout(tensors).with_frozen(dict(model["frozen"]))})
 
 
 @dataclass(frozen=True, slots=True)
 class TaskBatch:
-    """``model``: the server's broadcast of ``version``, or one model for each client. ``shares``: the part of its
-    training for which a virtual client has time, up to 1. ``parameters``: those of the strategy. ``states``: empty if
-    no client keeps anything. ``training_loss``: measure the received model first. ``buffer_values``: see `Difference`.
-    ``central``: the data are a simulation's test set, which belongs to no client.
+    """One task for a batch of clients: which model they train or evaluate, and with which state.
 
-    The participant sets the rest for one call of `fit`: the fields of `GradientTerms` in the model's layout, and
-    whether the trained model is a ``personal`` one, for which the time may be up already. ``after_step`` gets a
-    client's row and its tensors, and returns whether it has written to them.
+    ``model`` is the server's broadcast of ``version``, or one model for each client. ``shares`` says for each virtual
+    client which fraction of its training it has time for. ``parameters`` are the strategy's. ``states`` is empty if no
+    client keeps any. With ``training_loss``, the received model is measured first. `Difference` explains
+    ``buffer_values``. ``central`` means that the data are a simulation's test set, which belongs to no client.
+
+    The participant sets the other fields for one call of `fit`. ``anchor``, ``correction`` and ``plain_rate`` are the
+    fields of `GradientTerms`, in the model's layout. ``personal`` means that a personal model is trained, for which the
+    time may be up already. ``after_step`` gets a client's row and its tensors, and returns whether it has written to
+    them.
     """
 
     model: Bytes
@@ -102,13 +109,15 @@ class TaskBatch:
 
 @dataclass
 class TrainedBatch:
-    """``models``: the trained ones. If the job has whole replies, ``replies`` has them in their place.
+    """The results of training a `TaskBatch`, with one row or entry for each client.
 
-    ``done``, ``planned``: numbers of steps. ``scalars``: the metrics that each client sends with its update.
-    ``gradients``: whether its row holds gradients and not a model. ``states``: what each keeps if its update is
-    committed. ``failed``: why a client has no update, by its row. ``remarks``: for the person who runs a simulation.
-    ``cut_short``: the rows whose training the deadline ended, and whose plan is unknown. ``uncorrected``: by row, the
-    tensors to whose gradients the training has not added `TaskBatch.correction`.
+    ``models`` holds the trained models. If the job has whole replies, ``replies`` holds those instead. ``done`` and
+    ``planned`` are numbers of steps. ``scalars`` are the metrics that a client sends with its update. ``gradients``
+    says whether its row holds gradients and not a model. ``states`` is what it keeps if its update is committed.
+
+    ``failed`` says, by row, why a client has no update. ``cut_short`` has the rows whose training the deadline ended,
+    and whose planned number of steps is unknown. ``uncorrected`` names, by row, the tensors to whose gradients the
+    training has not added `TaskBatch.correction`. ``remarks`` are for the person who runs a simulation.
     """
 
     models: Bytes
@@ -130,7 +139,7 @@ class TrainedBatch:
 
 
 class Measurement(NamedTuple):
-    """What one client has measured."""
+    """The result of one client's evaluation."""
 
     examples: int
     metrics: Mapping[str, float]

@@ -25,8 +25,11 @@ BLOCK = 64 * 1024  # values that are checked at once; they fit into the cache
 
 
 class WorkingCopy:
-    """``down``: the model's layout. ``local``: patterns for the names of private parameters. ``model`` and ``working``:
-    a buffer of that layout each."""
+    """The copy of the model that the user's code may change.
+
+    ``down`` is the model's layout, and ``local`` has patterns for the names of private parameters. ``model`` and
+    ``working`` are buffers of that layout, for the received model and for the copy.
+    """
 
     def __init__(self, down: Layout, local: Iterable[str], model: Flat, working: Flat) -> None:
         self.down = down

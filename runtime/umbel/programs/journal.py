@@ -20,7 +20,10 @@ HEAD = struct.Struct("<16s16sQ")  # digests of the question and of the sum, and 
 
 
 class ProgramJournal:
-    """Its methods raise OSError. The sums are not suppressed, so only the owner can read ``folder``."""
+    """The files from which a program resumes after a crash.
+
+    Small sums are not suppressed in them, so only the owner can read ``folder``. The methods raise OSError.
+    """
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(mode=0o700, exist_ok=True)

@@ -28,7 +28,7 @@ def _obstacles(rules: Rules, facts: Facts) -> Iterator[str]:
             yield f"others use {facts.others:.0%} of the machine's CPU time, more than {rules.max_load:.0%}"
     if rules.idle_seconds is not None:
         if facts.idle is None:
-            yield "when somebody last typed at a terminal cannot be read"
+            yield "the idle time of the machine's terminals cannot be read"
         elif facts.idle < rules.idle_seconds:
             yield f"somebody typed at a terminal {facts.idle:.0f} s ago, less than {rules.idle_seconds} s"
     if rules.charging:
@@ -59,4 +59,4 @@ def _metered(patterns: tuple[str, ...], interfaces: tuple[str, ...] | None) -> I
     else:
         for name in interfaces:
             if not any(fnmatchcase(name, pattern) for pattern in patterns):
-                yield f"traffic takes the interface {name}, which is none of {', '.join(patterns)}"
+                yield f"traffic uses the interface {name}, which matches none of {', '.join(patterns)}"

@@ -16,8 +16,11 @@ LOOK_SECONDS = 5.0
 
 
 class EligibilityGuard:
-    """``look`` returns a reason against taking part, or None; it is called in a thread. ``partial``: if the silo stops
-    being eligible during a training, the finished steps are sent, if the job takes partial updates."""
+    """The check whether the silo can take part right now.
+
+    ``look`` is called in a thread, and returns a reason against taking part, or None. With ``partial``, a silo that
+    stops being eligible during a training sends its finished steps, if the job takes partial updates.
+    """
 
     def __init__(self, look: Callable[[], str | None], *, partial: bool, every: float = LOOK_SECONDS) -> None:
         self._look = look

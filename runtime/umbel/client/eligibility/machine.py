@@ -20,8 +20,10 @@ UP, REJECT = 0x1, 0x200  # flags of a route
 
 
 class LoadSample(NamedTuple):
-    """Clock ticks since the machine's start: ``total`` of all CPUs, ``busy`` without idle time, and ``own`` of this
-    client."""
+    """One reading of the CPU counters, in clock ticks since the machine started.
+
+    ``total`` counts all CPUs, ``busy`` leaves out their idle time, and ``own`` is what this client has used.
+    """
 
     at: float
     total: int
@@ -30,8 +32,11 @@ class LoadSample(NamedTuple):
 
 
 class Machine:
-    """``load``: whether to measure the load too, between one `look` and the next. ``root``: the folder with proc, sys
-    and dev."""
+    """The machine on which the client runs, as the source of the `Facts` that eligibility rules need.
+
+    With ``load``, it also measures the load between one `look` and the next. ``root`` is the folder with proc, sys and
+    dev.
+    """
 
     def __init__(self, *, load: bool, root: Path = Path("/"), pid: int | None = None) -> None:
         self._root = root

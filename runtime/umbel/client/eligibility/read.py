@@ -16,7 +16,7 @@ ADVICE = "name a file like the section eligibility of a site file, or give it as
 
 
 class RulesError(JobError):
-    """Rules that cannot be used. The text has one line for each fault."""
+    """An error in the eligibility rules. The text has one line for each fault."""
 
 
 def read_rules(argument: str) -> Rules:

@@ -1,4 +1,4 @@
-"""Keeps on disk how long the server has told a device to stay away. The server cannot recognise a device, so one that
+"""Keeps on disk how long the server has told a device to stay away. The server cannot recognize a device, so one that
 is started again has to know this itself."""
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ log = logging.getLogger("umbel.client")
 
 
 class Rest:
-    """``server``: the name of the job's server. The rest that another job has asked for does not count."""
+    """A pause that the server has asked a device to take, stored on disk.
+
+    ``server`` is the name of the job's server. A pause that another job has asked for does not count.
+    """
 
     def __init__(self, state: Path, server: str, clock: Callable[[], float] = time.time) -> None:
         self._file = state / "rest.json"

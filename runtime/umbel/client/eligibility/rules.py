@@ -61,8 +61,10 @@ Interface = Annotated[str, Field(strict=True, max_length=64), AfterValidator(_pa
 
 
 class Window(Part):
-    """Lasts from ``opens`` until just before ``closes``. If ``closes`` is earlier, the window lasts past midnight.
-    ``days`` are those on which it opens."""
+    """A time of day at which a silo takes part, from ``opens`` until just before ``closes``.
+
+    If ``closes`` is earlier than ``opens``, the window lasts past midnight. ``days`` are those on which it opens.
+    """
 
     days: tuple[Day, ...] = Field(
         default=DAYS, min_length=1, max_length=7, description="Days on which the window opens."
@@ -78,7 +80,7 @@ class Window(Part):
 
 
 class Rules(Part):
-    """All given rules have to be met. Without any rule a silo can always take part."""
+    """The rules that say when a silo takes part. All of them have to be met, and without any it always does."""
 
     on_loss: Literal["SendPartial", "Decline"] = Field(
         default="SendPartial",

@@ -32,7 +32,10 @@ EVENTS = frozenset({"open", *CHANGES, *WALKS})
 
 
 class Overlay:
-    """``root`` holds everything that the overlay makes. ``path`` is the directory that stands for ``source``."""
+    """A writable directory that stands for a folder of the user's code.
+
+    ``root`` holds everything that the overlay makes. ``path`` is the directory that stands for ``source``.
+    """
 
     def __init__(self, source: Path, root: Path) -> None:
         self.source, self.root = source.resolve(), root.resolve()

@@ -24,6 +24,8 @@ log = logging.getLogger("umbel.client")
 
 
 class Follower:
+    """A rank other than the first. It passes the requests of rank 0 to its own copy of the user's code."""
+
     def __init__(self, process: Process, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._process = process
         self._points = Points(process.control)
@@ -85,7 +87,7 @@ async def follow(setup: ClientSetup, place: Place, credentials: Credentials, sta
     writer = None
     try:
         addresses = await meeting.find(meeting.address_file(Path(setup.state), place))
-        host, reader, writer = await meeting.dial(addresses, credentials)
+        host, reader, writer = await meeting.connect(addresses, credentials)
         await send(writer, {"kind": "hello", "rank": place.rank, "size": place.size, "attempt": place.attempt})
         if (await receive(reader))["kind"] != "welcome":
             raise ChannelError("rank 0 does not welcome this rank")

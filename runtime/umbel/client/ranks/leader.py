@@ -44,6 +44,8 @@ class RankLost(UmbelError):
 
 
 class Leader:
+    """The first rank of a client. It has the methods of a `Process`, and passes each request to all ranks."""
+
     def __init__(self, process: Process, place: Place, patience: float = PATIENCE) -> None:
         self._process = process
         self._place = place

@@ -25,15 +25,18 @@ from umbel.wire import keepalive
 from umbel.wire.credentials import Credentials
 
 MEETING_SECONDS = 300.0  # until all ranks are connected; a shared file system may take a minute to show a file
-DIAL_SECONDS = 10.0
+CONNECT_SECONDS = 10.0
 LOOK_SECONDS = 0.2
 FIRST_PORT, LAST_PORT = 20000, 32000  # below the range of ephemeral ports
 
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """``hosts``: names of rank 0's host, the likeliest first. ``port``: the port of the channel. ``free_port``: a port
-    of the same host for the user's own libraries."""
+    """The addresses at which the other ranks can reach rank 0.
+
+    ``hosts``: names of rank 0's host, the likeliest first. ``port``: the port of the channel. ``free_port``: a port of
+    the same host for the user's own libraries.
+    """
 
     hosts: tuple[str, ...]
     port: int
@@ -57,7 +60,7 @@ def address_file(state: Path, place: Place) -> Path:
 
 
 def remove_old_addresses(state: Path) -> None:
-    """Deletes the files of earlier starts. A rank that read one would dial in vain."""
+    """Deletes the files of earlier starts. A rank that read one would connect in vain."""
     for old in state.glob("ranks-*.json"):
         old.unlink(missing_ok=True)
 
@@ -152,14 +155,14 @@ async def find(path: Path) -> Addresses:
     raise ChannelError(f"rank 0 has not left its address in {path}; do all nodes see that folder?")
 
 
-async def dial(
+async def connect(
     addresses: Addresses, credentials: Credentials
 ) -> tuple[str, asyncio.StreamReader, asyncio.StreamWriter]:
     """Returns the host that answers, and the channel to it. Raises ChannelError."""
     faults = []
     for host in addresses.hosts:
         try:
-            async with asyncio.timeout(DIAL_SECONDS):
+            async with asyncio.timeout(CONNECT_SECONDS):
                 reader, writer = await asyncio.open_connection(
                     host, addresses.port, ssl=client_tls(credentials), limit=LINE_BYTES
                 )

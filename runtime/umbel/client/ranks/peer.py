@@ -11,7 +11,10 @@ from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, se
 
 
 class Peer:
-    """``failed`` is called when a request has failed at that rank. ``lost`` is called once, when the rank is gone."""
+    """Another rank, as rank 0 sees it.
+
+    ``failed`` is called when a request has failed at that rank. ``lost`` is called once, when the rank is gone.
+    """
 
     def __init__(
         self,

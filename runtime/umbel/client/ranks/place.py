@@ -10,7 +10,10 @@ MAX_RANKS = 4096
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """``local``: the rank's number among those of the same node. ``attempt``: differs for each start of the ranks."""
+    """The position of one rank among the ranks of a client.
+
+    ``local``: the rank's number among those of the same node. ``attempt``: differs for each start of the ranks.
+    """
 
     rank: int = 0
     size: int = 1

@@ -16,7 +16,10 @@ from umbel.common.imports import without_collection
 
 
 class EnabledLogger(logging.Logger):
-    """`logging.config` disables all loggers that exist already. This one has the tracebacks of the user's code."""
+    """A logger that cannot be disabled.
+
+    `logging.config` disables all existing loggers, and this one prints the tracebacks of the user's code.
+    """
 
     disabled = property(lambda self: False, lambda self, value: None)
 

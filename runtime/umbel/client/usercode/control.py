@@ -15,7 +15,7 @@ STOPPED, DROPPED, PASSED, HELD, LIMIT = range(5)  # indices of the words; `Point
 
 
 class Control:
-    """``descriptor`` refers to memory that both processes share."""
+    """A few numbers that both processes of a client can read and write. ``descriptor`` refers to their memory."""
 
     def __init__(self, descriptor: int) -> None:
         memory.grow(descriptor, SIZE)

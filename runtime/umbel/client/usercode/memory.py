@@ -18,7 +18,11 @@ from umbel.core.task_batch import JoinedJob
 
 
 class Buffers(NamedTuple):
-    """``broadcast``: as it was received. ``working``: a model. ``reply``: None unless the job has whole replies."""
+    """The arrays in shared memory that a job needs.
+
+    ``broadcast`` holds what the server has sent, and ``working`` the copy of the model that the user's code changes.
+    ``reply`` is None unless the job has whole replies.
+    """
 
     broadcast: NDArray[np.uint8]
     working: NDArray[np.uint8]
@@ -26,8 +30,11 @@ class Buffers(NamedTuple):
 
 
 class Shared(NamedTuple):
-    """Descriptors of shared memory. ``control``: see `Control`. ``model``: the received model. ``working``: the user's
-    code writes here, and the update is read from here. ``private``: private parameters, on their way between ranks."""
+    """The descriptors of the memory that the two processes of a client share.
+
+    ``control`` is for `Control`, and ``model`` holds the received model. The user's code writes to ``working``, from
+    where the update is read. ``private`` carries private parameters between ranks.
+    """
 
     control: int
     model: int

@@ -26,8 +26,11 @@ SHORTEST_TASK = 10.0  # seconds; a shorter task is given the patience for one of
 
 
 class UserCode:
-    """``examples``: the last count. ``max_abs``: the largest value that the job accepts, or 0 if the server did not
-    tell it. ``receipt``: that of the last update. ``buffer_values``: the server takes buffers as values.
+    """The user's client as the session sees it: each method is a request to the user's process.
+
+    ``examples`` is the last count of examples. ``max_abs`` is the largest value that the job accepts, or 0 if the
+    server did not tell it. ``receipt`` is the receipt of the last update. ``buffer_values`` says whether the server
+    takes buffers as values, and not as differences.
 
     All methods except `perform` raise CodeFault if the user's code cannot take part.
     """

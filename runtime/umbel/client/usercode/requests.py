@@ -18,7 +18,7 @@ Message = dict[str, Any]
 class ClientSetup:
     """The first message to the user's process: which client to run, and where.
 
-    ``client``: module:object. ``paths``: come first on the import path. ``data``: where the silo keeps the data set, or
+    ``client``: module:object. ``paths``: come first on the import path. ``data``: where the silo keeps the dataset, or
     None. ``place``: the fields of a `Place`, for a client with several ranks. ``rendezvous``: an address for their
     libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
     ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
@@ -49,9 +49,12 @@ class ClientSetup:
 
 @dataclass(frozen=True, slots=True)
 class TaskRequest:
-    """One training or evaluation. ``training_loss``: measure the received model on the training data first. ``token``:
-    the same for each repetition of the task. ``receipt``, ``committed_round``, ``best_round``: the protocol's
-    `Committed`; the receipt is None from an older server."""
+    """A training or an evaluation, as the user's process gets it: the protocol's `Task` in plain values.
+
+    With ``training_loss``, the received model is first measured on the training data. ``token`` is the same each time
+    the task is repeated. ``receipt``, ``committed_round`` and ``best_round`` are the fields of the protocol's
+    `Committed`. An older server sends no receipt, and then it is None.
+    """
 
     train: bool
     round: int
@@ -78,7 +81,7 @@ class TaskRequest:
 
 @dataclass(frozen=True, slots=True)
 class TrainingReply:
-    """The update itself is in shared memory. ``steps_planned`` is 0 if it is unknown."""
+    """The result of a training, without the update, which is in shared memory. ``steps_planned`` is 0 if unknown."""
 
     steps_done: int
     steps_planned: int
@@ -90,7 +93,7 @@ class TrainingReply:
 
 @dataclass(frozen=True, slots=True)
 class EvaluationReply:
-    """``pooled``: the fields of the protocol's `Cells` for each metric of the pooled data."""
+    """The result of an evaluation. ``pooled`` has the fields of the protocol's `Cells` for each pooled metric."""
 
     num_examples: int
     metrics: Mapping[str, float]
@@ -99,17 +102,20 @@ class EvaluationReply:
     @classmethod
     def of(cls, examples: int, metrics: Mapping[str, float]) -> EvaluationReply:
         pooled = {
-            name: {"kind": it.kind, "keys": list(it.cells), "values": list(it.cells.values())}
-            for name, it in metrics.items()
-            if isinstance(it, Pooled)
+            name: {"kind": value.kind, "keys": list(value.cells), "values": list(value.cells.values())}
+            for name, value in metrics.items()
+            if isinstance(value, Pooled)
         }
-        return cls(examples, {name: it for name, it in metrics.items() if name not in pooled}, pooled)
+        return cls(examples, {name: value for name, value in metrics.items() if name not in pooled}, pooled)
 
 
 @dataclass(frozen=True, slots=True)
 class DeclinedReply:
-    """``reason``: which call failed, and the type of its exception. Details stay in the silo's log. ``unsupported``:
-    the client cannot do what the task asks for."""
+    """The answer of a user's process that has no result.
+
+    ``reason`` names the call that failed, and the type of its exception. Details stay in the silo's log.
+    ``unsupported`` means that the client cannot do what the task asks for.
+    """
 
     reason: str
     unsupported: bool = False

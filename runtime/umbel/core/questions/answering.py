@@ -21,6 +21,11 @@ MAX_QUESTIONS = 1_000_000  # of one job
 
 @dataclass(frozen=True, slots=True)
 class Answer:
+    """One silo's answer to a question, or the sum of all answers, encoded as integers.
+
+    ``form`` has the names, shapes and types of the values, and ``words`` their 64-bit limbs.
+    """
+
     form: Form
     words: Words
 
@@ -41,7 +46,7 @@ class Answer:
 
 
 class Respondent:
-    """Answers for one silo."""
+    """The object that answers questions for one silo, by calling the user's marked methods."""
 
     def __init__(self, app: object, context: QuestionContext) -> None:
         self._app, self._context = app, context

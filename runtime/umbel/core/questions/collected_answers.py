@@ -12,7 +12,10 @@ from umbel.sdk.questions import ProgramError, Refusal, SilosRefused
 
 
 class CollectedAnswers:
-    """The sum of the answers to the question ``name``. ``missing``: the silos that have not answered or refused."""
+    """The answers to the question ``name``, added up as they arrive.
+
+    ``missing`` holds the silos that have neither answered nor refused.
+    """
 
     def __init__(self, name: str, silos: Iterable[str]) -> None:
         self.name, self.missing = name, set(silos)

@@ -22,7 +22,10 @@ MAX_MESSAGE = 1000  # characters
 
 @dataclass
 class ProgramProgress:
-    """What outlives the server's process. ``answered``: the number of sums. ``active``: seconds without suspension."""
+    """The progress of a program's job, which is saved so that it outlives the server's process.
+
+    ``answered`` counts the sums so far, and ``active`` the seconds for which the job was not suspended.
+    """
 
     answered: int = 0
     active: float = 0.0
@@ -33,7 +36,10 @@ class ProgramProgress:
 
 @dataclass
 class OpenQuestion:
-    """``deadline``: None until the attempt opens. ``told``: the silos whose present session has got it."""
+    """The question that the program is waiting for.
+
+    ``deadline`` is None until the attempt opens. ``told`` holds the silos whose current session has received it.
+    """
 
     number: int
     answers: CollectedAnswers
@@ -44,9 +50,10 @@ class OpenQuestion:
 
 
 class QuestionEngine:
-    """``listed``: the manifest's silos are members. Otherwise they are once the operator says so.
+    """The state machine of a job with a program. It is to questions what the round engine is to rounds.
 
-    Call `advance` after every other change, and as time passes.
+    With ``listed``, the manifest's silos are members from the start. Otherwise they become members when the operator
+    says so. Call `advance` after every other change, and as time passes.
     """
 
     least_quorum = 1  # whatever the operator sets, a sum needs every silo
@@ -109,10 +116,14 @@ class QuestionEngine:
         self.question, self._computing_since = None, now
 
     def awaits(self, silo: str, number: int, attempt: int) -> bool:
-        it = self.question
-        if it is None or it.deadline is None:
+        question = self.question
+        if question is None or question.deadline is None:
             return False
-        return (it.number, it.attempt) == (number, attempt) and silo in it.answers.missing and self.is_member(silo)
+        return (
+            (question.number, question.attempt) == (number, attempt)
+            and silo in question.answers.missing
+            and self.is_member(silo)
+        )
 
     def take(
         self, silo: str, number: int, attempt: int, answer: Answer | Refusal, now: float
@@ -151,13 +162,13 @@ class QuestionEngine:
         if self.saved.outcome or self._suspended:
             return ()
         self._check_deadlines(now)
-        it = self.question
-        if it is not None and it.deadline is None and self._connected == self.silos:
-            it.deadline = now + self._rounds.timeout_seconds
-        if it is None or it.deadline is None:
+        question = self.question
+        if question is not None and question.deadline is None and self._connected == self.silos:
+            question.deadline = now + self._rounds.timeout_seconds
+        if question is None or question.deadline is None:
             return ()
-        due = (self._connected & it.answers.missing) - it.told
-        it.told |= due
+        due = (self._connected & question.answers.missing) - question.told
+        question.told |= due
         return sorted(due)
 
     def _pass_time(self, now: float) -> None:
@@ -166,32 +177,35 @@ class QuestionEngine:
         self._now = now
 
     def _check_deadlines(self, now: float) -> None:
-        it, timeout = self.question, f"spec.rounds.timeoutSeconds ({self._rounds.timeout_seconds})"
+        question, timeout = self.question, f"spec.rounds.timeoutSeconds ({self._rounds.timeout_seconds})"
         if self.saved.active >= self._most_seconds:
             message = f"the job was active for spec.activeDeadlineSeconds ({self._most_seconds:.0f})"
             self.end("Failed", reasons.DEADLINE_EXCEEDED, message)
-        elif it is None and now >= self._computing_since + self._rounds.timeout_seconds:
+        elif question is None and now >= self._computing_since + self._rounds.timeout_seconds:
             message = f"the program neither asked nor ended within {timeout}; look for an endless loop, or raise it"
             self.end("Failed", reasons.PROGRAM_FAILED, message)
-        elif it is not None and it.deadline is not None and now >= it.deadline:
-            who = f"{len(it.answers.missing) or 'some'} of {len(self.silos)} silos"
-            self.fail_attempt(f"{who} did not answer {it.answers.name} within {timeout}")
+        elif question is not None and question.deadline is not None and now >= question.deadline:
+            who = f"{len(question.answers.missing) or 'some'} of {len(self.silos)} silos"
+            self.fail_attempt(f"{who} did not answer {question.answers.name} within {timeout}")
 
     def _abandon(self) -> None:
-        if (it := self.question) is not None and it.deadline is not None:
+        if (question := self.question) is not None and question.deadline is not None:
             self.question = OpenQuestion(
-                it.number, CollectedAnswers(it.answers.name, self.silos), it.attempt + 1, it.failures
+                question.number,
+                CollectedAnswers(question.answers.name, self.silos),
+                question.attempt + 1,
+                question.failures,
             )
             self._waiting_since = self._now
 
     def view(self, now: float) -> View:
-        it = self.question
-        deadline = it.deadline if it else None
+        question = self.question
+        deadline = question.deadline if question else None
         phase, reason, message = self._describe(now)
         return View(
             phase=phase,
-            round=it.number if it else self.saved.answered,
-            attempt=it.attempt if it else 1,
+            round=question.number if question else self.saved.answered,
+            attempt=question.attempt if question else 1,
             total=0,
             invited=0 if deadline is None else len(self.silos),
             connected=len(self._connected),

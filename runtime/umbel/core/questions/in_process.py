@@ -17,7 +17,10 @@ from umbel.sdk.questions import Program, ProgramContext, QuestionContext, Refusa
 
 @dataclass
 class Outcome:
-    """What a program has left. ``text``: result.json. ``saved``: each state that it saved, if they were asked for."""
+    """The results of a program that ran in this process.
+
+    ``text`` is the content of result.json. ``saved`` lists each state that the program saved, if that was asked for.
+    """
 
     text: str = ""
     warning: str = ""
@@ -32,6 +35,8 @@ class Outcome:
 
 @dataclass
 class _InMemory:
+    """A place for a program's files and saved states that needs no disk."""
+
     outcome: Outcome
     keep_saved: bool
     tell: Callable[[str], None]
@@ -66,8 +71,8 @@ def run_in_process(
     """
     outcome, first = Outcome(), silos[0]
     respondents = {
-        it.silo or f"silo-{number}": Respondent(app, replace(it, silos=len(silos)))
-        for number, it in enumerate(silos, 1)
+        silo.silo or f"silo-{number}": Respondent(app, replace(silo, silos=len(silos)))
+        for number, silo in enumerate(silos, 1)
     }
 
     def ask(name: str, payload: bytes) -> Answer:

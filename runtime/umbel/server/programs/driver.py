@@ -29,8 +29,11 @@ INLINE_PAYLOAD = 256 * 1024  # bytes; a larger one would hold up the session's o
 
 
 class QuestionDriver:
-    """``ended`` is set when the outcome is decided. Nobody is told before `announce`. ``opened``: is called for each
-    attempt."""
+    """The link between the `QuestionEngine` and the silos' sessions.
+
+    ``ended`` is set when the outcome is decided, but no silo is told before `announce`. ``opened`` is called whenever
+    an attempt opens.
+    """
 
     def __init__(
         self,

@@ -20,6 +20,8 @@ RESULTS = "results"
 
 
 class ProgramFolder:
+    """The files of a program's job in the server's state folder."""
+
     def __init__(self, state: Path, uid: str) -> None:
         self.work, self.results = state.absolute() / "program", state.absolute() / RESULTS
         self._file, self._uid = state / "inquiry.json", uid
@@ -32,7 +34,9 @@ class ProgramFolder:
             found = json.loads(self._file.read_text("utf-8"))
             uid, saved = found["uid"], ProgramProgress(**found["saved"])
         except (ValueError, TypeError, KeyError):
-            raise StateLocked(f"{self._file} is damaged; empty its folder to begin the job anew") from None
+            raise StateLocked(
+                f"{self._file} is damaged; empty its folder to start the job from the beginning"
+            ) from None
         if uid != self._uid:
             raise StateLocked(f"{self._file} belongs to the job with the uid {uid}; give each job a folder of its own")
         return saved

@@ -39,7 +39,7 @@ PUBLISH_SECONDS = 10.0
 
 
 class ProgramPublication(Publication):
-    """A question counts as a round, and result.json takes the place of the model."""
+    """The status and metrics of a program's job. A question counts as a round, and result.json as the model."""
 
     def answered(self, questions: int) -> None:
         self._model["round"] = questions
@@ -53,6 +53,8 @@ class ProgramPublication(Publication):
 
 
 class ProgramServer:
+    """The server of a job with a program."""
+
     def __init__(self, options: Options, job: FederatedJob, epoch: int) -> None:
         """Raises one of `umbel.server.app.USER_ERRORS`."""
         self._options, self._job, self._epoch, self._log = options, job, epoch, Log()
@@ -108,7 +110,7 @@ class ProgramServer:
 
     async def _run(self, driver: QuestionDriver) -> None:
         work = (self._program.run(driver), self._keep_time(driver), driver.ended.wait())
-        tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(it) for it in work]
+        tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(coroutine) for coroutine in work]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:

@@ -37,7 +37,7 @@ def _token(header: pb.UpdateHeader) -> tuple[int, ...]:
 
 
 class QuestionService:
-    """Implements `umbel.wire.transport.Service`."""
+    """The `umbel.wire.transport.Service` of a job with a program."""
 
     def __init__(
         self,
@@ -127,10 +127,10 @@ class QuestionService:
                     self._traffic.joins["accepted"] += 1
                     self._driver.join(channel)
                 elif kind == "answer" and joined:
-                    it = message.answer
-                    self._traffic.up += len(it.body)
-                    answer = _read(it.body, it.reason, it.detail)
-                    self._driver.take(channel.silo, it.epoch, it.number, it.attempt, answer)
+                    sent = message.answer
+                    self._traffic.up += len(sent.body)
+                    answer = _read(sent.body, sent.reason, sent.detail)
+                    self._driver.take(channel.silo, sent.epoch, sent.number, sent.attempt, answer)
                 elif kind == "sum" and joined:
                     self._driver.take_step(channel.silo, message.sum)
                 elif kind != "heartbeat":

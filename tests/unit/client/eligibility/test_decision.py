@@ -117,7 +117,7 @@ EACH: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any], str, str]]
         {"idle": 600.0},
         {"idle": 599.0},
         "somebody typed at a terminal 599 s ago, less than 600 s",
-        "when somebody last typed at a terminal cannot be read",
+        "the idle time of the machine's terminals cannot be read",
     ),
     "charging": (
         {"charging": True},
@@ -130,7 +130,7 @@ EACH: dict[str, tuple[dict[str, Any], dict[str, Any], dict[str, Any], str, str]]
         {"unmeteredInterfaces": ["en*", "eth0"]},
         {"interfaces": ("enp3s0", "eth0")},
         {"interfaces": ("enp3s0", "wwan0")},
-        "traffic takes the interface wwan0, which is none of en*, eth0",
+        "traffic uses the interface wwan0, which matches none of en*, eth0",
         "the machine's routes cannot be read",
     ),
 }
