@@ -78,7 +78,7 @@ class Server:
         return str(json.loads((self._home / "endpoints").read_text())["federation"])
 
     def client(self, silo: str, url: str) -> subprocess.Popen[bytes]:
-        """Starts a silo's client that dials ``url``."""
+        """Starts a silo's client that connects to ``url``."""
         home = self._home / silo
         self._authority.issue(home / "tls", pki.silo_id("umbel.local", silo), [], 24)
         arguments = [

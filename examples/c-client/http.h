@@ -31,7 +31,7 @@ struct http {
 /* Letters and digits at random, as the name of a device or of a session. */
 bool draw_name(char name[NAME]);
 
-/* `address`: host:port that is dialled; `name`: what the server's certificate has to say. False: see `problem`. */
+/* `address`: host:port to connect to; `name`: what the server's certificate has to say. False: see `problem`. */
 bool http_open(struct http *http, const char *address, const char *name, const struct credentials *credentials);
 
 /* Ask without waiting for the answer, which is in `question` once that is no longer running. */
@@ -57,7 +57,7 @@ void http_turn(struct http *http, int milliseconds);
 int64_t clock_now(void); /* in milliseconds, on a clock that nobody sets */
 
 void http_drop(struct http *http);    /* forget the question */
-void http_hang_up(struct http *http); /* close all connections; the next request dials again */
+void http_hang_up(struct http *http); /* close all connections; the next request reconnects */
 void http_close(struct http *http);
 
 #endif

@@ -167,7 +167,7 @@ int take_part(struct member *member) {
         if (member->back > (double)clock_now()) {
             stay_away(member);
         } else {
-            fprintf(stderr, "no session (%s); dialling again\n", member->http.problem);
+            fprintf(stderr, "no session (%s); reconnecting\n", member->http.problem);
             http_turn(&member->http, next_pause(&member->longest));
         }
     }

@@ -33,7 +33,7 @@ struct member {
 
 enum { COMPLETE = 0, FAILED_JOB = 1, MISCONFIGURED = 2 }; /* exit status */
 
-/* Until the job has ended. A lost server is dialled again for ever. */
+/* Until the job has ended. If the server is lost, it keeps trying to reconnect. */
 int take_part(struct member *member);
 
 #endif

@@ -19,7 +19,7 @@ def network():
 
 
 def batches_of(images, labels, size=16):
-    """(training batches, held-out batches): every fifth example is held out. A remainder would be compiled anew."""
+    """(training batches, held-out batches): every fifth example is held out. A remainder would be compiled again."""
     images, held = (images / 16).astype(np.float32), np.arange(len(labels)) % 5 == 0
     x, y = images[~held], labels[~held]
     train = [(x[i : i + size], y[i : i + size]) for i in range(0, len(y) - size + 1, size)]

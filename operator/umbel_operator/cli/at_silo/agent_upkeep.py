@@ -58,7 +58,7 @@ def check_command(
 ) -> int:
     """Check a site file, and the silo that it describes."""
     site = load(site_file, backend)
-    counts = f"{len(site.datasets)} datasets, {len(site.policy.images)} patterns of images"
+    counts = f"datasets: {len(site.datasets)}, allowed image patterns: {len(site.policy.images)}"
     click.echo(f"{site_file}: silo {site.silo}, {counts}")
     if backend in (None, "kubernetes"):
         warn_of_changes(site_file)
