@@ -75,7 +75,7 @@ def federate(
         ```
 
         >>> run = umbel.simulate(umbel.Job("flower_client:app", rounds=3), quiet=True)
-        >>> [array.tolist() for array in run.model.values()]
+        >>> [array.round(6).tolist() for array in run.model.values()]
         [[3.0, 3.0]]
     """
     defaults = None
