@@ -1,4 +1,4 @@
-"""Draws the parts as stacked bars, with the colours and axes of a run's report.
+"""Draws the parts as stacked bars, with the colors and axes of a run's report.
 
 The SVG needs no style sheet, so that it can be a file, a cell of a notebook or a figure in a paper.
 """

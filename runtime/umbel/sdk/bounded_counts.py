@@ -7,8 +7,11 @@ from umbel.sdk.pooled import Floats, Pooled
 
 
 class BoundedCounts(Pooled):
-    """A metric that Umbel has counted itself, with a weight of at most 1 for each protected unit. ``shares``: its
-    counts (see `umbel.privacy.counts`), divided by the number of units. It leaves the silo only with noise."""
+    """A metric that Umbel has counted itself, with a weight of at most 1 for each protected unit.
+
+    ``shares`` holds its counts (see `umbel.privacy.counts`), divided by the number of units. It leaves the silo only
+    with noise.
+    """
 
     shares: Floats
 

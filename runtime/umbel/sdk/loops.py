@@ -116,8 +116,12 @@ def _ends_before(statement: ast.stmt, node: ast.expr) -> bool:
 
 
 def _leaves(node: ast.AST, planned: bool, nested: bool = False) -> bool:
-    """Whether a statement can end its loop before its plan. ``planned``: the deadline is no such reason. ``nested``: it
-    is in an inner loop."""
+    """Whether a statement can end its loop before the planned steps are done.
+
+    Args:
+        planned: If true, leaving the loop because of the deadline does not count.
+        nested: Whether the statement is in an inner loop.
+    """
     if isinstance(node, FUNCTIONS):
         return False
     if isinstance(node, ast.Return) or (isinstance(node, ast.Break) and not nested):

@@ -155,10 +155,12 @@ def write(plan: SimulationPlan, folder: Path) -> None:
 def prepare(
     job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any], option: str = "--"
 ) -> SimulationPlan:
-    """Combine a job with the settings of its simulation. Raises JobError with every fault.
+    """Combines a job with the settings of its simulation. Raises JobError with every fault.
 
-    ``beside``: the settings from simulation.yaml. ``given``: settings that take precedence. ``option``: the prefix for
-    their names in error messages.
+    Args:
+        beside: The settings from simulation.yaml.
+        given: Settings that take precedence over those.
+        option: The prefix for their names in error messages.
     """
 
     def field(path: str) -> str:

@@ -27,8 +27,10 @@ STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, si
 def start(descriptors: Sequence[int], set_by_imports: Mapping[str, str]) -> renewal.ForkRequest:
     """Forks the process. Returns only in that process, once it is ready to run the request's module.
 
-    ``descriptors``: the connection, and then those for the process. ``set_by_imports``: the environment variables that
-    the fork server's imports have set, as they would have in a new Python.
+    Args:
+        descriptors: The file descriptor of the connection, followed by those for the process.
+        set_by_imports: The environment variables that the fork server's imports have set, as they would have in a new
+            Python.
     """
     connection, passed = socket.socket(fileno=descriptors[0]), descriptors[1:]
     with connection.makefile("rb") as stream:

@@ -97,8 +97,10 @@ def ahead() -> Iterator[None]:
 def started(folder: str, scheme: str, *, trains: bool) -> Iterator[ForkServers]:
     """Runs the fork servers during the block.
 
-    ``folder``: where the user's modules are. ``scheme``: of the URL that clients connect to. ``trains``: False for an
-    analysis or a program, whose code needs a Python with a fixed hash seed and is never forked.
+    Args:
+        folder: The folder with the user's modules.
+        scheme: The scheme of the URL that clients connect to.
+        trains: False for an analysis or a program. Its code needs a Python with a fixed hash seed, and is never forked.
     """
     if not wanted():
         yield ForkServers()

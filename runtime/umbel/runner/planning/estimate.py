@@ -94,8 +94,12 @@ def measure(file: Path, updates: str = "", model: str = "") -> ModelSize:
 
 
 def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = None) -> Iterator[str]:
-    """Yields the lines of the estimate. ``size``: None if it is not known yet. ``link``: bytes per second between a
-    silo and the server."""
+    """Yields the lines of the estimate.
+
+    Args:
+        size: The model's size, or None if it is not known yet.
+        link: The bytes per second between a silo and the server.
+    """
     rounds, evaluation = job.spec.rounds, job.spec.evaluation
     silos, updates = len(job.spec.silos or ()), rounds.updates or 0
     yield "A round, estimated:"

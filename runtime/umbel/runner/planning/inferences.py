@@ -28,9 +28,11 @@ SHOWN = 3  # silos, and names of tensors
 
 
 def inferences(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> list[str]:
-    """Returns the lines; none if the client is not made by `federate`, since it then declares all this itself.
+    """Returns lines on what Umbel infers. There are none unless `federate` made the client: others declare everything.
 
-    ``folder``: that of the manifest. ``data``: the path of each dataset.
+    Args:
+        folder: The folder of the manifest.
+        data: The path of each dataset.
     """
     with tempfile.TemporaryDirectory() as scratch:
         request, out = Path(scratch) / "request.json", Path(scratch) / "lines.txt"

@@ -24,11 +24,15 @@ def link_speed(written: str) -> float:
 
 
 def transfers(job: FederatedJob, down: int, up: int, link: float, held: int | None = None) -> Iterator[str]:
-    """Yields the lines of the estimate.
+    """Yields lines on how long a round's transfers take.
 
-    All silos have the same link, and the server's link is as fast as all of theirs together. ``down``, ``up``: bytes of
-    the model and of an update. ``held``: bytes of an update in memory, if it is sent in encoded form. ``link``: bytes
-    per second.
+    It assumes that all silos have the same link, and that the server's link is as fast as all of theirs together.
+
+    Args:
+        down: The bytes of the model.
+        up: The bytes of an update.
+        held: The bytes of an update in memory, if it is sent in encoded form.
+        link: The bytes per second of a silo's link.
     """
     from umbel.server.handlers.upload_memory import uploads_at_once  # imports numpy, which parsing options does not
 

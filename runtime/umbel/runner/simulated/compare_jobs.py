@@ -67,8 +67,12 @@ def read_jobs(
 ) -> dict[str, PreparedJob]:
     """Returns the variants by the names that tell them apart, and then the baselines of the first one.
 
-    ``given``: settings that override simulation.yaml. ``seeds``: empty if each job has its own. ``option``: as for
-    `prepare`. Raises JobError or CliError, whose text names the manifest.
+    Raises JobError or CliError, whose text names the manifest.
+
+    Args:
+        given: Settings that override simulation.yaml.
+        seeds: The seeds of all jobs. If it is empty, each job has its own.
+        option: The prefix for names in error messages, as for `prepare`.
     """
     each = [{**given, "seed": seed} for seed in seeds] or [dict(given)]
     swept = [_read(source, each, points, option) for source in sources]

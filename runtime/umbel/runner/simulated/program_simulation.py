@@ -29,7 +29,8 @@ from umbel.simulation.executors.machines import Machines
 def table_paths(
     job: FederatedJob, beside: Mapping[str, Any], given: Mapping[str, Any], machines: Machines
 ) -> dict[str, Path]:
-    """Returns the path of each dataset. ``beside``: simulation.yaml. ``given``: the options. Raises CliError."""
+    """Returns the path of each dataset, from simulation.yaml (``beside``) and the options (``given``). Raises
+    CliError."""
     if others := sorted(name for name, value in {**beside, **given}.items() if name != "data" and value is not None):
         raise CliError(f"{others[0]}: a program is simulated with the manifest's silos and seed; omit this setting")
     if machines.dask or machines.workers > 1:

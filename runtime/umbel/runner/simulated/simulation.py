@@ -80,11 +80,15 @@ def simulate(
     machines: Machines = ALONE,
     told: set[str] | None = None,
 ) -> SimulationResult:
-    """Run a simulation until the job has ended, or until Ctrl-C. ``machines``: where the clients train. ``told``: the
-    faults that earlier simulations of the same command have shown, and now also this one's.
+    """Runs a simulation until the job has ended, or until Ctrl-C. If the directory has a checkpoint, it continues
+    there.
 
-    Writes the model, the history and the report into the run's directory, also after an exception in a round. Raises
-    CliError for faults in the client's code. If the directory has a checkpoint, the simulation continues from there.
+    It writes the model, the history and the report into the run's directory, also after an exception in a round. Raises
+    CliError for faults in the client's code.
+
+    Args:
+        machines: Where the clients train.
+        told: The faults that earlier simulations of the same command have shown. This one's are added.
     """
     faults = _Faults(presenter, told)
     if not plan.silos and plan.job.spec.settings().own:

@@ -61,8 +61,12 @@ def package_of(module: Any) -> Any:
 
 @contextlib.contextmanager
 def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) -> Iterator[None]:
-    """Applies to each `Trainer` that fits the module within this block. ``continued``: its epochs, steps and schedules
-    count over all rounds. ``state``: the adapter's part of the silo's state."""
+    """Connects each `Trainer` that fits the module within this block to the current round.
+
+    Args:
+        continued: Whether the trainer's epochs, steps and schedules count over all rounds.
+        state: The adapter's part of the silo's state.
+    """
     callback = _callback_class(package_of(module).Callback)(ctx, continued, state)
     configure = module.configure_callbacks
 

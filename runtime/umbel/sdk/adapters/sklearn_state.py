@@ -1,4 +1,4 @@
-"""Reads and sets what a fitted scikit-learn estimator or pipeline has learnt, as arrays by name."""
+"""Reads and sets what a fitted scikit-learn estimator or pipeline has learned, as arrays by name."""
 
 from __future__ import annotations
 
