@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import operator
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.analytics.tables.expressions import UndefinedValue, evaluate
 from umbel.analytics.tables.table import table_of
+from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
-from umbel.manifest.formula import Condition, parse_filter
 from umbel.sdk.questions import QuestionContext, Refusal
 
 Floats = NDArray[np.float64]
 Batch = dict[str, Floats]
 Step = Describe | Glm | Survival | Trees
 Kind = TypeVar("Kind", bound=Step)
-
-ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 
 def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
@@ -44,7 +42,7 @@ def checked(values: object, shape: tuple[int, ...]) -> Floats:
 
 
 def selected(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterable[str]) -> Iterator[Batch]:
-    """Yields the columns ``names`` of the rows that pass the step's filter. A missing value passes no condition."""
+    """Yields the columns ``names`` of the rows that pass the step's filter."""
     names = list(names)
     for batch in table_of(ctx).batches(dict.fromkeys([*names, *filtered_by(step)])):
         if step.where:
@@ -54,31 +52,17 @@ def selected(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterab
             yield batch
 
 
-def _conditions(step: Step) -> Iterable[Condition]:
-    return parse_filter(step.where) if step.where else ()
-
-
 def filtered_by(step: Step) -> list[str]:
     """Returns the columns of the step's filter."""
-    return [condition.column for condition in _conditions(step)]
+    return list(columns_in(parse_expression(step.where))) if step.where else []
 
 
 def passing(analysis: Analysis, step: Step, batch: Batch) -> NDArray[np.bool_]:
-    """Returns which rows pass the step's filter; one True for all if it has none."""
-    return np.asarray(
-        np.logical_and.reduce(
-            [_passes(analysis, condition, batch[condition.column]) for condition in _conditions(step)]
-        )
-    )
-
-
-def _passes(analysis: Analysis, condition: Condition, values: Floats) -> NDArray[np.bool_]:
-    order, negated = ORDERS.get(condition.operator), condition.operator in ("!=", "not in")
-    if levels := analysis.columns[condition.column].categories:
-        passing = [
-            order(level, condition.values[0]) if order else (level in condition.values) != negated for level in levels
-        ]
-        return np.isin(values, np.flatnonzero(passing))
-    if order:
-        return np.asarray(order(values, condition.values[0]))
-    return np.isin(values, condition.values, invert=negated) & ~np.isnan(values)
+    """Returns which rows pass the step's filter, or a single True if it has none. Raises Refusal."""
+    if not step.where:
+        return np.asarray(True)
+    levels = {name: analysis.columns[name].categories for name in filtered_by(step)}
+    try:
+        return np.asarray(evaluate(parse_expression(step.where), batch, levels) == 1)
+    except UndefinedValue as error:
+        raise Refusal("NotComputable", f"where: {error.cause}") from None

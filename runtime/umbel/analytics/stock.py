@@ -21,6 +21,7 @@ from umbel.analytics.basis import blur_rows
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.describe.step import TABLES, describe
 from umbel.analytics.disclosure.checking import checking
+from umbel.analytics.disclosure.derived import check_derived
 from umbel.analytics.disclosure.questions import DisclosureQuestions
 from umbel.analytics.disclosure.steps import check_together
 from umbel.analytics.models.glm import glm
@@ -57,6 +58,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
             result = _run(silos, ctx, analysis, index)
             with checking(result):
                 check_together(silos, analysis, [*done, result], ctx.min_examples)
+            check_derived(silos, analysis, [*done, result], ctx.min_examples)
             tables = ctx.state.get(TABLES, {})
         except ProgramError as error:
             result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}

@@ -9,17 +9,19 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Literal
 
 from umbel.manifest.errors import Fault, nearest, path_of, shown
+from umbel.manifest.expressions.checks import check_computed, check_filter
 from umbel.manifest.fields.analysis import OTHER, Analysis, Column, Describe, Glm, Step, Survival, Trees
-from umbel.manifest.formula import Condition, Factor, Formula, NotationError, parse_factor, parse_filter, parse_formula
+from umbel.manifest.formula import Factor, Formula, NotationError, parse_factor, parse_formula
 
 MAX_PARAMETERS = 200
 MAX_CORRELATED = 64
 MAX_GROUPS = 16
 Need = Literal["any", "numbers", "levels", "binary"]
-PARSED = ("formula", "offset", "where")
+PARSED = ("formula", "offset")
 
 # The fault and the remedy of each rule that the CRD has too. ``%s`` is the same value in Python and in CEL.
 ONE_KIND = ("has %s", f"give each step one of {', '.join(Step.model_fields)}, like describe: {{}}")
@@ -33,7 +35,11 @@ NO_FEATURES = ("there is no column besides the target", "add one to spec.analysi
 def faults(analysis: Analysis) -> Iterator[Fault]:
     """Yields every fault of an analysis whose fields are valid by themselves."""
     for name, column in analysis.columns.items():
-        yield from _column(path_of(("spec", "analysis", "columns", name)), column)
+        path = path_of(("spec", "analysis", "columns", name))
+        yield from _column(path, column)
+        yield from _groups(path, column)
+        if column.compute:
+            yield from _computed(path, analysis, name)
     for number, step in enumerate(analysis.steps):
         path = f"spec.analysis.steps[{number}]"
         if len(step.given) == 1:
@@ -44,8 +50,9 @@ def faults(analysis: Analysis) -> Iterator[Fault]:
 
 
 def _column(path: str, column: Column) -> Iterator[Fault]:
-    if column.levels and column.above is not None:
-        yield Fault(f"{path}.above", "is given as well as levels", "keep one of the two")
+    given = {"levels": column.levels, "above": column.above is not None, "cuts": column.cuts, "date": column.date}
+    for first, second in pairwise(field for field, value in given.items() if value):
+        yield Fault(f"{path}.{second}", f"is given as well as {first}", "keep one of the two")
     if column.other and not column.levels:
         yield Fault(f"{path}.other", "is given without levels", "list the levels, or leave it out")
     labels = [str(level) for level in column.levels] + [OTHER] * column.other
@@ -56,6 +63,37 @@ def _column(path: str, column: Column) -> Iterator[Fault]:
             yield Fault(f"{path}.missing", f"{shown(code)} is also a level", "keep it in one of the two lists")
 
 
+def _groups(path: str, column: Column) -> Iterator[Fault]:
+    cuts, labels = column.cuts or (), column.labels or ()
+    if any(float(f"{low:.15g}") >= float(f"{high:.15g}") for low, high in pairwise(cuts)):
+        yield Fault(f"{path}.cuts", "are not in rising order", "list each value once, the smallest first")
+    groups = len(column.levels) or (2 if column.above is not None else len(cuts) + bool(cuts))
+    if labels and not groups:
+        yield Fault(f"{path}.labels", "are given without levels, above or cuts", "add one, or use `label` for a title")
+    elif labels and len(labels) != groups:
+        yield Fault(f"{path}.labels", f"has {len(labels)} for {groups} levels", "give one label for each, in order")
+    elif labels and len({*map(str, column.categories)}) < len(column.categories):
+        yield Fault(f"{path}.labels", "has one label both as a number and as text", "write it the same way each time")
+
+
+def _computed(path: str, analysis: Analysis, name: str) -> Iterator[Fault]:
+    column = analysis.columns[name]
+    for field, value in {"from": column.from_, "levels": column.levels, "missing": column.missing}.items():
+        if value:
+            remedy = (
+                "use `above` or `cuts`" if field == "levels" else "give it to a column that is read from the tables"
+            )
+            yield Fault(f"{path}.{field}", "cannot be combined with compute", remedy)
+    if name in analysis.ancestors(name):
+        remedy = "declare the column of the tables under another name, with `from`, and compute from that"
+        yield Fault(f"{path}.compute", f"computes {shown(name)} from itself", remedy)
+        return
+    try:
+        check_computed(column, analysis.columns)
+    except NotationError as error:
+        yield Fault(f"{path}.compute", error.fault, error.remedy)
+
+
 @dataclass(frozen=True, slots=True)
 class _StepChecks:
     analysis: Analysis
@@ -63,8 +101,8 @@ class _StepChecks:
 
     def faults(self, step: Describe | Glm | Survival | Trees) -> Iterator[Fault]:
         try:
-            for condition in parse_filter(step.where) if step.where else ():
-                yield from self._condition(condition)
+            if step.where:
+                check_filter(step.where, self.analysis.columns)
         except NotationError as error:
             yield self._fault("where", error.fault, error.remedy)
         match step:
@@ -92,10 +130,12 @@ class _StepChecks:
             yield self._fault(field, f"{shown(name)} is not in spec.analysis.columns", remedy)
         elif name not in self.analysis.columns:
             yield self._fault(field, *UNDECLARED, name)
+        elif self.analysis.columns[name].date:
+            yield self._fault(field, f"{shown(name)} is a date", "compute a number from it, like end - start")
         elif need == "numbers" and levels:
             yield self._fault(field, f"{shown(name)} has levels", "use a column of numbers")
         elif need == "levels" and not levels:
-            yield self._fault(field, f"{shown(name)} has no levels", "give it `levels` or `above` in the columns")
+            yield self._fault(field, f"{shown(name)} has no levels", "give it `levels`, `above` or `cuts`")
         elif need == "binary" and len(levels) not in (0, 2):
             yield self._fault(field, f"{shown(name)} has {len(levels)} levels", "use two levels, or `above`")
 
@@ -110,28 +150,14 @@ class _StepChecks:
         if len(self._levels(name)) > MAX_GROUPS:
             yield self._fault("by", f"{shown(name)} has {len(self._levels(name))} levels", f"use at most {MAX_GROUPS}")
 
-    def _condition(self, condition: Condition) -> Iterator[Fault]:
-        name, levels = condition.column, self._levels(condition.column)
-        yield from self._named("where", name)
-        if name not in self.analysis.columns:
-            return
-        ordered = condition.operator[0] in "<>"
-        if ordered and any(isinstance(level, str) for level in levels):
-            yield self._fault("where", f"the levels of {shown(name)} are text, which has no order", "use ==, != or in")
-            return
-        for value in condition.values:
-            if isinstance(value, str) and (ordered or not levels):
-                yield self._fault("where", f"compares the numbers of {shown(name)} with text", "write a number")
-            elif levels and not ordered and value not in levels:
-                remedy = f"use one of {', '.join(map(repr, levels))}"
-                yield self._fault("where", f"{shown(value)} is not a level of {shown(name)}", remedy)
-
     def _describe(self, step: Describe) -> Iterator[Fault]:
         yield from self._listed("columns", step.columns)
         yield from self._groups(step.by)
         for number, crosstab in enumerate(step.crosstabs):
             yield from self._named(f"crosstabs[{number}].rows", crosstab.rows, "levels")
             yield from self._named(f"crosstabs[{number}].columns", crosstab.columns, "levels")
+        if not self.analysis.described(step) and any(column.date for column in self.analysis.columns.values()):
+            yield self._fault("columns", "there is nothing to describe but dates", "compute a number from them")
         numbers = sum(not self._levels(name) for name in self.analysis.described(step))
         if step.correlations and not 2 <= numbers <= MAX_CORRELATED:
             remedy = f"list 2 to {MAX_CORRELATED} in `columns`"

@@ -1,7 +1,7 @@
-"""Parses the formulas and row filters of an analysis into data. Nothing in them is ever evaluated as code.
+"""Parses the formulas of an analysis into data. Nothing in them is ever evaluated as code.
 
 A formula has R's notation, with a closed list of functions: ``y ~ a + b*c + log(d) + I(e^2) + spline(f, 40, 55, 70)``.
-A filter is comparisons joined by ``and``: ``age >= 50 and island in ['Dream', 'Biscoe']``.
+Filters and computed columns have a grammar of their own, in `umbel.manifest.expressions`, with the same tokens.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ MAX_TERMS = 256
 MAX_DEPTH = 8  # of parentheses
 MAX_POWER = 5
 KNOTS = range(3, 8)
-COMPARISONS = ("==", "!=", "<", "<=", ">", ">=")
 FUNCTIONS = "use log(x), I(x^2), C(x) or spline(x, knot, knot, knot)"
 _TOKEN = re.compile(
     r"""\s*(?:(?P<number>(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?)|(?P<name>[^\W\d][\w.]*)|`(?P<quoted>[^`]+)`"""
@@ -28,6 +27,8 @@ _TOKEN = re.compile(
 
 
 class NotationError(UmbelError, ValueError):
+    """A fault in a formula or an expression, with its remedy."""
+
     def __init__(self, fault: str, remedy: str) -> None:
         super().__init__(fault, remedy)
         self.fault, self.remedy = fault, remedy
@@ -62,18 +63,15 @@ class Formula:
         return tuple(dict.fromkeys(factor for term in self.terms for factor in term))
 
 
-@dataclass(frozen=True, slots=True)
-class Condition:
-    """A comparison in a `where` clause. ``operator``: one of `COMPARISONS`, ``in`` or ``not in``."""
+class Tokens:
+    """The tokens of a formula or an expression that have not been consumed yet."""
 
-    column: str
-    operator: str
-    values: tuple[float | str, ...]
-
-
-class _Tokens:
     def __init__(self, text: str) -> None:
         self._left = [(str(it.lastgroup), it[str(it.lastgroup)]) for it in _TOKEN.finditer(text)][::-1]
+
+    def kind(self) -> str | None:
+        """Returns what the next token is: number, name, quoted, text or sign. Returns None at the end."""
+        return self._left[-1][0] if self._left else None
 
     def take(self, *words: str) -> str | None:
         """Consumes the next token if it is one of ``words``."""
@@ -87,9 +85,9 @@ class _Tokens:
             raise self.unexpected(remedy or f"write {' or '.join(words)} there")
         return found
 
-    def name(self) -> str:
+    def name(self, remedy: str = "write a column's name there, in `backticks` if it has blanks or signs") -> str:
         if not self._left or self._left[-1][0] not in ("name", "quoted"):
-            raise self.unexpected("write a column's name there, in `backticks` if it has blanks or signs")
+            raise self.unexpected(remedy)
         return self._left.pop()[1]
 
     def number(self, remedy: str = "write a number there") -> float:
@@ -113,7 +111,7 @@ class _Tokens:
 
 def parse_formula(text: str) -> Formula:
     """Parses ``response ~ terms``, or the terms alone. Raises NotationError."""
-    tokens, response = _Tokens(text), None
+    tokens, response = Tokens(text), None
     if "~" in re.sub("`[^`]*`", "", text) and not tokens.take("~"):
         response = _factor(tokens)
         tokens.need("~", remedy="write one column before the ~")
@@ -124,37 +122,13 @@ def parse_formula(text: str) -> Formula:
 
 def parse_factor(text: str) -> Factor:
     """Parses one column, or a function of one. Raises NotationError."""
-    tokens = _Tokens(text)
+    tokens = Tokens(text)
     factor = _factor(tokens)
     tokens.end("write one column, or log(column)")
     return factor
 
 
-def parse_filter(text: str) -> tuple[Condition, ...]:
-    """Parses conditions that must all hold. Raises NotationError."""
-    tokens = _Tokens(text)
-    conditions = [_condition(tokens)]
-    while tokens.take("and", "&"):
-        conditions.append(_condition(tokens))
-    tokens.end("join conditions with and; for alternatives write column in [a, b]")
-    return tuple(conditions)
-
-
-def _condition(tokens: _Tokens) -> Condition:
-    column = tokens.name()
-    operator = tokens.need(*COMPARISONS, "in", "not", remedy=f"write {', '.join(COMPARISONS)}, in or not in there")
-    if operator in COMPARISONS:
-        return Condition(column, operator, (tokens.value(),))
-    if operator == "not":
-        operator = f"not {tokens.need('in')}"
-    tokens.need("[")
-    values = [tokens.value()]
-    while tokens.need(",", "]") == ",":
-        values.append(tokens.value())
-    return Condition(column, operator, tuple(values))
-
-
-def _sum(tokens: _Tokens, terms: list[Term], depth: int) -> list[Term]:
+def _sum(tokens: Tokens, terms: list[Term], depth: int) -> list[Term]:
     sign: str | None = tokens.take("-") or "+"
     while sign:
         if constant := tokens.take("0", "1"):
@@ -167,7 +141,7 @@ def _sum(tokens: _Tokens, terms: list[Term], depth: int) -> list[Term]:
     return terms
 
 
-def _crossed(tokens: _Tokens, depth: int) -> list[Term]:
+def _crossed(tokens: Tokens, depth: int) -> list[Term]:
     terms = _product(tokens, depth)
     while tokens.take("*"):
         other = _product(tokens, depth)
@@ -175,7 +149,7 @@ def _crossed(tokens: _Tokens, depth: int) -> list[Term]:
     return terms
 
 
-def _product(tokens: _Tokens, depth: int) -> list[Term]:
+def _product(tokens: Tokens, depth: int) -> list[Term]:
     terms = _atom(tokens, depth)
     while tokens.take(":"):
         other = _atom(tokens, depth)
@@ -183,7 +157,7 @@ def _product(tokens: _Tokens, depth: int) -> list[Term]:
     return terms
 
 
-def _atom(tokens: _Tokens, depth: int) -> list[Term]:
+def _atom(tokens: Tokens, depth: int) -> list[Term]:
     if not tokens.take("("):
         return [(_factor(tokens),)]
     if depth == MAX_DEPTH:
@@ -202,7 +176,7 @@ def _distinct(terms: list[Term]) -> list[Term]:
     return list(found.values())
 
 
-def _factor(tokens: _Tokens) -> Factor:
+def _factor(tokens: Tokens) -> Factor:
     name = tokens.name()
     if not tokens.take("("):
         return Factor(name)
@@ -223,7 +197,7 @@ def _factor(tokens: _Tokens) -> Factor:
     return factor
 
 
-def _knots(tokens: _Tokens) -> tuple[float, ...]:
+def _knots(tokens: Tokens) -> tuple[float, ...]:
     knots = []
     while tokens.need(",", ")") == ",":
         knots.append(tokens.number())

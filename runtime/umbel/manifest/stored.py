@@ -72,7 +72,7 @@ def codes_with_leading_zeros(path: Path) -> Iterator[Fault]:
     """Yields the levels and missing values of an analysis that are written like 010, which YAML reads as 8."""
     spec = document.read(path, ADVICE, _CodeLoader)["spec"]
     for name, column in (spec["analysis"].get("columns") or {}).items():
-        for field in ("levels", "missing"):
+        for field in ("levels", "missing", "labels", "cuts"):
             for number, code in enumerate((column or {}).get(field) or ()):
                 if isinstance(code, _Code):
                     place = path_of(("spec", "analysis", "columns", name, field, number))

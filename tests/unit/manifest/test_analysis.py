@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from umbel.manifest.analysis_checks import faults
+from umbel.manifest.expressions.grammar import ColumnName, Constant, Operation, parse_expression
 from umbel.manifest.fields.analysis import Analysis
-from umbel.manifest.formula import Condition, parse_filter, parse_formula
+from umbel.manifest.formula import parse_formula
 
 COLUMNS = {"y": {}, "age": {}, "cp": {"levels": [1, 2.0, 3]}, "sex": {"levels": ["f", "m"]}, "ill": {"above": 0}}
 
@@ -27,8 +28,9 @@ def test_formulas(text, terms, intercept):
 
 
 def test_filters():
-    expected = Condition("a b", ">=", (-1.5,)), Condition("c", "not in", ("x and y", 2))
-    assert parse_filter("`a b` >= -1.5 and c not in ['x and y', 2]") == expected
+    first = Operation(">=", (ColumnName("a b"), Constant(-1.5)))
+    second = Operation("not in", (ColumnName("c"), Constant("x and y"), Constant(2)))
+    assert parse_expression("`a b` >= -1.5 and c not in ['x and y', 2]") == Operation("and", (first, second))
 
 
 def glm(formula, **fields):
@@ -61,7 +63,13 @@ def glm(formula, **fields):
         ({"describe": {"where": "sex == 'w'"}}, "'w' is not a level of 'sex'; use one of 'f', 'm'"),
         ({"describe": {"where": "sex > 'f'"}}, "has no order"),
         ({"describe": {"where": "age == '5'"}}, "with text"),
-        ({"describe": {"where": "age > 5 or age < 2"}}, "join conditions with and"),
+        ({"describe": {"where": "age > 5 xor age < 2"}}, "join conditions with `and` or `or`"),
+        ({"describe": {"where": "2 < age < 5"}}, "did not expect '<'"),
+        ({"describe": {"where": "age + 1"}}, "is not a condition"),
+        ({"describe": {"where": "age == 1 or 2"}}, "`or` needs a condition"),
+        ({"describe": {"where": "sex == age"}}, "which are text, with numbers"),
+        ({"describe": {"where": "sex == cp"}}, "has none of its levels"),
+        ({"describe": {"where": "'age' > 'b'"}}, "uses no column"),
         ({"survival": {"time": "y", "event": "ill", "formula": "y ~ age"}}, "has a response"),
         ({"trees": {"target": "y", "kind": "Classification"}}, "trees.target: 'y' has no levels"),
         ({"trees": {"target": "y", "features": ["y"]}}, "has the target"),
@@ -84,3 +92,54 @@ def test_a_step_gets_one_fault(step, message):
 def test_a_column_gets_one_fault(column, message):
     (fault,) = faults(Analysis.model_validate({"columns": {"a": column}, "steps": [{"describe": {}}]}))
     assert message in str(fault)
+
+
+@pytest.mark.parametrize(
+    ("column", "message"),
+    [
+        ({"compute": "aeg / 2"}, "columns.a.compute: 'aeg' is not in spec.analysis.columns; did you mean age?"),
+        ({"compute": "age *"}, "ends too early"),
+        ({"compute": "print(age)"}, "'print' is not a function"),
+        ({"compute": "log(age, 2)"}, "gives log 2 arguments; give it 1"),
+        ({"compute": "coalesce(age)"}, "give it 2 or more"),
+        ({"compute": "(" * 500}, "is nested too deeply"),
+        ({"compute": "y" + "+y" * 900}, "more than 100 operators"),
+        ({"compute": "-" * 2000 + "y"}, "more than 100 operators"),
+        ({"compute": "a + 1"}, "computes 'a' from itself"),
+        ({"compute": "cp + 1"}, "computes with 'cp', which has levels; compare it with a level, like cp == 1"),
+        ({"compute": "sex"}, "is a column with levels"),
+        ({"compute": "if(age, 1, 2)"}, "`if` needs a condition"),
+        ({"compute": "born + 30"}, "add `date: true`"),
+        ({"compute": "age", "date": True}, "does not give a date"),
+        ({"compute": "born / 365"}, "uses `/` on a date"),
+        ({"compute": "years(age, born)"}, "gives years a number"),
+        ({"compute": "coalesce(born, 0)"}, "both dates and numbers"),
+        ({"compute": "born > '2020-01-01'"}, "write a date like date('2020-01-31')"),
+        ({"compute": "born > date('2020-02-30')"}, "'2020-02-30' is not a date"),
+        ({"compute": "age", "from": "x"}, "columns.a.from: cannot be combined with compute"),
+        ({"cuts": [2, 1]}, "are not in rising order"),
+        ({"cuts": [1], "above": 0}, "cuts: is given as well as above"),
+        ({"cuts": [1, 2], "labels": ["low", "high"]}, "has 2 for 3 levels"),
+        ({"labels": ["low"]}, "are given without levels"),
+    ],
+)
+def test_a_derived_column_gets_one_fault(column, message):
+    columns = COLUMNS | {"born": {"date": True}, "a": column}
+    (fault,) = faults(Analysis.model_validate({"columns": columns, "steps": [{"describe": {}}]}))
+    assert message in str(fault)
+
+
+def test_dates_and_the_relatives_of_a_target_are_no_defaults():
+    columns = {"born": {"date": True}, "x": {}, "y": {}, "z": {"compute": "log(y)"}, "twice": {"compute": "2 * z"}}
+    steps = [{"describe": {}}, {"trees": {"target": "z"}}, glm("x ~ born")]
+    analysis = Analysis.model_validate({"columns": columns, "steps": steps})
+    assert analysis.described(analysis.steps[0].describe) == ("x", "y", "z", "twice")
+    assert analysis.features(analysis.steps[1].trees) == ("x",)
+    assert ["'born' is a date" in str(fault) for fault in faults(analysis)] == [True]
+
+
+def test_a_column_without_derivation_has_only_the_fields_of_release_0_2():
+    """A silo of that release refuses any other field: rightly if the job uses it, but it must not see a default."""
+    analysis = Analysis.model_validate({"columns": COLUMNS, "steps": [{"describe": {}}]})
+    for column in analysis.model_dump(mode="json", by_alias=True, exclude_none=True)["columns"].values():
+        assert column.keys() <= {"from", "label", "levels", "other", "missing", "above"}

@@ -7,8 +7,9 @@ What only the hub could keep to is named as such.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
@@ -63,6 +64,17 @@ def _job(job: JobAtSilo) -> Iterator[Statement]:
     yield Statement("Duration", f"It asks for at most {_duration(request.deadline)} of activity.")
 
 
+def _columns(columns: Mapping[str, Mapping[str, Any]]) -> Iterator[Statement]:
+    read = (column.get("from", name) for name, column in columns.items() if "compute" not in column)
+    yield Statement("Columns", "The analysis uses only these columns.", ", ".join(dict.fromkeys(read)))
+    definitions = []
+    for name, column in columns.items():
+        if given := {field: value for field, value in column.items() if value is not False and value not in ([], ())}:
+            definitions.append(f"{name}: {json.dumps(given, ensure_ascii=False)}")
+    if definitions:
+        yield Statement("Definitions", "It reads, recodes and computes its columns as follows.", "\n".join(definitions))
+
+
 def _data(job: JobAtSilo) -> Iterator[Statement]:
     request, terms = job.request, job.terms
     if (dataset := job.site.datasets.get(request.dataset)) is None:
@@ -72,8 +84,7 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     named = f"{request.dataset} ({place})" if place else request.dataset
     yield Statement("Dataset", "The job's code can read all of this dataset.", named)
     if terms is not None and terms.analysis is not None:
-        columns = (column.get("from", name) for name, column in terms.analysis["columns"].items())
-        yield Statement("Columns", "The analysis uses only these columns.", ", ".join(columns))
+        yield from _columns(terms.analysis["columns"])
     if more := [
         *(volume.mount_path for volume in dataset.volumes),
         *(variable.name for variable in dataset.secret_env),

@@ -10,13 +10,17 @@ import numpy as np
 
 from umbel.analytics.disclosure import span
 from umbel.analytics.disclosure.cells import StepCells
+from umbel.analytics.disclosure.derived import ALL_CELLS, PRESENCE, VALUES
 from umbel.analytics.disclosure.models import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
 from umbel.analytics.models import glm_questions, survival_questions
+from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.rows import Floats, checked, filtered_by, passing, selected, step_of
+from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.tables.table import table_of
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
+
+BLOCK_ROWS = 4096  # of a `_SumMatrix`, which can have thousands of columns
 
 
 class _ModelMatrix:
@@ -95,6 +99,51 @@ class _CellMatrix:
             yield np.vstack([part * takes_part for part, takes_part in zip(parts, self._takes_part, strict=True)])
 
 
+class _SumMatrix:
+    """All rows of a silo, with a column for each published mean or count: what the row adds to its sum.
+
+    Each of ``vectors`` has a step, a column, a cell and a level, as in `derived.PublishedSum`.
+    """
+
+    stratum = 0
+
+    def __init__(self, ctx: QuestionContext, vectors: Sequence[Sequence[Any]], centers: Floats) -> None:
+        self._ctx, self._vectors, self.width = ctx, vectors, len(vectors)
+        self._centers = checked(centers, (self.width,))
+        subjects = dict.fromkeys((index, column) for index, column, _, _ in vectors)
+        self._cells = {(index, column): _CellMatrix(ctx, [index], column) for index, column in subjects}
+        self._responses = {}
+        for index, column in subjects:
+            analysis, step = step_of(ctx, index, Describe, Glm, Survival)
+            assert isinstance(step, Describe | Glm | Survival)
+            if isinstance(step, Glm):
+                self._responses[index] = GlmSpec(analysis, step).response
+                allowed: Sequence[str] = [self._responses[index].column]
+            else:
+                allowed = [step.event] if isinstance(step, Survival) else analysis.described(step)
+            if column not in allowed:
+                raise Refusal("NotApproved", "the step publishes no mean or count of this column")
+
+    def __iter__(self) -> Iterator[Floats]:
+        batches = table_of(self._ctx).batches({column for _, column in self._cells})
+        for batch, *indicators in zip(batches, *self._cells.values(), strict=True):
+            cells = dict(zip(self._cells, indicators, strict=True))
+            for start in range(0, indicators[0].shape[1], BLOCK_ROWS):
+                rows = slice(start, start + BLOCK_ROWS)
+                part = {name: values[rows] for name, values in batch.items()}
+                block = np.zeros((self.width, indicators[0][:, rows].shape[1]))
+                for line, center, (index, column, cell, level) in zip(block, self._centers, self._vectors, strict=True):
+                    own = cells[index, column][:, rows]
+                    inside = own.any(axis=0) if cell == ALL_CELLS else own[cell] > 0
+                    line[inside] = self._addends({column: part[column][inside]}, index, column, level) - center
+                yield block
+
+    def _addends(self, batch: Batch, index: int, column: str, level: int) -> Floats:
+        if level == VALUES:
+            return evaluated(self._responses[index], batch) if index in self._responses else batch[column]
+        return np.asarray((batch[column] == level) | (level == PRESENCE), np.float64)
+
+
 def _basis(values: object, width: int) -> Floats:
     """Raises Refusal."""
     lines = len(values) if isinstance(values, np.ndarray) and values.ndim else 0
@@ -102,7 +151,7 @@ def _basis(values: object, width: int) -> Floats:
 
 
 def _leverages(
-    ctx: QuestionContext, matrix: _ModelMatrix | _CellMatrix, basis: Floats, measures: Sequence[Floats]
+    ctx: QuestionContext, matrix: _ModelMatrix | _CellMatrix | _SumMatrix, basis: Floats, measures: Sequence[Floats]
 ) -> dict[str, Any]:
     bases = [_basis(given, matrix.width) for given in (basis, *measures)]
     # The hub lacks the file, so it cannot know the weights. They differ for each question, and not between runs.
@@ -114,7 +163,7 @@ def _leverages(
 
 
 class DisclosureQuestions:
-    """The questions that `span` needs, about a model or about the cells of several steps."""
+    """The questions that `span` needs, about a model, the cells of several steps, or derived columns."""
 
     @question
     def model_products(
@@ -139,6 +188,19 @@ class DisclosureQuestions:
         self, ctx: QuestionContext, *, steps: list[int], column: str, basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
         return _leverages(ctx, _CellMatrix(ctx, steps, column), basis, measures)
+
+    @question
+    def derived_products(
+        self, ctx: QuestionContext, *, vectors: list[list[Any]], centers: Floats, basis: Floats
+    ) -> dict[str, Any]:
+        matrix = _SumMatrix(ctx, vectors, centers)
+        return span.products(matrix, _basis(basis, matrix.width))
+
+    @question
+    def derived_leverages(
+        self, ctx: QuestionContext, *, vectors: list[list[Any]], centers: Floats, basis: Floats, measures: list[Floats]
+    ) -> dict[str, Any]:
+        return _leverages(ctx, _SumMatrix(ctx, vectors, centers), basis, measures)
 
     @question
     def selected_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
+from umbel.manifest.fields.analysis import level_names
+
 Label = str | int | float | bool
-OTHER = "other"
 FULL_WIDTH = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}  # not NFKC, which turns 10² into 102
 LOOKS = {**FULL_WIDTH, 0: None, 0x200B: None, 0xFEFF: None}
 
@@ -18,7 +20,7 @@ class DeclaredColumn:
     """One entry of spec.analysis.columns, as the reader of a table needs it.
 
     ``source`` is the name under which the silos offer the column, and ``declared`` is its `levels`. With ``other``, any
-    other value counts as one more level instead of being an error.
+    other value counts as one more level instead of being an error. A column with ``compute`` is not read from the file.
     """
 
     name: str
@@ -27,13 +29,20 @@ class DeclaredColumn:
     declared: tuple[Label, ...] = ()
     above: float | None = None
     other: bool = False
+    cuts: tuple[float, ...] = ()
+    labels: tuple[Label, ...] = ()
+    date: bool = False
+    compute: str | None = None
+
+    @cached_property
+    def group_names(self) -> tuple[Label, ...]:
+        """The name of each declared level, or of each group of numbers. Those with one name are merged."""
+        return level_names(self.declared, self.other, self.above, self.cuts, self.labels)
 
     @property
     def levels(self) -> tuple[Label, ...] | None:
-        """What the values 0, 1, … of the column stand for; None for a column of numbers."""
-        if self.above is not None:
-            return (0, 1)
-        return (*self.declared, *[OTHER] * self.other) if self.declared else None
+        """What the values 0, 1, … of the column stand for; None for a column of numbers or dates."""
+        return (tuple(dict.fromkeys(self.group_names)) if self.labels else self.group_names) or None
 
 
 def columns_of(declared: Mapping[str, Mapping[str, Any] | None]) -> dict[str, DeclaredColumn]:
@@ -49,6 +58,10 @@ def _column(name: str, fields: Mapping[str, Any]) -> DeclaredColumn:
         declared=tuple(fields.get("levels") or ()),
         above=fields.get("above"),
         other=bool(fields.get("other")),
+        cuts=tuple(fields.get("cuts") or ()),
+        labels=tuple(fields.get("labels") or ()),
+        date=bool(fields.get("date")),
+        compute=fields.get("compute"),
     )
 
 

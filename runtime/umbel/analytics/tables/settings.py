@@ -30,6 +30,10 @@ class TableSettings(BaseModel):
     )
     delimiter: str | None = Field(None, description="The character between the cells of a text file, or `tab`.")
     decimal: Literal[".", ","] | None = Field(None, description="The decimal mark of numbers that are stored as text.")
+    date_order: Literal["DayFirst", "MonthFirst"] | None = Field(
+        None,
+        description="How to read a date like 03/04/2020. By default, a date like 25/04/2020 in its column decides.",
+    )
     encoding: str | None = Field(
         None, description="The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected."
     )
@@ -62,12 +66,12 @@ class TableSettings(BaseModel):
         return renamed.get(key(column.source), column.source)
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
+        """A computed column can use only declared columns, so it is enough to check those that are read."""
         if self.columns is None:
             return
         offered = {key(name) for name in self.columns}
-        if refused := ", ".join(
-            dict.fromkeys(column.source for column in columns if key(column.source) not in offered)
-        ):
+        sources = dict.fromkeys(column.source for column in columns if not column.compute)
+        if refused := ", ".join(source for source in sources if key(source) not in offered):
             text = f"this silo does not offer {refused}; it offers {', '.join(self.columns) or 'no column'}"
             raise TableError("ColumnNotOffered", text, refused)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from umbel.analytics.tables.columns import DeclaredColumn, Label, tidy
+from umbel.analytics.tables.dates import date_text
 from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.notation import Notation, plain
 from umbel.analytics.tables.settings import TableSettings
@@ -31,6 +32,7 @@ class ColumnOverview:
 
     name: str
     levels: Sequence[Label] | None = None
+    date: bool = False
     missing: int = 0
     low: float = math.inf
     high: float = -math.inf
@@ -46,9 +48,10 @@ class ColumnOverview:
         for index, level in enumerate(self.levels or ()):
             self.counts[str(level)] = self.counts.get(str(level), 0) + int(np.count_nonzero(present == index))
         for value in values[: shown - len(self.first)]:
-            self.first.append(
-                "" if np.isnan(value) else str(self.levels[int(value)]) if self.levels else f"{value:.15g}"
-            )
+            self.first.append("" if np.isnan(value) else self._text(value))
+
+    def _text(self, value: float) -> str:
+        return str(self.levels[int(value)]) if self.levels else date_text(value) if self.date else f"{value:.15g}"
 
     def add_texts(self, block: Block, name: str, shown: int) -> None:
         cells = block.cells[name]
@@ -68,7 +71,9 @@ class ColumnOverview:
             return f"text: {', '.join(tidy(text)[:30] for text in sorted([*self.texts][:MOST_TEXTS]))}{more}"
         if self.levels:
             return f"levels: {', '.join(f'{level} ({count:,})' for level, count in self.counts.items())}"
-        return f"numbers from {self.low:.15g} to {self.high:.15g}" if self.low <= self.high else "no values"
+        if self.low > self.high:
+            return "no values"
+        return f"{'dates' if self.date else 'numbers'} from {self._text(self.low)} to {self._text(self.high)}"
 
 
 @dataclass(frozen=True)
@@ -82,7 +87,7 @@ class TableOverview:
     @classmethod
     def of_table(cls, table: Table, shown: int) -> TableOverview:
         """The columns as a job declares them."""
-        summaries = [ColumnOverview(name, column.levels) for name, column in table.columns.items()]
+        summaries = [ColumnOverview(name, column.levels, column.date) for name, column in table.columns.items()]
         for batch in table.batches():
             for summary in summaries:
                 summary.add_values(batch[summary.name], shown)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import graphlib
 import os
 import tempfile
 import weakref
@@ -20,6 +21,7 @@ from python_calamine import CalamineError
 from umbel.analytics.tables.archives import is_archive
 from umbel.analytics.tables.columns import DeclaredColumn, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
+from umbel.analytics.tables.expressions import UndefinedValue, evaluate
 from umbel.analytics.tables.notation import Notation, has_decimal_comma
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import TableFile
@@ -27,8 +29,9 @@ from umbel.analytics.tables.store import Batch, Store
 from umbel.analytics.tables.text_file import TextFile
 from umbel.analytics.tables.totals import TotalsRowCheck
 from umbel.analytics.tables.typed_files import ParquetFile, Workbook
-from umbel.analytics.tables.values import Converter
+from umbel.analytics.tables.values import Converter, categorized
 from umbel.common.files import stamp, write_private
+from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.sdk.questions import QuestionContext
 
 SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
@@ -101,24 +104,50 @@ class Table:
         self.close()
 
     def _parse(self) -> dict[str, str]:
-        local = {name: self.settings.local_name(column) for name, column in self.columns.items()}
+        read = {name: column for name, column in self.columns.items() if not column.compute}
+        local = {name: self.settings.local_name(column) for name, column in read.items()}
         try:
             source = source_of(self.path, list(dict.fromkeys(local.values())), self.settings)
         except AbsentColumns as error:
-            absent = dict.fromkeys(column.source for name, column in self.columns.items() if local[name] in error.names)
+            absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
-        numeric = [local[name] for name, column in self.columns.items() if not column.declared]
+        numeric = [local[name] for name, column in read.items() if not (column.declared or column.date)]
         notation = notation_of(source, numeric, self.settings)
         totals = TotalsRowCheck()
-        converters = {name: Converter(column, notation, totals) for name, column in self.columns.items()}
+        converters = {name: Converter(column, notation, totals) for name, column in read.items()}
+        for name in (name for name, column in read.items() if column.date):
+            cells = (block.cells[local[name]] for block in source.blocks())
+            converters[name].choose_date_order(self.settings.date_order, cells)
+        computed = _ComputedColumns(self.columns)
         for block in source.blocks():
             values = {name: convert(block.cells[local[name]], block.rows) for name, convert in converters.items()}
+            computed.add_to(values, block.rows)
             with _storing():
                 self._store.append(values, len(block.rows))
         totals.check()
         with _storing():
             self._store.finish()
         return source.facts | notation.facts
+
+
+class _ComputedColumns:
+    """The columns that have `compute`, in an order in which each comes after those that it uses."""
+
+    def __init__(self, columns: Mapping[str, DeclaredColumn]) -> None:
+        self._columns = columns
+        self._levels = {name: column.levels or () for name, column in columns.items()}
+        parsed = {name: parse_expression(column.compute) for name, column in columns.items() if column.compute}
+        order = graphlib.TopologicalSorter({name: columns_in(expression) for name, expression in parsed.items()})
+        self._expressions = {name: parsed[name] for name in order.static_order() if name in parsed}
+
+    def add_to(self, batch: Batch, rows: Sequence[int]) -> None:
+        for name, expression in self._expressions.items():
+            try:
+                batch[name] = categorized(self._columns[name], evaluate(expression, batch, self._levels))
+            except UndefinedValue as error:
+                remedy = "declare such values as `missing` in the columns that it uses, or avoid them with if(…)"
+                text = f"row {rows[error.position]}: the column {name} needs {error.cause}; {remedy}"
+                raise TableError("NotComputable", text, f"{name}: {error.cause}") from None
 
 
 def table_of(ctx: QuestionContext) -> Table:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from umbel.analytics.tables.columns import DeclaredColumn, Label, tidy
+from umbel.analytics.tables.dates import date_readings, day_number, proven_order
 from umbel.analytics.tables.errors import NO_RESULT, Reason, TableError, quoted
 from umbel.analytics.tables.notation import TRUTH, Notation, is_text, may_contain, plain, readings
 from umbel.analytics.tables.source import Cells
@@ -44,12 +45,17 @@ class Converter:
             self._similar.setdefault(tidy(str(level)).casefold(), set()).add(index)
             if (number := _number_of(level)) is not None:
                 self._similar.setdefault(number, set()).add(index)
+        self._date_order: str | None = None
         self._words = YES_NO if any(isinstance(level, bool) for level in column.declared) else TRUTH
+
+    def choose_date_order(self, setting: str | None, column: Iterable[Cells]) -> None:
+        """Takes the order of day and month from the site's setting, or else from the whole column."""
+        self._date_order = setting or proven_order(column, self._missing_texts)
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
         cells = cells if isinstance(cells, list) else plain(cells)
-        if self._column.declared:
-            return self._each_distinct(cells, rows)
+        if self._column.declared or self._column.date:
+            return categorized(self._column, self._each_distinct(cells, rows))
         numbers = None if isinstance(cells, list) else self._cast(cells)
         numbers = self._each_distinct(cells, rows) if numbers is None else numbers
         if self._totals:
@@ -57,8 +63,7 @@ class Converter:
         absent = np.isnan(numbers)
         for code in self._missing_numbers:  # compared in the stored type: a float32 of 99.9 is not the float64
             absent |= numbers == code
-        found = numbers if self._column.above is None else numbers > self._column.above
-        return np.where(absent, np.nan, found.astype(np.float64, copy=False))
+        return categorized(self._column, np.where(absent, np.nan, numbers))
 
     def _cast(self, cells: pa.Array) -> NDArray[Any] | None:
         if is_text(cells):
@@ -110,10 +115,31 @@ class Converter:
             return level
         if text.casefold() in MISSING_KEYS:
             return math.nan
+        if self._column.date:
+            return self._day(text)
         number = float(cell) if is_number else self._notation.number(text)
         if number is None or math.isinf(number):
             raise self._not_a_number(text)
         return number
+
+    def _day(self, text: str) -> float:
+        if _number_of(text) in self._missing_numbers:
+            return math.nan
+        found = date_readings(text)
+        if not found:
+            raise _BadCell(
+                "NotADate", "is not a date like 2020-01-31 or 31.01.2020; correct it, or list it in `missing`"
+            )
+        if len({*found.values()}) > 1 and not self._date_order:
+            raise _BadCell(
+                "AmbiguousDate", "can have the day or the month first; set `dateOrder` to DayFirst or MonthFirst"
+            )
+        date = found.get(self._date_order or next(iter(found)))
+        if date is None:
+            raise _BadCell(
+                "AmbiguousDate", f"does not fit the column's order, {self._date_order}; write all dates alike"
+            )
+        return math.nan if date.isoformat() in self._missing_texts else day_number(date)
 
     def _check_calculated(self, text: str) -> None:
         """Refuses a spreadsheet's error or uncalculated formula, even in a column with `other: true`."""
@@ -168,6 +194,19 @@ class Converter:
         if readings(text.strip("()-")):
             return _BadCell("NotANumber", "is not a number; write a negative one with the minus sign first")
         return _BadCell("NotANumber", "is not a number; correct it, list it in `missing`, or declare `levels`")
+
+
+def categorized(column: DeclaredColumn, values: NDArray[Any]) -> Values:
+    """Applies a column's `above`, `cuts` and `labels`. Numbers are compared in their stored type."""
+    found = values
+    if column.above is not None:
+        found = values > column.above
+    elif column.cuts:
+        found = np.sum([values >= cut for cut in column.cuts], axis=0)
+    if column.labels and (levels := column.levels):
+        merged = np.array([levels.index(name) for name in column.group_names])
+        found = merged[np.nan_to_num(found).astype(np.intp)]
+    return np.where(np.isnan(values), np.nan, found.astype(np.float64, copy=False))
 
 
 class _BadCell(Exception):

@@ -29,7 +29,7 @@ def inputs_of(analysis: Analysis, step: Trees) -> dict[tuple[str, int | None], s
     for name in analysis.features(step):
         column = analysis.columns[name]
         indicators: dict[int | None, str] = {at: f"{name}_{level}" for at, level in enumerate(column.categories)}
-        for index, plain in (indicators if column.levels else {None: name}).items():
+        for index, plain in (indicators if column.has_indicators else {None: name}).items():
             feature = re.sub(r"[\[\]<\x00-\x1f]", "_", plain)  # xgboost forbids these
             while feature != name and feature in taken:
                 feature += "_"

@@ -44,7 +44,7 @@ def prepare(
 
 
 def _feature(name: str, column: Column, found: Mapping[str, FeatureCells]) -> Feature:
-    if column.levels:
+    if column.has_indicators:
         return Feature(name, levels=len(column.categories))
     return Feature(name, found[name].edges() if column.above is None else [0.5])
 

@@ -5,15 +5,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind, shown
+from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, ShortKey, tidy
+from umbel.manifest.formula import NotationError
 
 MAX_COLUMNS = 256
 MAX_LEVELS = 64
@@ -45,8 +49,22 @@ Words = Annotated[str, Field(strict=True, min_length=1, max_length=MAX_TEXT)]
 Notation = Annotated[str, Field(strict=True, min_length=1, max_length=2048)]
 
 
+def level_names(
+    levels: Sequence[Any], other: bool, above: float | None, cuts: Sequence[float], labels: Sequence[Any]
+) -> tuple[Any, ...]:
+    """Returns the name of each group that a column's fields define, in order. Groups with one name are one level."""
+    if labels:
+        levels = labels
+    elif above is not None:
+        levels = (0, 1)
+    elif cuts:
+        edges = [f"{cut:.15g}" for cut in cuts]
+        levels = (f"<{edges[0]}", *(f"{low} to <{high}" for low, high in pairwise(edges)), f">={edges[-1]}")
+    return (*levels, OTHER) if other and levels else tuple(levels)
+
+
 class Column(Part):
-    """A column of numbers, or with `levels` or `above` one of categories."""
+    """A column of numbers, of categories (with `levels`, `above` or `cuts`), or of dates."""
 
     from_: Words | None = Field(default=None, alias="from", description="Its name in the tables. Default: its key.")
     label: Words | None = Field(default=None, description="What the report calls it. Default: its key.")
@@ -60,13 +78,46 @@ class Column(Part):
         default=(), max_length=16, description="Further values that mean that the value is missing, like 0 or -9."
     )
     above: Real | None = Field(default=None, description="Turns numbers into the levels 0 and 1: 1 if above this.")
+    # These default to None, which is left out of the JSON. So a silo with Umbel 0.2, which refuses a field that it does
+    # not know, refuses exactly the jobs that use them.
+    cuts: tuple[Real, ...] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=MAX_LEVELS - 1,
+        description="Turns numbers into groups, which begin at these values: [50, 65] gives <50, 50 to <65 and >=65.",
+    )
+    labels: tuple[Level, ...] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=MAX_LEVELS,
+        description="A new name for each of the levels or groups, in order. Those with the same name are merged.",
+    )
+    date: Flag | None = Field(default=None, description="The column holds dates, for use in `compute` and `where`.")
+    compute: Notation | None = Field(
+        default=None, description="Computes the column from other declared columns, like weight / height^2."
+    )
 
     @property
     def categories(self) -> tuple[float | str, ...]:
-        """All levels in the order of their indices. Empty for a column of numbers."""
-        if self.above is not None:
-            return (0, 1)
-        return (*self.levels, OTHER) if self.other else self.levels
+        """All levels in the order of their indices. Empty for a column of numbers or dates."""
+        names = level_names(self.levels, self.other, self.above, self.cuts or (), self.labels or ())
+        return tuple(dict.fromkeys(names))
+
+    @property
+    def has_indicators(self) -> bool:
+        """Whether trees get one feature for each level. A column with only `above` is one feature of 0 and 1."""
+        return bool(self.levels or self.cuts or self.labels)
+
+    @property
+    def is_derived(self) -> bool:
+        return bool(self.compute or self.cuts or self.labels)
+
+    @property
+    def inputs(self) -> tuple[str, ...]:
+        """The columns that `compute` names. Empty if it cannot be parsed, which the checks report."""
+        with contextlib.suppress(NotationError):
+            return tuple(columns_in(parse_expression(self.compute))) if self.compute else ()
+        return ()
 
 
 class _Rows(Part):
@@ -84,7 +135,9 @@ class Crosstab(Part):
 class Describe(_Rows):
     """Counts, missing values, means, standard deviations, percentiles and histograms."""
 
-    columns: tuple[ShortKey, ...] = Field(default=(), max_length=MAX_COLUMNS, description="Default: all columns.")
+    columns: tuple[ShortKey, ...] = Field(
+        default=(), max_length=MAX_COLUMNS, description="Default: all columns except dates."
+    )
     by: ShortKey | None = Field(default=None, description="A column with levels, by which rows are grouped.")
     percentiles: tuple[Annotated[Real, Field(ge=5, le=95)], ...] = Field(
         default=(), max_length=16, description="Further percentiles besides 5, 25, 50, 75 and 95."
@@ -134,7 +187,9 @@ class Trees(_Rows):
 
     target: ShortKey = Field(description="The column to predict.")
     features: tuple[ShortKey, ...] = Field(
-        default=(), max_length=MAX_COLUMNS, description="Default: all other columns, in the order of their names."
+        default=(),
+        max_length=MAX_COLUMNS,
+        description="Default: all columns except dates and those that share a source with the target, by name.",
     )
     kind: Literal["Classification", "Regression"] | None = Field(
         default=None, description="Default: Classification if the target has levels."
@@ -185,9 +240,28 @@ class Analysis(Part):
     )
 
     def described(self, step: Describe) -> tuple[str, ...]:
-        return step.columns or tuple(name for name in self.columns if name != step.by)
+        return step.columns or tuple(name for name, own in self.columns.items() if name != step.by and not own.date)
 
     def features(self, step: Trees) -> tuple[str, ...]:
-        """By default, leaves out every column that is read from the same source as the target."""
-        source = {name: column.from_ or name for name, column in self.columns.items()}
-        return step.features or tuple(sorted(name for name in source if source[name] != source.get(step.target)))
+        """By default, leaves out dates, and every column that has a source in common with the target."""
+        if step.features:
+            return step.features
+        target = self.sources(step.target)
+        return tuple(
+            sorted(name for name, own in self.columns.items() if not (own.date or self.sources(name) & target))
+        )
+
+    def ancestors(self, name: str) -> set[str]:
+        """Returns the declared columns from which a column is computed, directly or through others."""
+        found: set[str] = set()
+        pending = [name] if name in self.columns else []
+        while pending:
+            new = {*self.columns[pending.pop()].inputs} & (self.columns.keys() - found)
+            found |= new
+            pending += new
+        return found
+
+    def sources(self, name: str) -> set[str]:
+        """Returns the names, in the silos' tables, of the columns that a column is read or computed from."""
+        names = ({name} & self.columns.keys()) | self.ancestors(name)
+        return {self.columns[own].from_ or own for own in names if not self.columns[own].compute}

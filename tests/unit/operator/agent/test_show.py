@@ -109,6 +109,11 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
             ["up to 97 % of the weight", "b: 500"],
             [],
         ),
+        (
+            {"analysis": ANALYSIS | {"columns": {"age": {"above": 0}, "young": {"compute": "age == 0"}}}, "app": {}},
+            ['young: {"compute": "age == 0"}', 'age: {"above": 0'],
+            ["age, young"],
+        ),
         ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "hub chooses"], ["Model updates"]),
     ],
 )
