@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -156,3 +158,49 @@ def test_rows_do_not_give_away_a_few_missing_values(tmp_path, table):
 def test_refuses_with_one_message(tmp_path, table, extra, step, message):
     with pytest.raises(ProgramError, match=message):
         fit(tmp_path, table.assign(extra=table.eval(extra).astype(float)), **step)
+
+
+def years(rows=900):
+    random = np.random.default_rng(1)
+    year, x = random.integers(2000, 2020, rows), random.normal(size=rows)
+    trend = 0.003 * (year - 2008.0) ** 3 - 0.2 * (year - 2008) + x / 2
+    ill = 1 * (random.logistic(size=rows) < trend)
+    return pd.DataFrame({"year": year, "x": x, "y": trend + random.normal(size=rows), "ill": ill}).assign(
+        silo=np.arange(rows) % 3, t=year - 2010
+    )
+
+
+@pytest.mark.parametrize(
+    ("response", "step"),
+    [
+        ("y", {}),
+        ("y", {"adjustForSilo": True, "robust": True}),
+        ("ill", {"family": "Binomial"}),
+        ("ill", {"family": "Binomial", "adjustForSilo": True}),
+    ],
+)
+def test_a_cubic_in_the_calendar_year(tmp_path, response, step):
+    """The reference is fitted in t = year - 2010, and expanded by the binomial theorem."""
+    table, columns = years(), {"year": {}, "x": {}, "y": {}, "ill": {}}
+    result = fit(tmp_path, table, columns, formula=f"{response} ~ year + I(year^2) + I(year^3) + x", **step)
+    formula = f"{response} ~ t + I(t ** 2) + I(t ** 3) + x" + " + C(silo)" * ("adjustForSilo" in step)
+    expected = pooled(formula, table, step.get("family", "Gaussian"), robust="robust" in step)
+    names, expand = ["Intercept", "t", "I(t ** 2)", "I(t ** 3)", "x"], np.eye(5)
+    expand[:4, :4] = [[math.comb(power, k) * (-2010.0) ** (power - k) for power in range(4)] for k in range(4)]
+    errors = np.sqrt(np.diag(expand @ expected.cov_params().loc[names, names].to_numpy() @ expand.T))
+    found, first = pd.DataFrame(result["coefficients"]), int("adjustForSilo" in step)
+    np.testing.assert_allclose(found.estimate, (expand @ expected.params[names].to_numpy())[first:], rtol=1e-6)
+    np.testing.assert_allclose(found.standardError, errors[first:], rtol=1e-6)
+
+
+@pytest.mark.parametrize(
+    ("year", "message"),
+    [
+        (lambda table: 2000 + table.year % 3 * 7, r"collinearity: I\(year\^\d\) follows from year"),
+        (lambda table: (2000 + table.year % 3 * 7).where(table.index > 2, 2019), "fewer than 11 rows are set apart"),
+    ],
+    ids=["three years", "three rows in a fourth year"],
+)
+def test_a_cubic_needs_four_years_with_enough_rows(tmp_path, year, message):
+    with pytest.raises(ProgramError, match=message):
+        fit(tmp_path, years().assign(year=year), {"year": {}, "y": {}}, formula="y ~ year + I(year^2) + I(year^3)")

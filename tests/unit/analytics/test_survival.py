@@ -103,3 +103,14 @@ def test_cox_equals_lifelines_stratified_by_silo(tmp_path, coarse):
 def test_refuses_with_one_message(tmp_path, change, step, message):
     with pytest.raises(ProgramError, match=message):
         run(tmp_path, lung().eval(change), **step)
+
+
+def test_cox_with_a_cubic_in_the_year_of_birth(tmp_path):
+    table = lung().assign(born=lambda rows: 6000 - rows.age)  # far enough from 0 to need another basis
+    cox = run(tmp_path, table, LUNG | {"born": {}}, least=1, formula="born + I(born^2) + I(born^3)")["cox"]
+    rows = table[["time", "status", "silo"]].assign(**{f"t{power}": (60 - table.age) ** power for power in (1, 2, 3)})
+    options = {"precision": 1e-13, "r_precision": 1e-16}
+    fitted = CoxPHFitter().fit(rows, "time", "status", strata="silo", fit_options=options)
+    cube, (t1, t2, t3) = cox["coefficients"][2], fitted.params_
+    assert (cube["estimate"], cube["standardError"]) == pytest.approx((t3, fitted.standard_errors_["t3"]), rel=1e-5)
+    assert cox["coefficients"][0]["estimate"] == pytest.approx(t1 - 2 * 5940 * t2 + 3 * 5940**2 * t3, rel=1e-5)

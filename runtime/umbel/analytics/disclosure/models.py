@@ -37,7 +37,9 @@ class ModelCheck:
         self._centres = np.zeros(len(used))
         self._centres[used] = 0, *parameters.means, response[0]
         # One line for each column in use. The scale keeps fourth powers within the range of an answer.
-        self._columns = np.eye(len(used))[used] / np.array([1, *parameters.magnitudes, response[1]])[:, None]
+        self._columns = np.eye(len(used))[used]
+        self._columns[1:-1] = parameters.combinations @ self._columns[1:-1]
+        self._columns /= np.array([1, *parameters.magnitudes, response[1]])[:, None]
 
     def terms(self, *, weighted: bool = False) -> None:
         """Checks the right side of the formula."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -10,10 +11,11 @@ import numpy as np
 from umbel.analytics.basis import basis
 from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
+from umbel.analytics.models.conditioning import first_iterate
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.models.newton import INTERCEPT, Iterate, check_rank, coefficient_table, inverse, maximum
-from umbel.analytics.models.survey import parameters_of, rows_needed
+from umbel.analytics.models.newton import INTERCEPT, Iterate, coefficient_table, inverse, maximum
+from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
 from umbel.manifest.fields.analysis import Analysis, Glm
@@ -31,20 +33,21 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     # Centred columns keep their digits in the information matrix even if they are years or timestamps.
     centres = found["total"] / result["rows"] * shared
 
-    def ask(coefficients: Floats) -> Iterate:
+    def ask(coefficients: Floats, chosen: Parameters) -> Iterate:
         full = np.zeros(len(active))
         full[active] = coefficients
-        return Iterate.of(
-            coefficients, silos.sum("glm_derivatives", step=index, coefficients=full, centres=centres), active
-        )
+        sums = silos.sum("glm_derivatives", step=index, coefficients=full, centres=centres, **chosen.payload)
+        return Iterate.of(coefficients, sums, active)
 
     start, uncentre = np.zeros(len(names)), np.eye(len(names))
     if shared:
         start[0] = FAMILIES[model.family].link(found["response"] / found["weight"]) - found["offset"] / found["weight"]
         uncentre[0, 1:] = -parameters.means
-    first = ask(start)
-    check_rank(first, names, np.array([*[1.0] * shared, *parameters.magnitudes]), within_silos=step.adjust_for_silo)
-    best = maximum(ask, first, names, quadratic=model.family == "Gaussian")
+    first, parameters = first_iterate(
+        partial(ask, start), parameters, [INTERCEPT] * shared, within_silos=step.adjust_for_silo
+    )
+    uncentre[:, int(shared) :] = uncentre[:, int(shared) :] @ parameters.combinations.T
+    best = maximum(partial(ask, chosen=parameters), first, names, quadratic=model.family == "Gaussian")
     freedom = result["rows"] - len(names) - result["silos"] * step.adjust_for_silo
     dispersion = best.deviance / freedom if model.family == "Gaussian" else 1.0
     mean = float(found["response"] / found["weight"])

@@ -75,20 +75,26 @@ class GlmQuestions:
 
     @question
     def glm_derivatives(
-        self, ctx: QuestionContext, *, step: int, coefficients: Floats, centres: Floats
+        self, ctx: QuestionContext, *, step: int, coefficients: Floats, centres: Floats, basis: Floats | None = None
     ) -> dict[str, Any]:
-        """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others."""
+        """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others.
+
+        With a ``basis``, the coefficients are those of these combinations of the shifted columns.
+        """
         model = GlmSpec(*step_of(ctx, step, Glm))
         own, width = surveyed(ctx, step, model), len(model.design.parameters) + 1
         coefficients, centres = checked(coefficients, (width,)), checked(centres, (width - 1,))
+        basis = None if basis is None else checked(basis, (width - 1, width - 1))
         adjusted = model.step.adjust_for_silo and own["silos"]
         if adjusted:
             centres = own["total"] / own["rows"]
-            coefficients[0] = _own_intercept(ctx, model, own, coefficients[1:], centres)
+            slopes = coefficients[1:] if basis is None else coefficients[1:] @ basis
+            coefficients[0] = _own_intercept(ctx, model, own, slopes, centres)
         deviance, gradient = 0.0, np.zeros(width)
         information, scores = np.zeros((width, width)), np.zeros((width, width))
         for batch, rows, _ in model.batches(ctx) if own["silos"] else ():
-            matrix = np.vstack([np.ones(rows), model.design.matrix(batch, rows) - centres[:, None]])
+            shifted = model.design.matrix(batch, rows) - centres[:, None]
+            matrix = np.vstack([np.ones(rows), shifted if basis is None else basis @ shifted])
             response, weights, offset = model.outcomes(batch)
             residual, variance, loss = FAMILIES[model.family].terms(coefficients @ matrix + offset, response)
             deviance += float(weights @ loss)

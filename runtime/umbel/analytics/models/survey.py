@@ -80,6 +80,10 @@ class Parameters:
 
     ``active`` marks them among the columns of the design; the other fields cover only these. ``references`` gives, for
     each categorical column, the level with which the others are compared.
+
+    ``powers`` marks the columns that contain a power. ``basis`` has one line for each column that is fitted, as a
+    combination of the active ones, or is None if these are fitted as they are; see `conditioning`. ``magnitudes`` are
+    those of the fitted columns.
     """
 
     active: NDArray[np.bool_]
@@ -87,6 +91,22 @@ class Parameters:
     means: Floats
     magnitudes: Floats
     references: dict[str, float | str]
+    powers: NDArray[np.bool_]
+    basis: Floats | None = None
+
+    @property
+    def combinations(self) -> Floats:
+        """The basis, which is the identity matrix if there is none."""
+        return np.eye(len(self.names)) if self.basis is None else self.basis
+
+    @property
+    def payload(self) -> dict[str, Floats]:
+        """The basis over all columns of the design, as an argument of a question. Empty if there is none."""
+        if self.basis is None:
+            return {}
+        full = np.eye(len(self.active))
+        full[np.ix_(self.active, self.active)] = self.basis
+        return {"basis": full}
 
 
 def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Parameters:
@@ -117,4 +137,5 @@ def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Param
         found["total"][active] / rows,
         found["magnitude"][active] / rows,
         {name: design.levels[name][present[name][0]] for name in compared},
+        np.array([any(part.factor.function == "power" for part in own) for own in design.parameters], bool)[active],
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -13,8 +14,9 @@ from umbel.analytics.basis import basis
 from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
-from umbel.analytics.models.newton import NORMAL_95, Iterate, check_rank, coefficient_table, inverse, maximum
-from umbel.analytics.models.survey import parameters_of, rows_needed
+from umbel.analytics.models.conditioning import first_iterate
+from umbel.analytics.models.newton import NORMAL_95, Iterate, coefficient_table, inverse, maximum
+from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, design_of
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, hidden_in_line, published, small
@@ -148,14 +150,16 @@ def _cox(
         raise ProgramError(f"{fault}; use more rows, or leave out `formula`")
     parameters = parameters_of(design, found, ctx.min_examples)
 
-    def ask(coefficients: Floats) -> Iterate:
-        full = np.zeros(len(parameters.active))
-        full[parameters.active] = coefficients
-        return Iterate.of(coefficients, silos.sum("cox_derivatives", step=index, coefficients=full), parameters.active)
+    def ask(coefficients: Floats, chosen: Parameters) -> Iterate:
+        full = np.zeros(len(chosen.active))
+        full[chosen.active] = coefficients
+        sums = silos.sum("cox_derivatives", step=index, coefficients=full, **chosen.payload)
+        return Iterate.of(coefficients, sums, chosen.active)
 
-    first = ask(np.zeros(len(parameters.names)))
-    check_rank(first, parameters.names, parameters.magnitudes, within_silos=True)
-    best = maximum(ask, first, parameters.names)
+    first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
+    best = maximum(partial(ask, chosen=parameters), first, parameters.names)
+    to_terms = parameters.combinations.T
+    estimates, covariance = to_terms @ best.coefficients, to_terms @ inverse(best.information) @ to_terms.T
     with checking(result):
         ModelCheck(silos, index, parameters, ctx.min_examples).terms()
     own = np.array([result["rows"] - events, events])
@@ -164,6 +168,6 @@ def _cox(
         "formula": step.formula,
         "events": None if telling.any() else events,
         "references": parameters.references,
-        "coefficients": coefficient_table(parameters.names, best.coefficients, inverse(best.information)),
+        "coefficients": coefficient_table(parameters.names, estimates, covariance),
         "logLikelihood": -best.deviance / 2,
     }

@@ -80,7 +80,9 @@ class SurvivalQuestions:
         return cox_surveyed(ctx, step)
 
     @question
-    def cox_derivatives(self, ctx: QuestionContext, *, step: int, coefficients: Floats) -> dict[str, Any]:
+    def cox_derivatives(
+        self, ctx: QuestionContext, *, step: int, coefficients: Floats, basis: Floats | None = None
+    ) -> dict[str, Any]:
         """The partial likelihood and its derivatives. Each silo is one stratum, so no risk set leaves it."""
         analysis, own = step_of(ctx, step, Survival)
         design, survey = design_of(analysis, own), cox_surveyed(ctx, step)
@@ -94,7 +96,8 @@ class SurvivalQuestions:
         )
         table = table[:, np.argsort(table[0], kind="stable")]
         table[2:] -= (survey["total"] / survey["rows"])[:, None]
-        return _efron(table[0], table[1], table[2:], coefficients)
+        matrix = table[2:] if basis is None else checked(basis, (width, width)) @ table[2:]
+        return _efron(table[0], table[1], matrix, coefficients)
 
 
 def _constant(width: int, deviance: float) -> dict[str, Any]:
