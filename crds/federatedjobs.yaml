@@ -899,7 +899,8 @@ spec:
                     minProperties: 1
                     maxProperties: 256
                     additionalProperties:
-                      description: A column of numbers, or with `levels` or `above` one of categories.
+                      description: A column of numbers, of categories (with `levels`, `above` or `cuts`),
+                        or of dates.
                       type: object
                       properties:
                         from:
@@ -944,6 +945,37 @@ spec:
                         above:
                           description: 'Turns numbers into the levels 0 and 1: 1 if above this.'
                           type: number
+                        cuts:
+                          description: 'Turns numbers into groups, which begin at these values: [50, 65]
+                            gives <50, 50 to <65 and >=65.'
+                          type: array
+                          minItems: 1
+                          maxItems: 63
+                          x-kubernetes-list-type: atomic
+                          items:
+                            type: number
+                        labels:
+                          description: A new name for each of the levels or groups, in order. Those with
+                            the same name are merged.
+                          type: array
+                          minItems: 1
+                          maxItems: 64
+                          x-kubernetes-list-type: atomic
+                          items:
+                            x-kubernetes-preserve-unknown-fields: true
+                            nullable: true
+                            maxLength: 4096
+                            minimum: -9223372036854775808
+                            maximum: 9223372036854774784
+                        date:
+                          description: The column holds dates, for use in `compute` and `where`.
+                          type: boolean
+                        compute:
+                          description: Computes the column from other declared columns, like weight /
+                            height^2.
+                          type: string
+                          minLength: 1
+                          maxLength: 2048
                     x-kubernetes-validations:
                     - rule: self.all(key, 1 <= key.size() && key.size() <= 63)
                       message: a key is empty or has more than 63 characters; use 1 to 63
@@ -973,7 +1005,7 @@ spec:
                               minLength: 1
                               maxLength: 2048
                             columns:
-                              description: 'Default: all columns.'
+                              description: 'Default: all columns except dates.'
                               type: array
                               maxItems: 256
                               default: []
@@ -1137,7 +1169,8 @@ spec:
                               minLength: 1
                               maxLength: 63
                             features:
-                              description: 'Default: all other columns, in the order of their names.'
+                              description: 'Default: all columns except dates and those that share a source
+                                with the target, by name.'
                               type: array
                               maxItems: 256
                               default: []

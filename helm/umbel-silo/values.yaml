@@ -43,6 +43,8 @@ site: {}
   # datasets.NAME.table.format: The file's format. By default its content decides.
   # datasets.NAME.table.delimiter: The character between the cells of a text file, or `tab`.
   # datasets.NAME.table.decimal: The decimal mark of numbers that are stored as text.
+  # datasets.NAME.table.dateOrder: How to read a date like 03/04/2020. By default, a date like 25/04/2020 in its
+  #   column decides.
   # datasets.NAME.table.encoding: The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected.
   # datasets.NAME.table.sheet: The sheet of a workbook. By default it is the only one that has the columns.
   # datasets.NAME.table.allowTrees: Whether jobs may train boosted trees, whose sums often reveal single rows to the

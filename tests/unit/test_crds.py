@@ -18,6 +18,8 @@ CRDS = Path(__file__).parents[2] / "crds"
 NAMES = ("federatedjobs", "federatedclients", "silos")
 SCHEMA = FederatedJob.model_json_schema(by_alias=True)
 CONFIGS = ["spec.app.config.*", "spec.silos[].config.*"]
+# These have no default, because a silo with Umbel 0.2 would refuse it as an unknown field.
+ABSENT_LISTS = ["spec.analysis.columns.*.cuts", "spec.analysis.columns.*.labels"]
 KEYWORDS = ("type", "enum", "pattern", "default", "minimum", "exclusiveMinimum", "maximum")
 KEYWORDS += ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")
 
@@ -104,7 +106,7 @@ def test_a_field_is_the_same_in_both(path: str) -> None:
         expected = {**expected, "required": []}
     if path.endswith("[]"):
         expected.pop("default", None)
-    if EXPECTED[path].get("type") == "array" and path != "spec.analysis.steps":
+    if EXPECTED[path].get("type") == "array" and path != "spec.analysis.steps" and path not in ABSENT_LISTS:
         expected.setdefault("default", [])
     assert in_words(SPEC[path]) == expected
 
@@ -149,7 +151,7 @@ def test_everything_is_bounded_and_described(name: str) -> None:
     assert [path for path, node in nodes.items() if not bounded(node)] == []
     assert [path for path, node in nodes.items() if path[-2:] not in ("[]", ".*") and "description" not in node] == []
     kept = [path for path, node in nodes.items() if "x-kubernetes-preserve-unknown-fields" in node]
-    levels = [f"spec.analysis.columns.*.{field}[]" for field in ("levels", "missing")]
+    levels = [f"spec.analysis.columns.*.{field}[]" for field in ("levels", "missing", "labels")]
     assert kept == ([CONFIGS[0], *levels, CONFIGS[1]] if name == "federatedjobs" else [])
 
 
