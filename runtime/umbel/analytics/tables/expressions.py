@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.tables.columns import Label
 from umbel.analytics.tables.dates import FIRST_DAY, LAST_DAY, day_number
+from umbel.errors import UmbelError
 from umbel.manifest.expressions.grammar import ColumnName, Constant, Expression, Operation
 
 Values = NDArray[np.float64]
@@ -32,7 +33,7 @@ COMPARISONS: Mapping[str, Callable[..., Any]] = {
 }
 
 
-class UndefinedValue(Exception):
+class UndefinedValue(UmbelError):
     """The error for an expression that has no value in some row. ``position`` is the first such row of the batch."""
 
     def __init__(self, cause: str, position: int) -> None:
