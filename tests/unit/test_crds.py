@@ -19,7 +19,11 @@ NAMES = ("federatedjobs", "federatedclients", "silos")
 SCHEMA = FederatedJob.model_json_schema(by_alias=True)
 CONFIGS = ["spec.app.config.*", "spec.silos[].config.*"]
 # These have no default, because a silo with Umbel 0.2 would refuse it as an unknown field.
-ABSENT_LISTS = ["spec.analysis.columns.*.cuts", "spec.analysis.columns.*.labels"]
+ABSENT_LISTS = [
+    "spec.analysis.columns.*.cuts",
+    "spec.analysis.columns.*.labels",
+    "spec.analysis.steps[].survival.times",
+]
 KEYWORDS = ("type", "enum", "pattern", "default", "minimum", "exclusiveMinimum", "maximum")
 KEYWORDS += ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")
 

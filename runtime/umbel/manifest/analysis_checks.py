@@ -188,6 +188,7 @@ class _StepChecks:
         yield from self._named("time", step.time, "numbers")
         yield from self._named("event", step.event, "binary")
         yield from self._groups(step.by)
+        yield from self._times(step.times or (), step.interval)
         if step.formula is None:
             return
         try:
@@ -198,6 +199,16 @@ class _StepChecks:
         if formula.response is not None:
             yield self._fault("formula", "has a response", "write only the terms, like age + sex")
         yield from self._terms(formula, (step.time, step.event), needs_terms=True)
+
+    def _times(self, times: tuple[float, ...], interval: float | None) -> Iterator[Fault]:
+        if any(earlier >= later for earlier, later in pairwise(times)):
+            yield self._fault("times", "are not in rising order", "list each time once, the earliest first")
+        if times and interval is None:
+            yield self._fault("times", "are given without `interval`", "set it to a number that divides all of them")
+        for time in times if interval else ():
+            intervals = time / (interval or 1)
+            if not (intervals < 2**53 and math.isclose(intervals, round(intervals), rel_tol=1e-12)):
+                yield self._fault("times", f"{time:g} is not a multiple of `interval`", "change one of the two")
 
     def _factor(self, field: str, factor: Factor, plain: Need) -> Iterator[Fault]:
         need: Need = "levels" if factor.function == "C" else "numbers" if factor.function else plain

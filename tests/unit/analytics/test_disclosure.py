@@ -140,7 +140,9 @@ def test_survival(tmp_path, seed):
     reader.read(reader.everyone, result["rows"])
     reader.read(event, (result["cox"] or {}).get("events"))
     for curve in result["curves"]:
-        group, points = reader.kinds.g == curve["level"], curve["points"]
+        group = reader.kinds.g == curve["level"]
+        known = [point for point in curve["points"] + curve["times"] if point["survival"] is not None]
+        points = sorted(known, key=lambda point: point["time"])
         reader.read(group, reader.true @ group if points else curve["rows"], total=True)
         reader.read(group & event, curve["events"])
         reader.read(group & ~event, None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import re
 from xml.etree import ElementTree
@@ -88,7 +89,25 @@ def test_survival(tmp_path):
     drawn = figures(page("lung", result))
     assert len(drawn["Survival with 95% confidence bands"].findall("polyline")) == 2
     assert "Hazard ratios" in drawn
-    assert list(frames(result)) == ["survival", "survival.curves", "survival.logRank", "survival.cox"]
+    assert list(frames(result)) == ["survival", "survival.curves", "survival.times", "survival.logRank", "survival.cox"]
+
+
+def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):
+    step = {"time": "time", "event": "status", "by": "sex", "interval": 1, "times": [200, 300]}
+    result = analyse(tmp_path, lung(), LUNG, {"survival": step})
+    drawn = figures(page("lung", result))["Survival with 95% confidence bands"]
+    for line in drawn.findall("polyline"):
+        corners = [corner.split(",") for corner in line.get("points").split()]
+        assert all(one[0] == other[0] or one[1] == other[1] for one, other in itertools.pairwise(corners))
+    texts = [node.text for node in drawn.findall("text")]
+    women = lung().query("sex == 2")
+    assert texts[texts.index("sex = 2") + 1 :][:3] == ["90", "*", str((women.time > 300).sum())]
+    assert 0 < len(women.query("time <= 200 and status == 0")) < 11
+    assert "Survival at fixed times" in text(result)
+    for curve in result["steps"][0]["curves"]:  # as Umbel 0.2 wrote it
+        del curve["times"]
+    assert "Survival with 95% confidence bands" in figures(page("lung", result))
+    assert "survival.curves" in frames(result)
 
 
 def test_notes_name_the_event_a_coarse_grid_and_weights_of_zero(tmp_path):

@@ -114,3 +114,25 @@ def test_cox_with_a_cubic_in_the_year_of_birth(tmp_path):
     cube, (t1, t2, t3) = cox["coefficients"][2], fitted.params_
     assert (cube["estimate"], cube["standardError"]) == pytest.approx((t3, fitted.standard_errors_["t3"]), rel=1e-5)
     assert cox["coefficients"][0]["estimate"] == pytest.approx(t1 - 2 * 5940 * t2 + 3 * 5940**2 * t3, rel=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("least", "times", "expected"),
+    [(1, [10, 180, 360, 720], [10, 180, 360, 720]), (11, [180, 360], [180, 360]), (11, None, range(100, 601, 100))],
+)
+def test_survival_and_numbers_at_risk_at_common_times(tmp_path, least, times, expected):
+    table = lung()
+    for curve in run(tmp_path, table, least=least, by="sex", interval=1, times=times)["curves"]:
+        rows, found = table[table.sex == curve["level"]], pd.DataFrame(curve["times"]).set_index("time")
+        assert list(found.index) == list(expected)
+        fitted, known = KaplanMeierFitter().fit(rows.time, rows.status, timeline=found.index), found.survival.notna()
+        estimates = pd.concat([fitted.survival_function_, fitted.confidence_interval_], axis=1)
+        np.testing.assert_allclose(found[known][["survival", "low", "high"]], estimates[known], rtol=1e-9)
+        assert list(found.atRisk.dropna()) == [(rows.time > time).sum() for time in found.atRisk.dropna().index]
+        assert known.all() if times else known.any() and known.equals(found.atRisk.notna())
+        assert least > 1 or found.atRisk.notna().all()
+
+
+def test_a_time_after_the_last_row_has_no_estimate(tmp_path):
+    (curve,) = run(tmp_path, lung(), least=1, interval=1, times=[1e6])["curves"]
+    assert curve["times"] == [{"time": 1e6, "survival": None, "low": None, "high": None, "atRisk": None}]

@@ -1142,6 +1142,18 @@ spec:
                               type: number
                               minimum: 0
                               exclusiveMinimum: true
+                            times:
+                              description: 'The times at which all groups get their survival and number
+                                at risk. They must be multiples of `interval`. Default: up to seven round
+                                times.'
+                              type: array
+                              minItems: 1
+                              maxItems: 12
+                              x-kubernetes-list-type: atomic
+                              items:
+                                type: number
+                                minimum: 0
+                                exclusiveMinimum: true
                             formula:
                               description: The terms of a Cox model, like age + sex.
                               type: string

@@ -20,6 +20,7 @@ import numpy as np
 
 from umbel.analytics.disclosure import span
 from umbel.analytics.disclosure.cells import StepCells, fits_cell_means
+from umbel.analytics.models.curves import shows_events
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
 from umbel.analytics.tables.columns import key
@@ -92,7 +93,7 @@ def _published(analysis: Analysis, index: int, result: Result) -> Iterator[Publi
             yield PublishedSum(index, model.response.column, cell, scale=scale, terms=terms)
     elif isinstance(step, Survival):
         for cell, curve in enumerate(result["curves"]):
-            if curve["points"] or curve["events"]:
+            if shows_events(curve):
                 yield PublishedSum(index, step.event, cell)
     elif isinstance(step, Describe):
         for column in result["columns"]:

@@ -14,6 +14,7 @@ from scipy.linalg import block_diag
 
 from umbel.analytics.disclosure import span
 from umbel.analytics.disclosure.cells import StepCells, fits_cell_means
+from umbel.analytics.models.curves import shows_events
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
@@ -62,7 +63,7 @@ def _published(analysis: Analysis, index: int, result: Result) -> Iterator[tuple
         terms = None if fits_cell_means(model) else frozenset(map(frozenset, parse_formula(step.formula).terms))
         yield (model.response.column, terms), np.eye(StepCells.of(analysis, step, "").count)
     elif isinstance(step, Survival):
-        shown = [bool(curve["points"] or curve["events"]) for curve in result["curves"]]
+        shown = [shows_events(curve) for curve in result["curves"]]
         if any(shown):
             yield (step.event, None), np.eye(len(shown))[shown]
     elif isinstance(step, Describe):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -15,11 +13,12 @@ from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.conditioning import first_iterate
-from umbel.analytics.models.newton import NORMAL_95, Iterate, coefficient_table, inverse, maximum
+from umbel.analytics.models.curves import at_risk_of, curves_of
+from umbel.analytics.models.newton import Iterate, coefficient_table, inverse, maximum
 from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, design_of
 from umbel.analytics.rows import Floats
-from umbel.analytics.suppression import Counts, hidden_in_line, published, small
+from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos
 
@@ -33,7 +32,8 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
     levels = analysis.columns[step.by].categories if step.by else (None,)
     curves = [
-        {"level": at} | curve for at, curve in zip(levels, _curves(counts, interval, ctx.min_examples), strict=True)
+        {"level": at} | curve
+        for at, curve in zip(levels, curves_of(counts, interval, step.times, ctx.min_examples), strict=True)
     ]
     result |= {"time": step.time, "event": step.event, "by": step.by, "interval": interval, "curves": curves}
     result["eventLevel"] = (analysis.columns[step.event].categories or (0, 1))[1]
@@ -73,55 +73,10 @@ def _crowded(counts: Counts, share: float, least: int) -> bool:
     return bool(events[1:].max() >= max(least, share * events.sum()))
 
 
-def _at_risk(counts: Counts) -> Counts:
-    return np.cumsum(counts.sum(axis=-2)[..., ::-1], axis=-1)[..., ::-1]
-
-
-def _curves(counts: Counts, interval: float, least: int) -> Iterator[dict[str, Any]]:
-    """Yields each group's curve. A group whose size is suppressed has none, because its first point would show it."""
-    totals = counts.sum(axis=2)
-    for own, (censored, events), hidden in zip(counts, totals, hidden_in_line(totals.sum(axis=1), least), strict=True):
-        if hidden:
-            yield {"rows": None, "events": None, "median": None, "points": []}
-        else:
-            shown = None if small(censored, least) else published(events, least)
-            yield {"rows": int(censored + events), "events": shown} | _kaplan_meier(own, interval, least)
-
-
-def _kaplan_meier(counts: Counts, interval: float, least: int) -> dict[str, Any]:
-    """Estimates on the whole grid, while ``least`` rows remain. The interval is Greenwood's, on the scale of log(-log).
-
-    The points cut the events into parts of which none is small, and those with `atRisk` so cut the censored rows.
-    """
-    at_risk, (censored, events) = _at_risk(counts), counts.cumsum(axis=1)
-    points, median, surviving, variance, last_events, last_censored = [], None, 1.0, 0.0, 0, 0
-    for moment in np.flatnonzero(counts[1]):
-        exposed, lost, remaining = int(at_risk[moment]), int(counts[1, moment]), int(at_risk[moment + 1])
-        if remaining < least:
-            break
-        surviving, variance = surviving * (1 - lost / exposed), variance + lost / (exposed * (exposed - lost))
-        time = snapped(moment * interval, 14)
-        if _may_cut(events, last_events, moment, least):
-            factor = math.exp(-NORMAL_95 * math.sqrt(variance) / math.log(surviving))
-            low, high = surviving**factor, surviving ** (1 / factor)
-            points.append({"time": time, "survival": surviving, "low": low, "high": high, "atRisk": None})
-            last_events = events[moment]
-            if _may_cut(censored, last_censored, moment, least):
-                points[-1]["atRisk"], last_censored = remaining, censored[moment]
-        if median is None and events[moment] >= least and surviving <= 0.5 + 1e-12:
-            median = time
-    return {"median": median, "points": points}
-
-
-def _may_cut(running: Counts, last: int, moment: np.intp, least: int) -> bool:
-    """Whether neither the count since ``last`` nor that after the moment is small."""
-    return not small(running[moment] - last, least) and not small(running[-1] - running[moment], least)
-
-
 def _log_rank(counts: Counts) -> dict[str, Any] | None:
     counts = counts[counts.any(axis=(1, 2))]
     moments = counts[:, 1].any(axis=0)
-    at_risk, events = _at_risk(counts)[:, moments], counts[:, 1, moments]
+    at_risk, events = at_risk_of(counts)[:, moments], counts[:, 1, moments]
     exposed, lost = at_risk.sum(axis=0), events.sum(axis=0).astype(np.float64)
     shares = at_risk / exposed
     spread = lost * (exposed - lost) / np.maximum(exposed - 1, 1)

@@ -172,6 +172,13 @@ class Survival(_Rows):
         description="The step of the curves' time grid. Default: about 1/20 of the mean time, or less if a tenth of "
         "the events would fall into one step.",
     )
+    times: tuple[Annotated[Real, Field(gt=0)], ...] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=12,
+        description="The times at which all groups get their survival and number at risk. They must be multiples of "
+        "`interval`. Default: up to seven round times.",
+    )
     formula: Notation | None = Field(default=None, description="The terms of a Cox model, like age + sex.")
 
 

@@ -86,6 +86,8 @@ def _survival(step: Json) -> Iterator[Part]:
         [{"group": at} | {key: curve[key] for key in ("rows", "events", "median")} for at, curve in curves],
     )
     yield ".curves", ["group", "time"], [{"group": at} | point for at, curve in curves for point in curve["points"]]
+    entries = [{"group": at} | entry for at, curve in curves for entry in curve.get("times", ())]
+    yield ".times", ["group", "time"], entries
     yield ".logRank", ["by"], [{"by": step["by"]} | step["logRank"]] if step["logRank"] else []
     yield ".cox", ["term"], step["cox"]["coefficients"] if step["cox"] else []
 

@@ -159,44 +159,57 @@ def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
 
 
 def curves(words: Wording, step: Json) -> Iterator[str]:
-    """Steps would hide the events between two published points, so the points are joined by straight lines."""
+    """Yields the Kaplan-Meier curves as steps, above a table of the numbers at risk."""
     shown = [
         (words.group(step["by"], curve["level"]), _colour(at), curve)
         for at, curve in enumerate(step["curves"])
-        if curve["points"]
+        if curve["rows"]
     ]
-    if not shown:
+    if not any(curve["points"] for _, _, curve in shown):
         return
-    ticks = nice_ticks(0, max(curve["points"][-1]["time"] for _, _, curve in shown) or 1, 12)
-    frame = Frame(WIDE, 0, ticks[-1], 0, 1)
-    body = list(_axes(frame, ticks, nice_ticks(0, 1), "{:.0%}".format))
-    body.append(_text(frame.x(ticks[-1] / 2), HEIGHT + 8, words.label(step["time"])))
-    body.append(_text(0, HEIGHT + 8, "at risk", "start"))
+    times = [entry["time"] for entry in shown[0][2].get("times", ())]  # the results of Umbel 0.2 have none
+    end = max([*times, *(point["time"] for _, _, curve in shown for point in curve["points"])]) or 1
+    frame = Frame(WIDE, 0, 1.04 * end, 0, 1)
+    body = list(_axes(frame, [0, *times] if times else nice_ticks(0, end, 12), nice_ticks(0, 1), "{:.0%}".format))
+    body += [
+        _text(frame.x(end / 2), HEIGHT + 8, words.label(step["time"])),
+        _text(0, HEIGHT + 22, "Number at risk", "start", "ink"),
+    ]
     for at, (name, css, curve) in enumerate(shown):
-        start = {"time": 0, "survival": 1, "low": 1, "high": 1, "atRisk": curve["rows"]}
-        points = [start, *thin(curve["points"])]
-        low, high, middle = ([(point["time"], point[key]) for point in points] for key in ("low", "high", "survival"))
-        body.append(f'<polygon class="band {css}" points="{_path(frame, high + low[::-1])}"/>')
-        body.append(f'<polyline class="line {css}" points="{_path(frame, middle)}"/>')
-        written = -math.inf
-        for point in (point for point in [start, *curve["points"]] if point["atRisk"] is not None):
-            x, y, risk = frame.x(point["time"]), frame.y(point["survival"]), count(point["atRisk"])
-            if x - written > 8 * len(risk) + 8:
-                tip = (
-                    f"{name}, {point['time']:.12g}: {point['survival']:.1%} ({point['low']:.1%} to {point['high']:.1%})"
-                )
-                body += [
-                    _box(x - 2.5, y - 2.5, 5, 5, css, tip),
-                    _text(x, HEIGHT + 26 + 15 * at, risk, css=f"tinted {css}"),
-                ]
-                written = x
-    title, legend = "Survival with 95% confidence bands", [(name, css) for name, css, _ in shown]
+        body += _stepped_curve(frame, name, css, curve)
+        y = HEIGHT + 40 + 32 * at
+        body.append(_text(0, y, name, "start", f"tinted {css}"))
+        for entry in ({"time": 0, "atRisk": curve["rows"]}, *curve.get("times", ())):
+            body.append(_text(frame.x(entry["time"]), y + 14, count(entry["atRisk"]), css="ink"))
+    title = "Survival with 95% confidence bands"
     note = (
-        f'<p class="note">A curve has a point after every {words.least} events or more, and straight lines between '
-        f"them. It ends before fewer than {words.least} rows are at risk, or have an event later. The number at risk "
-        f"is left out where it would show that fewer than {words.least} rows were censored.</p>"
-    )
-    yield figure(title, _svg(WIDE, HEIGHT + 20 + 15 * len(shown), title, body) + note, legend, wide=True)
+        f"Each step combines at least {words.least} events and is drawn at the last of them, so between two steps the "
+        f"exact curve is lower. A curve ends while at least {words.least} rows are still at risk. {HIDDEN} marks a "
+        f"number that would reveal fewer than {words.least} events, censored rows or rows at risk."
+    ) * (words.least > 1)
+    if undrawn := ", ".join(name for name, _, curve in shown if not curve["points"]):
+        note += f" Too few events or rows for a curve: {undrawn}."
+    drawing = _svg(WIDE, HEIGHT + 30 + 32 * len(shown), title, body) + f'<p class="note">{html.escape(note)}</p>'
+    yield figure(title, drawing, [(name, css) for name, css, curve in shown if curve["points"]], wide=True)
+
+
+def _stepped_curve(frame: Frame, name: str, css: str, curve: Json) -> Iterator[str]:
+    if not curve["points"]:
+        return
+    known = [entry for entry in curve.get("times", ()) if entry["survival"] is not None]
+    start = {"time": 0, "survival": 1, "low": 1, "high": 1}
+    points = sorted([start, *thin(curve["points"]), *known], key=lambda point: point["time"])
+
+    def steps(key: str) -> list[tuple[float, float]]:
+        return [
+            (after["time"], level[key]) for before, after in pairwise([start, *points]) for level in (before, after)
+        ]
+
+    yield f'<polygon class="band {css}" points="{_path(frame, steps("high") + steps("low")[::-1])}"/>'
+    yield f'<polyline class="line {css}" points="{_path(frame, steps("survival"))}"/>'
+    for entry in known:
+        tip = "{0}, {time:.12g}: {survival:.1%} ({low:.1%} to {high:.1%})".format(name, **entry)
+        yield _box(frame.x(entry["time"]) - 2.5, frame.y(entry["survival"]) - 2.5, 5, 5, css, tip)
 
 
 def importances(words: Wording, step: Json) -> str:

@@ -84,11 +84,28 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
     yield ReportTable(
         "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}"], rows, notes
     )
+    yield from _survival_at_times(words, step)
     if cox := step["cox"]:
         events = "" if cox["events"] is None else f" {cox['events']:,} events."
         stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
         notes = [words.basis(cox) + events, stratified, event]
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
+
+
+def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
+    rows = []
+    for curve in step["curves"]:
+        if curve["rows"] and curve.get("times"):  # the results of Umbel 0.2 have no times
+            rows.append([words.group(step["by"], curve["level"]), "", ""])
+            for entry in curve["times"]:
+                known = entry["survival"] is not None
+                estimate = "{survival:.1%} ({low:.1%} to {high:.1%})".format(**entry) if known else HIDDEN
+                rows.append([f" {entry['time']:.12g}", estimate, count(entry["atRisk"])])
+    if rows:
+        notes = ["At risk are the rows whose time is later.", *words.hidden(rows)]
+        yield ReportTable(
+            "Survival at fixed times", [words.label(step["time"]), "survival (95% CI)", "at risk"], rows, notes
+        )
 
 
 def trees(words: Wording, step: Json) -> Iterator[ReportTable]:
