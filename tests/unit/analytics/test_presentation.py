@@ -93,7 +93,7 @@ def test_survival(tmp_path):
 
 
 def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):
-    step = {"time": "time", "event": "status", "by": "sex", "interval": 1, "times": [200, 300]}
+    step = {"time": "time", "event": "status", "by": "sex", "interval": 1, "times": [200, 360]}
     result = analyse(tmp_path, lung(), LUNG, {"survival": step})
     drawn = figures(page("lung", result))["Survival with 95% confidence bands"]
     for line in drawn.findall("polyline"):
@@ -101,7 +101,7 @@ def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):
         assert all(one[0] == other[0] or one[1] == other[1] for one, other in itertools.pairwise(corners))
     texts = [node.text for node in drawn.findall("text")]
     women = lung().query("sex == 2")
-    assert texts[texts.index("sex = 2") + 1 :][:3] == ["90", "*", str((women.time > 300).sum())]
+    assert texts[texts.index("sex = 2") + 1 :][:3] == ["90", "*", str((women.time > 360).sum())]
     assert 0 < len(women.query("time <= 200 and status == 0")) < 11
     assert "Survival at fixed times" in text(result)
     for curve in result["steps"][0]["curves"]:  # as Umbel 0.2 wrote it

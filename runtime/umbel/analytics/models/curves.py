@@ -3,7 +3,7 @@
 A published survival tells a reader how many events have happened so far, and a number at risk then tells how many rows
 were censored. So each published time cuts the events, or the censored rows, into an earlier and a later part. A time
 is published only if none of the parts between all cuts is small. The common times of the table under the figure are
-tried first, and the curve's further points are fitted in between them.
+tried first, then steps that all curves can take together, and last the further steps of each curve.
 
 Counts have the shape (group, censored or event, moment), where moment m stands for the time m times the interval.
 """
@@ -36,25 +36,36 @@ def curves_of(counts: Counts, interval: float, times: Sequence[float] | None, le
     moments = (
         [round(time / interval) for time in times] if times else _default_moments(counts[~hidden], interval, least)
     )
+    estimates = {int(group): _KaplanMeier(counts[group], interval, least) for group in np.flatnonzero(~hidden)}
+    # Each of these cuts costs the curve some detail, so a time that the analyst did not ask for is used only if it
+    # gives a number at risk too.
+    entries = {
+        group: [estimate.at(moment, needs_at_risk=not times) for moment in moments]
+        for group, estimate in estimates.items()
+    }
+    if least > 1:
+        _align_steps(list(estimates.values()), np.flatnonzero(counts[~hidden, 1].any(axis=0)).tolist())
     curves: list[dict[str, Any]] = []
-    for own, (censored, events), is_hidden in zip(counts, totals, hidden, strict=True):
-        if is_hidden:
-            curves.append({"rows": None, "events": None, "median": None, "points": [], "times": []})
-            continue
-        estimate = _KaplanMeier(own, interval, least)
-        # These cuts come before those of the points. Each costs the curve some detail, so a time that the analyst did
-        # not ask for is used only if it gives a number at risk too.
-        entries = [estimate.at(moment, needs_at_risk=not times) for moment in moments]
-        curves.append(
-            {
-                "rows": int(censored + events),
-                "events": None if small(censored, least) else published(events, least),
-                "median": estimate.median(),
-                "times": entries,
-                "points": estimate.points(),
-            }
-        )
+    for group, (censored, events) in enumerate(totals):
+        curve: dict[str, Any] = {"rows": None, "events": None, "median": None, "points": [], "times": []}
+        if estimate := estimates.get(group):
+            curve["rows"] = int(censored + events)
+            curve["events"] = None if small(censored, least) else published(events, least)
+            curve |= {"median": estimate.median(), "points": estimate.points(), "times": entries[group]}
+        curves.append(curve)
     return curves
+
+
+def _align_steps(estimates: Sequence[_KaplanMeier], moments: Sequence[int]) -> None:
+    """Reserves a step in all curves at each moment that allows one in all of them.
+
+    Equal curves that step at different times would look different. A curve with no step at all is not waited for.
+    """
+    stepping = [estimate for estimate in estimates if any(map(estimate.may_step, moments))]
+    for moment in moments:
+        if all(estimate.may_step(moment) for estimate in stepping):
+            for estimate in stepping:
+                estimate.reserve_step(moment)
 
 
 def shows_events(curve: Mapping[str, Any]) -> bool:
@@ -80,6 +91,10 @@ class _Cuts:
     def __init__(self, running: Counts, least: int) -> None:
         self._running, self._least = running, least
         self._cuts = np.array([0, running[-1]])
+
+    def distance(self, moment: int) -> int:
+        """Returns the count between this moment and the nearest cut."""
+        return int(abs(self._cuts - self._running[moment]).min())
 
     def allows(self, moment: int) -> bool:
         """Returns whether a cut after this moment would leave no small part."""
@@ -107,6 +122,13 @@ class _KaplanMeier:
     def median(self) -> float | None:
         reached = np.flatnonzero((self._survival <= 0.5 + 1e-12) & (self._events.cumsum() >= self._least))
         return self._time(int(reached[0])) if len(reached) else None
+
+    def may_step(self, moment: int) -> bool:
+        """Returns whether the curve can have a further step at this moment."""
+        return moment < len(self._remaining) and self._event_cuts.distance(moment) >= self._least
+
+    def reserve_step(self, moment: int) -> None:
+        self._event_cuts.add(moment)
 
     def points(self) -> list[dict[str, Any]]:
         """Returns the published steps of the curve."""

@@ -184,8 +184,9 @@ def curves(words: Wording, step: Json) -> Iterator[str]:
     title = "Survival with 95% confidence bands"
     note = (
         f"Each step combines at least {words.least} events and is drawn at the last of them, so between two steps the "
-        f"exact curve is lower. A curve ends while at least {words.least} rows are still at risk. {HIDDEN} marks a "
-        f"number that would reveal fewer than {words.least} events, censored rows or rows at risk."
+        f"exact curve is lower: compare the groups at the marked times. A curve ends while at least {words.least} rows "
+        f"are still at risk. {HIDDEN} marks a number that would reveal fewer than {words.least} events, censored rows "
+        "or rows at risk."
     ) * (words.least > 1)
     if undrawn := ", ".join(name for name, _, curve in shown if not curve["points"]):
         note += f" Too few events or rows for a curve: {undrawn}."
