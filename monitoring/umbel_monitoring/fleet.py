@@ -37,8 +37,8 @@ def build() -> dashboard.Dashboard:
 
 
 def _of_recent_jobs(server: str, operator: str, *labels: str, where: str = "") -> str:
-    """Returns a query for a server's metric. The operator's continues it for an hour after the job's end, so that a
-    job that was never scraped appears too, and old jobs do not fill the graph."""
+    """Returns a query for a server's metric. The operator's metric continues the series for an hour after the job's
+    end, so that a job that was never scraped appears too, and old jobs do not fill the graph."""
     return f"({either(server, operator, *labels, where=where)} unless on (fl_namespace, fl_job) {LONG_ENDED})"
 
 

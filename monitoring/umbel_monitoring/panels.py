@@ -13,7 +13,7 @@ from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 SOURCE = common_models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 GOOD, SOON, BAD = "green", "orange", "red"
-COLORS = {  # these names have the same colour in every graph
+COLORS = {  # these names have the same color in every graph
     **dict.fromkeys(("full", "committed", "Ready", "connected", "Complete", "accepted", "Running"), GOOD),
     **dict.fromkeys(("partial", "declined", "Progressing", "Finished"), "blue"),
     **dict.fromkeys(("timed_out", "absent", "Suspended", "refused", "NotAccepted"), SOON),
@@ -25,7 +25,7 @@ COLUMNS = 24  # the width of Grafana's grid
 POINT, LINE, ROUND = "point", "line", "round"  # see `curve`
 
 Panel = timeseries.Panel | stat.Panel | table.Panel | statetimeline.Panel | trend.Panel
-Step = tuple[float | None, str]  # a threshold and the colour above it; None for the base colour
+Step = tuple[float | None, str]  # a threshold and the color above it; None for the base colour
 
 
 @dataclass(frozen=True)
@@ -146,7 +146,7 @@ def number(
 def states(
     title: str, description: str, query: Query, mapping: dict[str, tuple[str, str]], width: int = 24
 ) -> statetimeline.Panel:
-    """Returns a timeline of states. ``mapping`` gives the text and the colour of each value."""
+    """Returns a timeline of states. ``mapping`` gives the text and the color of each value."""
     panel = _headed(statetimeline.Panel(), title, description, "none", width, 7).targets(_targets([query]))
     texts = {value: models.ValueMappingResult(text=text, color=color) for value, (text, color) in mapping.items()}
     # In Grafana's default mode the timeline merges values by thresholds, and ignores the mapping.

@@ -99,7 +99,7 @@ def _steps(panel: Panel) -> list[tuple[float, str]]:
 
 
 def _colors(panel: Panel, lines: list[Line]) -> list[str]:
-    """Returns each line's colour: the one that the dashboard sets, or else one from the palette."""
+    """Returns each line's color: the one that the dashboard sets, or else one from the palette."""
     fixed = {
         override["matcher"]["options"]: NAMED[override["properties"][0]["value"]["fixedColor"]]
         for override in panel["fieldConfig"]["overrides"]

@@ -8,7 +8,7 @@ kubeconfig. The rest is done here, because version 37 of the package gets it wro
 - `KubeConfigLoader` keeps private keys in temporary files until the process ends, and cannot load again if they are
   removed. It goes on without credentials after a plugin has failed, drops a plugin's certificate if there is a token
   too, and keeps the line break at the end of a token file.
-- `ExecProvider.run` waits for ever for a plugin that hangs or writes much to standard error. If it is cancelled, the
+- `ExecProvider.run` waits forever for a plugin that hangs or writes much to standard error. If it is cancelled, the
   plugin keeps running.
 
 The package is imported only when it is needed, because that takes half a second.

@@ -58,7 +58,7 @@ class Heartbeat:
             self._unheard = self.reached
 
     async def listen(self) -> None:
-        """Watches the Lease, for ever."""
+        """Watches the Lease, forever."""
         selector = f"{names.COMPONENT}=operator"
         async for change, item in self._kube.watch(LEASE, self._namespace, selector=selector):
             if change != "SYNCED" and (item.get("spec") or {}).get("renewTime") == self._sent:

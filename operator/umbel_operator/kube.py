@@ -215,7 +215,7 @@ class Kube:
     async def watch(
         self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
     ) -> AsyncIterator[tuple[str, Object]]:
-        """Yields for ever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
+        """Yields forever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
         everything is listed again, and objects that are missing are yielded as DELETED. ``metadata_only``: the server
         sends only the metadata. A refusal is logged once, until the server answers again."""
         known: dict[tuple[str, str], Object] = {}

@@ -1,4 +1,5 @@
-"""The audit log: every decision and its reason as JSON lines, for a log collector. What lasts is in `record`."""
+"""The audit log: every decision and its reason as JSON lines, for a log collector. The permanent record is in
+`record`."""
 
 from __future__ import annotations
 

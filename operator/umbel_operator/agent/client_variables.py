@@ -14,8 +14,9 @@ from umbel_operator.quantity import parse
 
 
 def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
-    """A client runs the silo's half of a user's algorithm only if it is named here. The digest is not read: it restarts
-    the client when the job's terms or the silo's own change."""
+    """Returns the variables that describe the job. A client runs the client-side logic of a custom algorithm only if it
+    is named here. No code reads the digest: its purpose is to restart the client when the job's terms or the silo's
+    privacy settings change."""
     found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
     if client.terms:
         own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
@@ -36,7 +37,7 @@ def earlier_state(client: FederatedClient, folder: object) -> dict[str, str]:
 
 
 def gpu(client: FederatedClient, site: SiteFile) -> dict[str, str]:
-    """With this, a client checks that it sees a GPU."""
+    """Returns the variable that makes a client check whether it sees a GPU."""
     limits = effective(client, site.pods)["limits"]
     requested = any(name.startswith(("nvidia.com/gpu", "nvidia.com/mig")) and parse(n) for name, n in limits.items())
     return {"UMBEL_GPU_REQUESTED": "1"} if requested else {}

@@ -1,5 +1,4 @@
-"""The agent's heartbeat: a Lease that tells the hub that the agent is alive, its version, its backend and its data
-sets.
+"""The agent's heartbeat: a Lease that tells the hub that the agent is alive, its version, its backend and its datasets.
 
 A silo has one agent, because two would replace each other's certificates. The one that was started last takes over the
 Lease. The other notices this at its next heartbeat, and waits until the Lease is free.

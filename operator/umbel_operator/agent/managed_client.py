@@ -54,7 +54,8 @@ class ManagedClient(Protocol):
 
     @property
     def state_id(self) -> str:
-        """Tells the client's state from one that is made after its loss; "" until `make_state` has made it."""
+        """An id that distinguishes the client's state from a new one that replaces it after a loss; "" until
+        `make_state` has made it."""
         ...
 
     @property
@@ -102,7 +103,7 @@ class ManagedClient(Protocol):
         ...
 
     def make_state(self, draft: Draft) -> None:
-        """Makes the state ahead of the first start, for a job whose grant is bound to it."""
+        """Creates the state before the first start, because the grant of a job with terms is bound to one state."""
         ...
 
     def install(self, draft: Draft, privacy: str) -> None:

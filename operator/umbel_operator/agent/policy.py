@@ -137,7 +137,7 @@ def _may_use(job: JobReference, dataset: SiteDataset) -> bool:
 
 
 def _earlier_job(client: FederatedClient, site: SiteFile) -> Decision | None:
-    """The earlier job's state may hold anything of the data that it could use."""
+    """Checks whether the job may continue the earlier one, whose state may reveal any data that it could read."""
     if (earlier := client.continues) is None:
         return None
     closed = [
@@ -200,7 +200,8 @@ def _analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
 
 
 def _peers_pinned(client: FederatedClient, site: SiteFile) -> bool | None:
-    """Whether the silo knows its peers' keys without the hub; None for a job without masks. The job is allowed."""
+    """For a job that is allowed: whether the silo knows its peers' keys without relying on the hub. None without secure
+    aggregation."""
     masks = client.terms and job_terms.read(client.terms).secure_aggregation
     return site.policy.privacy.pins is not None if masks else None
 

@@ -89,8 +89,8 @@ def plan_removal(managed: ManagedClient) -> ClientPlan:
 
 
 def plan_stop(managed: ManagedClient) -> ClientPlan:
-    """Plans the end of a client whose FederatedClient cannot be read. Neither the policy, nor the time limit, nor the
-    administrator could stop it later. Its state stays."""
+    """Plans to stop a client whose FederatedClient cannot be read, because otherwise neither the policy, the time limit
+    nor the administrator could stop it later. Its state stays."""
     draft = Draft()
     managed.stop(draft)
     return ClientPlan(tuple(draft.actions), None, GOING_SECONDS if managed.has_remains else None)

@@ -1,7 +1,8 @@
 """Applies the silo's policy to running clients as long as an agent that has just started cannot reach its hub.
 
-The agent learns from the hub what a client is. Until then it uses the requests that are stored in the silo, which exist
-if the administrator approves clients. So a denial and a stricter site file count although the hub is unreachable.
+The agent normally reads each client's settings from the hub. Until the hub answers, it uses the requests that are
+stored in the silo, which exist if the administrator approves clients. So a denial and a stricter site file count
+although the hub is unreachable.
 """
 
 from __future__ import annotations

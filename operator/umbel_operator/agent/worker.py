@@ -189,7 +189,7 @@ class Worker:
         self, client: FederatedClient, decision: Decision, managed: ManagedClient
     ) -> tuple[Decision, str]:
         """Returns what `grant` does. A client starts only after its approval and its debit are in the audit record.
-        Everything else goes on without the record, above all the stop of a client."""
+        Nothing else waits for the record, and in particular a client can always be stopped."""
         context, record = self._context, self._context.record
         starts = client.desired == "Running" and not managed.runs
         if record is not None and decision.allowed and starts and not await record.saved():

@@ -1,4 +1,4 @@
-"""The option with which a chart makes sure that its image is not older than its definitions and roles."""
+"""The option with which a chart checks that its image is not older than the chart's CRDs and roles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ends the access of whoever has acted for a silo until now: its tokens, and the certificates of its clients."""
+"""Revokes the access of a silo's present agent: its tokens, and the certificates of its clients."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ async def revoke(kube: Kube, silo: str) -> None:
 
 
 async def _withdraw_requests(kube: Kube, namespace: str) -> None:
-    """Servers admit only the key of a client's certificate request, so without a request they admit none."""
+    """Removes the clients' certificate requests. Servers admit only the key of such a request, so this locks the
+    clients out."""
     for client in await kube.list(FEDERATED_CLIENT, namespace, metadata_only=True):
         path = FEDERATED_CLIENT.path(namespace, client["metadata"]["name"]) + "/status"
         try:

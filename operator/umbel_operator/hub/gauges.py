@@ -16,7 +16,7 @@ UPDATE_SECONDS = 5.0
 
 
 async def keep(loops: JobLoops, context: HubContext) -> None:
-    """Runs for ever."""
+    """Runs forever."""
     while True:
         update(loops, context)
         await asyncio.sleep(UPDATE_SECONDS)

@@ -1,7 +1,8 @@
-"""Writes a backup into a hub whose operator is stopped. A restore that was interrupted may be repeated.
+"""Restores a backup into a hub whose operator is stopped. A restore that was interrupted may be repeated.
 
-The operator would start a job again in the moment before it has its status. And while it is stopped no agent gets a
-token, so none sees a hub without its FederatedClients and removes its clients.
+The operator must be stopped for two reasons. It would start a job from the beginning if it saw the job before its
+status is restored. And it would give tokens to agents, which would then see a hub without their FederatedClients and
+remove their clients.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ async def _heartbeat(kube: Kube, namespace: str) -> str | None:
 
 
 async def _ca_fault(kube: Kube, backup: HubBackup, namespace: str) -> str:
-    """A new hub has made a CA of its own, which nobody uses yet."""
+    """Checks that the hub's CA may be replaced. A new hub has made a CA of its own, which no silo uses yet."""
     live = await kube.get(SECRET, rotation.CA_SECRET, namespace)
     if live is None or live.get("data") == backup.authority["data"] or not await kube.list(SILO):
         return ""
@@ -122,7 +123,8 @@ async def _write(kube: Kube, obj: Object, manager: str, status_manager: str) -> 
 
 
 def _without_downtime(job: Object) -> Object:
-    """The time without a hub does not count for a job's deadline. Its server knows how long the job was active."""
+    """Returns a running job without its start time, so that the hub's downtime does not count toward its deadline. The
+    job's server still knows how long the job was active."""
     if recorded_outcome(job["status"]):
         return job
     return {**job, "status": {name: value for name, value in job["status"].items() if name != "startTime"}}

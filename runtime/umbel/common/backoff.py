@@ -11,7 +11,7 @@ _random = random.SystemRandom()  # user code seeds the global generator, with th
 
 def pause(failures: int, first: float, longest: float, fixed: float = 0.5) -> float:
     """Returns the seconds to wait after this many failures in a row. The pause doubles from ``first`` to ``longest``.
-    Only the share ``fixed`` of it is certain, the rest is random."""
+    The share ``fixed`` of it is always waited, and the rest is random."""
     whole = min(longest, first * 2.0 ** min(max(failures - 1, 0), 32))
     return whole * (fixed + (1.0 - fixed) * _random.random())
 
@@ -29,8 +29,8 @@ class Backoff:
         return pause(self._failures, self._first, self._longest, self._fixed)
 
     def after(self, seconds: float, least: float = 0.0) -> float:
-        """Returns the pause after a try that lasted ``seconds``, at least ``least``. After a long try the pauses start
-        again."""
+        """Returns the pause after a try that lasted ``seconds``, at least ``least``. After a long try, the pauses start
+        from the shortest one again."""
         if seconds >= self._longest:
             self.reset()
         return max(self.next(), least * _random.uniform(1.0, 1.5))

@@ -1,4 +1,4 @@
-"""Skips slow parts of imports, and acts on a library only once somebody else has imported it."""
+"""Helpers that skip slow parts of imports, and that patch a library only after the user's code has imported it."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ Hook = Callable[[ModuleType], None]
 
 @contextlib.contextmanager
 def without_collection() -> Iterator[None]:
-    """Import modules in this block. Garbage collection would take a seventh of the time. Later collections skip what
-    the imports have made, since it stays anyway."""
+    """Turns garbage collection off while modules are imported in this block, because it would take a seventh of the
+    time. Later collections skip the objects that the imports have made, since these live as long as the process."""
     enabled = gc.isenabled()
     gc.disable()
     try:
@@ -29,8 +29,8 @@ def without_collection() -> Iterator[None]:
 
 
 def without_rest_of(*packages: str) -> None:
-    """From here on, modules of these packages are imported without the packages' own code, which would import all the
-    others. An outer package comes before those in it."""
+    """Lets submodules of these packages be imported without running the package's `__init__`, which would import all
+    the others. List an outer package before those inside it."""
     for name in packages:
         if name not in sys.modules and (spec := importlib.util.find_spec(name)) is not None:
             sys.modules[name] = module = importlib.util.module_from_spec(spec)

@@ -21,7 +21,7 @@ def parts(name: str) -> tuple[str, str]:
 
 @contextlib.contextmanager
 def copied_to(path: Path) -> Iterator[None]:
-    """Standard output and standard error go where they went, and also to the end of the file."""
+    """Copies standard output and standard error to the end of the file, and still prints them as before."""
     file = _File(path)
     try:
         with _teed(1, file), _teed(2, file):

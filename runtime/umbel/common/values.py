@@ -1,4 +1,4 @@
-"""Classes of small values that are created thousands of times in a second."""
+"""A fast dataclass for small values that are created thousands of times per second."""
 
 from __future__ import annotations
 

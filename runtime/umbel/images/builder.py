@@ -127,7 +127,7 @@ class Builder:
         return []
 
     def _tls_options(self, image: str) -> list[str]:
-        """Docker has no such option: its daemon has a list of registries without TLS."""
+        """Returns the options for a registry without TLS. Docker has none: its daemon has a list of such registries."""
         plain = self.plain_http and registry_of(image) == self.plain_http
         return ["--tls-verify=false"] if plain and self.kind != "docker" else []
 

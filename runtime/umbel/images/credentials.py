@@ -107,7 +107,8 @@ def _is_installed(path: Path) -> bool:
 
 
 def _has_content(path: Path) -> bool:
-    """A link has none, because the image gets it as a link. The builder cannot copy what the user cannot read."""
+    """Whether the file's content would reach the image. A link gets there only as a link, and the builder cannot copy
+    what the user cannot read."""
     return not path.is_symlink() and path.is_file() and os.access(path, os.R_OK) and path.stat().st_size > 0
 
 

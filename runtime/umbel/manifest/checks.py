@@ -64,7 +64,8 @@ def _pool(spec: Spec) -> Iterator[Fault]:
 
 
 def _weights(spec: Spec) -> Iterator[Fault]:
-    """A name that is no silo is allowed: that silo may have left the running job, or may join it later."""
+    """Checks the silos' weights. A name that is not in spec.silos is allowed: that silo may have left the running job,
+    or may join it later."""
     weights, field = spec.strategy.weights, "spec.strategy.weights"
     if weights is None:
         return

@@ -30,7 +30,8 @@ def load(path: Path) -> FederatedJob:
 
 
 def _is_of_an_earlier_run(path: Path) -> bool:
-    """Whether this is the copy in the folder of a run that began before `config` was sorted. It goes on as it began."""
+    """Whether this manifest is the copy in the folder of a run that began before Umbel sorted `config`. Such a run
+    keeps its original order."""
     try:
         facts = json.loads(path.with_name("run.json").read_bytes())
         return path.name == "job.yaml" and "uid" in facts and not facts.get("sorted_config")

@@ -101,7 +101,8 @@ def _strategy(spec: Spec) -> Strategy:
 def _default(spec: Spec, path: str) -> str | None:
     """Returns the default of the field at ``path`` below spec; None if a class of the user's decides on it.
 
-    Silos approve the settings of a job with masks or noise before any class is imported, so there it cannot decide.
+    With secure aggregation or differential privacy the class cannot decide, because silos approve the settings before
+    it is imported.
     """
     if strategy := rules.STRATEGIES.get(spec.strategy.name):
         return strategy.default(path)

@@ -136,5 +136,6 @@ def _changed_scalar(local: Any, stored: Any, location: Location) -> Iterator[Fau
 
 
 def _is_config(location: Location) -> bool:
-    """Whether it is in the user's own settings. Every other field has a type, which undoes the change."""
+    """Whether the place is within the user's own settings. Every other field has a declared type, to which a changed
+    value is converted back."""
     return location[:3] == ("spec", "app", "config") or (*location[:2], *location[3:4]) == ("spec", "silos", "config")

@@ -1,7 +1,7 @@
 """Reads text files in any Unicode encoding.
 
 PowerShell's ``>`` writes UTF-16, older Windows programs begin UTF-8 with a byte-order mark, and YAML allows both. Other
-encodings cannot be recognised and are refused.
+encodings cannot be recognized and are refused.
 """
 
 from __future__ import annotations

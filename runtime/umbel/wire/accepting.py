@@ -68,7 +68,7 @@ class Accepting:
             self._leave(connection)
 
     def _leave(self, connection: socket.socket) -> None:
-        """Give the place of this connection to the next one."""
+        """Frees this connection's handshake slot for the next one."""
         if connection in self._holding:
             self._holding.remove(connection)
             self._places.release()

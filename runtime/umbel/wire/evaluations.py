@@ -11,7 +11,7 @@ from umbel.wire import umbel_pb2 as pb
 
 
 def metrics_of(report: pb.Evaluation, declared: Iterable[str]) -> dict[str, float]:
-    """Cells that no data can give count as NaN."""
+    """Returns the metrics of a report. Values that no data could have produced count as NaN."""
     metrics = dict(report.metrics) | dict.fromkeys(report.pooled, math.nan)
     for name in (name for name in declared if name in report.pooled):
         cells = report.pooled[name]

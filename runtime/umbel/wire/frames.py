@@ -149,7 +149,7 @@ class FramesOnDemand(Sequence[bytes]):
 def broadcast(
     version: int, model: NDArray[np.uint8], frame_bytes: int = FRAME_BYTES, *, on_demand: bool = False
 ) -> Broadcast:
-    """Serialises a model for all members, as encoded `ModelFrame`s of equal length and the digest of their data."""
+    """Serializes a model for all members, as encoded `ModelFrame`s of equal length and the digest of their data."""
     view = model.data
     frame_bytes = min(frame_bytes, longest(len(view), quick=True))
     pieces = [view[start : start + frame_bytes] for start in range(0, len(view), frame_bytes)]

@@ -245,7 +245,8 @@ class Authority:
         return builder.sign(self.key, hashes.SHA256())
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
-        """It has to equal the one in the CA's certificate, however that was computed."""
+        """Returns the identifier of the CA's key. It has to equal the one in the CA's certificate, however that was
+        computed."""
         for extension in self.certificate.extensions:
             if isinstance(extension.value, x509.SubjectKeyIdentifier):
                 return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)

@@ -1,4 +1,4 @@
-"""Describes for the administrator what a request binds besides its row in the table. Pure."""
+"""Describes for the administrator what an approval covers, beyond the request's row in the table. Pure."""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ class ApprovalQueue:
             self._changed.set()
 
     async def read_answers(self, wake: Callable[[], None]) -> None:
-        """Runs for ever: reads the answers whenever they may have changed, and calls ``wake``. Logs each fault once."""
+        """Runs forever: reads the answers whenever they may have changed, and calls ``wake``. Logs each fault once."""
         if self._store is None:
             await asyncio.Event().wait()
             return
@@ -132,7 +132,7 @@ class ApprovalQueue:
             self.keep_only(self._present)
 
     async def write_requests(self) -> None:
-        """Runs for ever: writes the requests into the store whenever they have changed."""
+        """Runs forever: writes the requests into the store whenever they have changed."""
         pauses = Backoff(FIRST_PAUSE, LONGEST_PAUSE)
         while True:
             await self._changed.wait()

@@ -10,7 +10,8 @@ from umbel_operator.agent.settings.site import SiteFile
 
 
 def spending(request: ApprovalRequest, site: SiteFile, grants: Grants) -> str:
-    """Returns the job's own ε and what the ledger makes of it; "" if the job has no noise or the dataset no budget.
+    """Returns the job's own ε and the amount that the ledger debits for it; "" if the job has no noise or the dataset
+    no budget.
 
     The two differ, because a ledger counts at the budget's δ and at one Rényi order for all jobs.
     """

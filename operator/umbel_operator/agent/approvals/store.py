@@ -39,7 +39,7 @@ class ApprovalStore(Protocol):
         ...
 
     def changes(self) -> AsyncIterator[None]:
-        """Yields for ever, whenever the answers may have changed, and once at the start."""
+        """Yields forever, whenever the answers may have changed, and once at the start."""
         ...
 
 

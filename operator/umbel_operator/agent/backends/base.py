@@ -48,5 +48,5 @@ class Backend(Protocol):
         ...
 
     async def watch(self, changed: Callable[[str], None]) -> None:
-        """Runs for ever, and calls ``changed`` with the name of each client that has changed."""
+        """Runs forever, and calls ``changed`` with the name of each client that has changed."""
         ...

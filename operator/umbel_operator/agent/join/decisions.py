@@ -59,7 +59,7 @@ class HubMembership:
         return replace(self, certificate=certificate, authorities=authorities, kubeconfig=kubeconfig)
 
     def left(self) -> HubMembership:
-        """Removes everything that could be used at the hub."""
+        """Returns the membership without any credential that could be used at the hub."""
         return replace(self, key="", certificate="", kubeconfig="", removed=True)
 
 

@@ -17,7 +17,7 @@ READ_SECONDS = 15.0
 
 
 async def keep_budgets(metrics: AgentMetrics, site: SiteFile, store: PrivacyStore, record: AuditRecord | None) -> None:
-    """Runs for ever. A silo without budgets reads nothing."""
+    """Runs forever. A silo without budgets reads nothing."""
     while any(dataset.budget is not None for dataset in site.datasets.values()):
         await update_budgets(metrics, site, store, record)
         await asyncio.sleep(READ_SECONDS)
@@ -27,7 +27,8 @@ async def keep_budgets(metrics: AgentMetrics, site: SiteFile, store: PrivacyStor
 async def update_budgets(
     metrics: AgentMetrics, site: SiteFile, store: PrivacyStore, record: AuditRecord | None
 ) -> None:
-    """A ledger that is not open or cannot be read has no spent ε: zero, or an old value, would be too low."""
+    """Updates the gauges. A ledger that is not open or cannot be read gets no value for the spent ε, because zero or an
+    old value would be too low."""
     try:
         stored = await update_grants(store, lambda unchanged: unchanged)
         grants = stored if record is None else record.completed(stored)

@@ -75,7 +75,8 @@ class PrivacyClaim:
 
     @property
     def _debit(self) -> str:
-        """The hub chooses uids, so other noise under the same uid is another debit."""
+        """The key of this job's debit in the ledger. The hub chooses uids, so a job with a known uid but other noise
+        settings gets another key, and is debited again."""
         return digest([self._job, self.state, repr(self.terms.noise)])
 
     def order(self, ledger: Ledger) -> float:
@@ -134,7 +135,8 @@ async def grant(
 
 
 async def _was_debited(store: PrivacyStore, record: AuditRecord | None, job: JobReference) -> bool:
-    """A job that continues such a one could release its state, and no ledger would be debited for that."""
+    """Whether the earlier job was debited from a ledger. A job that continues it could release its state without being
+    debited itself."""
     stored = await update_grants(store, lambda unchanged: unchanged)
     ledgers = (stored if record is None else record.completed(stored)).ledgers.values()
     return any(debit.job == _title(job) for ledger in ledgers for debit in ledger.debits.values())

@@ -74,5 +74,6 @@ class DatasetBudget(Part):
     delta: Real = Field(ge=1e-15, le=0.1, description="The δ at which that ε holds.")
 
     def accepts(self, unit: str) -> bool:
-        """Whether a job for this unit can be debited. What hides a person hides their rows, at a higher cost."""
+        """Whether a job for this unit can be debited. A guarantee for persons also protects single rows, but costs more
+        of the budget."""
         return unit == self.unit or (unit, self.unit) == ("Person", "Example")

@@ -68,7 +68,7 @@ class AuditRecord:
         return True
 
     async def keep_saving(self) -> None:
-        """Runs for ever, so that entries are stored after a fault although no client changes."""
+        """Runs forever, so that entries are stored after a fault although no client changes."""
         while True:
             await asyncio.sleep(RETRY_SECONDS)
             if self._waiting:

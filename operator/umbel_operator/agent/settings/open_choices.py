@@ -25,8 +25,8 @@ class OpenChoice:
 
 
 def open_choices(site: SiteFile) -> tuple[OpenChoice, ...]:
-    """With approval Manual the administrator sees what a job declares before it runs. Only its real duration stays
-    open."""
+    """Yields what the hub may choose. With approval Manual the administrator sees what a job declares before it runs.
+    Only its real duration stays open."""
     unasked = tuple(_unasked(site)) if site.policy.approval == "Auto" else ()
     return (*unasked, *_time(site))
 

@@ -1,1 +1,1 @@
-"""The summary of a job for those who sign: what it reads, what leaves the silo, and what protects it."""
+"""The summary of a job for the data's owner: what it reads, what leaves the silo, and what protects it."""

@@ -138,7 +138,8 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
 
 
 def _weights(terms: JobTerms, weights: Mapping[str, int], silo: str) -> Statement:
-    """A silo's share is largest in a sum of as few silos as the terms allow, if the others are the lightest."""
+    """Describes how much of a weighted sum can be this silo's. Its share is largest in the smallest sum that the terms
+    allow, together with the silos of the lowest weights."""
     own = weights.get(silo, 0)
     others = sorted(weights.get(name, 0) for name in terms.silos if name != silo)[: terms.threshold - 1]
     share = math.ceil(100 * own / max(1, own + sum(others)))
@@ -150,7 +151,8 @@ def _weights(terms: JobTerms, weights: Mapping[str, int], silo: str) -> Statemen
 
 
 def _collusion(terms: JobTerms) -> str:
-    """Under Quorum, a hub with enough helpers can have two quorums confirm different sets of survivors."""
+    """Describes how many silos must collude with the hub to unmask this one. Under Quorum, a hub with enough helpers
+    can have two quorums confirm different sets of survivors."""
     silos = len(terms.silos)
     enough = min(silos - 1, 2 * terms.threshold - silos) if terms.secure_aggregation == "Quorum" else silos - 1
     if enough == silos - 1:

@@ -1,7 +1,7 @@
 """Says in plain words what a request means for a silo. Pure.
 
 Every statement follows from the request, its terms and the site file, which are what the agent and the client enforce.
-What only the hub could keep to is named as such.
+A promise that only the hub can keep is marked as such.
 """
 
 from __future__ import annotations

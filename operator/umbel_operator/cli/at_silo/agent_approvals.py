@@ -90,7 +90,8 @@ def stored_requests(state: AgentState) -> list[tuple[ApprovalRequest, Answers]]:
 
 
 def spending_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
-    """The ledgers are read only for a dataset with a budget, and whoever approves jobs may lack permission for it."""
+    """Returns the lines about the job's cost. The ledgers are read only for a dataset with a budget, because whoever
+    approves jobs may lack permission to read them."""
     if (dataset := state.site.datasets.get(request.dataset)) is None or dataset.budget is None:
         return []
     try:

@@ -98,7 +98,8 @@ def read_grants(state: AgentState) -> Grants:
 
 
 async def _open(silo: str, place: Path | SiloNamespace, dataset: str, budget: DatasetBudget, spent: float) -> None:
-    """Does not replace debits that a complete audit record has. With a damaged one, ``spent`` is all that is known."""
+    """Opens a ledger. It is refused if an intact audit record has debits for the dataset. If the record is damaged,
+    ``spent`` is all that is known."""
     record, name = record_store(silo, place), ledger_name(dataset, budget)
     found = chain.read(await record.parts())
     recorded = None if found.faults or found.earlier_faults else entries.recorded_ledgers(found.entries).get(name)

@@ -1,4 +1,4 @@
-"""``umbel agent show``: describes a job for those who have to sign for it, from its request or from a manifest."""
+"""``umbel agent show``: describes a job for the data's owner, from its request or from a manifest."""
 
 from __future__ import annotations
 
@@ -66,7 +66,8 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
 
 
 def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
-    """Returns the request and its status. A job that nobody is asked about, or that is gone, is in the record."""
+    """Returns the request and its status. A job that needed no approval, or that is gone, is looked up in the audit
+    record."""
     stored = stored_requests(state) if state.site.policy.approval == "Manual" else []
     if (request := _named(name, [request for request, _ in stored])) is not None:
         with contextlib.suppress(OSError):  # the page has the digest, which `approve --digest` checks as well

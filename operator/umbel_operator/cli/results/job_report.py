@@ -32,8 +32,8 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
 
 
 def _intact(history: str, volume: ModelVolume) -> str:
-    """Leaves out damaged lines, with a notice: nobody can repair a file on the volume easily. The last line may be
-    written right now."""
+    """Returns the lines that are intact. Damaged ones are skipped with a notice, because a file on the volume is hard
+    to repair. The last line may be incomplete because the server is still writing it."""
     lines = history.splitlines()
     damaged = [number for number, line in enumerate(lines, 1) if not records.parse_all(line, HISTORY)]
     if told := [str(number) for number in damaged if number < len(lines)]:

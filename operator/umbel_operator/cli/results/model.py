@@ -278,7 +278,7 @@ def _has_ended(job: Object) -> bool:
 
 
 async def _unless_forbidden(listing: Awaitable[list[T]]) -> list[T]:
-    """Removing a volume needs no permission for other objects."""
+    """Ignores a lack of permission, because removing a volume must not require permissions for other objects."""
     try:
         return await listing
     except ApiError as error:

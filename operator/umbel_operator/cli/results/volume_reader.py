@@ -72,7 +72,8 @@ async def output(kube: Kube, claim: VolumeClaim, command: list[str]) -> AsyncIte
 
 
 async def _begun(blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes] | None:
-    """Returns the same blocks; None if the command fails before the first, as in a container that has just ended."""
+    """Waits for the first block, and returns all blocks. Returns None if the command fails before the first, as in a
+    container that has just ended."""
     try:
         first = await anext(blocks, b"")
     except ApiError as error:

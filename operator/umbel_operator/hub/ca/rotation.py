@@ -105,8 +105,8 @@ def new_secret_of(keys: Keys, namespace: str) -> dict[str, Any]:
 
 
 def started(keys: Keys, overlap: float, now: float, to: Keys | None = None) -> Keys:
-    """Starts a rotation, by default to a new root. Raises ValueError while another one is under way, unless there
-    is no overlap: a stolen key cannot wait."""
+    """Starts a rotation, by default to a new root. Raises ValueError while another one is under way, unless the overlap
+    is 0, which is for replacing a stolen key at once."""
     if keys.phase != "Settled" and overlap:
         remedy = "wait for its end, or give --overlap 0 if a key was stolen"
         raise ValueError(f"a rotation is under way since {timestamp(keys.since)} ({keys.phase}); {remedy}")

@@ -46,7 +46,7 @@ async def load_or_create(kube: Kube, settings: HubSettings) -> HubCA:
 
 
 async def keep(kube: Kube, settings: HubSettings, ca: HubCA, replaced: Callable[[], None]) -> None:
-    """Runs for ever. Reads the Secret again and again, because an administrator may replace the CA, and
+    """Runs forever. Reads the Secret again and again, because an administrator may replace the CA, and
     continues a rotation when its next phase is due. ``replaced`` is called after every change."""
     while True:
         try:

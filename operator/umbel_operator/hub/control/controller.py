@@ -143,7 +143,8 @@ class JobController:
     # ---- deciding and writing
 
     def plan(self, now: float) -> JobPlan:
-        """``now`` is the Unix time before the state was read. So nothing that has ended in time counts as late."""
+        """Returns the plan. ``now`` must be the Unix time before the state was read, so that a job that has ended in
+        time is not taken to be late."""
         return reconcile(self.obj, self._completed(self.cache.expanded(), now), self._context.settings, now)
 
     async def reconcile(self, now: float) -> JobPlan:

@@ -94,7 +94,7 @@ async def _release(loop: JobLoop) -> None:
             pass  # the server has just ended, or restarts
         except (ApiError, AccessError):
             raise
-        except Exception:  # a bug must not keep the job for ever
+        except Exception:  # a bug must not keep the job forever
             logs.error("fault", trace=True, job=loop.obj["metadata"]["name"])
             return
         await asyncio.sleep(RELEASE_SECONDS)

@@ -46,7 +46,7 @@ class JobLoops:
             loop.wake()
 
     async def watch_pods(self, kube: Kube) -> None:
-        """Watches the pods of all servers, for ever. Only their metadata is sent: a label names the job."""
+        """Watches the pods of all servers, forever. Only their metadata is sent: a label names the job."""
         async for change, item in kube.watch(POD, selector=f"{names.COMPONENT}={SERVER}", metadata_only=True):
             uid = (item["metadata"].get("labels") or {}).get(names.JOB_UID, "") if change != "SYNCED" else ""
             if uid in self.by_uid:

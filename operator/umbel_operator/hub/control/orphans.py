@@ -18,7 +18,7 @@ SWEEP_SECONDS = 300.0
 
 
 async def keep(kube: Kube, clients: ClientIndex, living: Callable[[], Collection[str]]) -> None:
-    """Runs for ever. ``living``: uids of jobs that are known to exist; the API server is asked for the others."""
+    """Runs forever. ``living``: uids of jobs that are known to exist; the API server is asked for the others."""
     await clients.ready()
     while True:
         try:

@@ -131,7 +131,7 @@ class ApiReader:
         return found, volume is not None and "deletionTimestamp" not in volume["metadata"]
 
     async def _job(self, name: str, namespace: str) -> Object | None:
-        """The operator may list jobs, but not get them."""
+        """Finds a job in the list of jobs, because the operator has permission to list jobs but not to get them."""
         wanted = {"fieldSelector": f"metadata.name={name}"}
         listed = await self._kube.request("GET", FEDERATED_JOB.path(namespace), params=wanted)
         return next(iter(listed["items"]), None)

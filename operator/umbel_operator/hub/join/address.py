@@ -17,7 +17,7 @@ AGAIN_SECONDS, LOOK_SECONDS = 5.0, 600.0
 
 
 async def keep(kube: Kube, settings: HubSettings, joining: JoinSettings, ca: HubCA) -> None:
-    """Runs for ever. Writes the ConfigMap again when the CA changes."""
+    """Runs forever. Writes the ConfigMap again when the CA changes."""
     while True:
         version = ca.version
         try:

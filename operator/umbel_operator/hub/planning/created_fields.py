@@ -1,5 +1,8 @@
-"""An apply removes only fields that an earlier apply has written. What was written when an object was created counts as
-an update instead. So before such an object is changed, that update is made to count as an apply."""
+"""Makes the fields of an object that was created removable by a server-side apply.
+
+An apply removes only fields that an earlier apply has written, and the API server records the fields of a newly created
+object as an update. So before such an object is changed, that record is rewritten as an apply.
+"""
 
 from __future__ import annotations
 

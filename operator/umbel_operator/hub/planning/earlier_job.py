@@ -23,8 +23,8 @@ def recorded(obj: Object) -> Mapping[str, str] | None:
 
 
 def is_mounted(obj: Object, observed: Observed) -> bool:
-    """The server needs the earlier volume until it has a checkpoint of its own. It keeps it until the volume is
-    deleted, because a change of its pod costs the open round."""
+    """Whether the server's pod mounts the earlier job's volume. It needs the volume only until it has a checkpoint of
+    its own. But it keeps the mount until the volume is deleted, because changing the pod would cost the open round."""
     return observed.earlier_volume or not ((obj.get("status") or {}).get("round") or {}).get("number")
 
 

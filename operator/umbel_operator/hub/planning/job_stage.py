@@ -89,7 +89,7 @@ def _without_an_answer(job: FederatedJob, server: ServerAnswer, pod: PodState, n
 
 
 def _was_kept(obj: Object, observed: Observed) -> bool:
-    """Whether the hub was uninstalled with its jobs kept, so that nothing has run for a while. The uninstallation
+    """Whether the hub was uninstalled while its jobs were kept, so that this job has not run for a while. Uninstalling
     scales the server to zero and removes its digest."""
     name = names.server(obj["metadata"]["name"])
     server = observed.objects.get(("StatefulSet", obj["metadata"]["namespace"], name))
@@ -97,8 +97,11 @@ def _was_kept(obj: Object, observed: Observed) -> bool:
 
 
 def _answer_due(job: FederatedJob, server: ServerAnswer, now: float) -> float:
-    """Returns until when the server may still end the job itself. It counts the job's active time without the time in
-    which it did not run, so its count takes precedence, unless it is silent or its open round does not move."""
+    """Returns the time until which the operator waits for the server to end the job itself.
+
+    The server's count of the active time leaves out the time in which it did not run. So its count takes precedence,
+    unless the server is silent or its open round makes no progress.
+    """
     if server.status is None:
         return server.silent_since + SILENT_SECONDS
     if (timeout := _longest_standstill(job, server.status)) is None:

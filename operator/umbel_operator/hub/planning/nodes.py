@@ -14,7 +14,7 @@ KINDS = ("ExternalIP", "InternalIP")
 
 def addresses(nodes: Iterable[Object], endpoint: str, now: float) -> tuple[str, ...]:
     """Returns the usable addresses, the preferred one first. ``endpoint``: the URL that silos use now. Its address is
-    kept while its node exists, because every client restarts for another address."""
+    kept while its node exists, because a change of the address restarts every client."""
     nodes = list(nodes)
     ready = [node for node in nodes if _ready(node).get("status") == "True"]
     found = [address for kind in KINDS for node in ready for address in _addresses_of(node, kind)]

@@ -167,7 +167,7 @@ def clients_to_delete(view: JobView) -> Iterator[Delete]:
 
 def lost_pod(view: JobView) -> Iterator[Action]:
     """Deletes the server's pod by force if its node has been silent for long. The StatefulSet would wait for the node
-    for ever. Two servers never train at once: the volume attaches to one node only, and each start has a new epoch."""
+    forever. Two servers never train at once: the volume attaches to one node only, and each start has a new epoch."""
     lost, found = view.observed.pod_node_lost, view.observed.pod
     if lost is None or found is None or view.now < lost + NODE_LOST_SECONDS:
         return

@@ -89,8 +89,9 @@ class JobPlan:
 
 
 def objects_first(plan: JobPlan) -> JobPlan:
-    """Leaves only the job's objects in the plan of its first reconcile, if it makes any. The next reconcile follows at
-    once and writes the status. A job that has ended keeps its whole plan, so that its outcome is recorded."""
+    """Reduces the plan of a job's first reconcile to the creation of its objects, if there are any. The next reconcile
+    follows at once and writes the status. A job that has ended keeps its whole plan, so that its outcome is
+    recorded."""
     ends = any(
         condition["type"] in ("Complete", "Failed")
         for action in plan.actions

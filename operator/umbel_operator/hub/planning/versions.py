@@ -1,4 +1,4 @@
-"""Recognises faults that come from parts of different versions. Such a job waits and does not fail. Pure."""
+"""Recognizes faults that come from parts of different versions. Such a job waits and does not fail. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ UNKNOWN_FIELD = re.compile(r"(spec\.\S+): unknown field")
 
 def operator_too_old(faults: str) -> str:
     """Returns a message if the operator's faults of a manifest name unknown fields, else "". The API server removes
-    fields that its definitions do not have, so these are no typing errors."""
+    fields that its definitions do not have, so these cannot be typos."""
     fields = _unknown(faults)
     remedy = "run the operator's image of the chart's version"
     return fields and f"the operator is older than the CustomResourceDefinitions and does not know {fields}; {remedy}"

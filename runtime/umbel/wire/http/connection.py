@@ -129,7 +129,7 @@ class HttpConnection:
         return HttpSession(self)
 
     async def _while_open(self, exchange: Awaitable[Result]) -> Result:
-        """Raises TransportError at `close`. aiohttp would leave the reader of a response waiting for ever."""
+        """Raises TransportError at `close`. aiohttp would leave the reader of a response waiting forever."""
         task = asyncio.ensure_future(exchange)
         either: list[asyncio.Future[Any]] = [task, self._closed]
         try:

@@ -191,7 +191,7 @@ class Http2(asyncio.Protocol):
             self._frames.reset_stream(stream, code)
 
     def _forget(self, stream: Stream) -> None:
-        """What the handler has not read still takes room in the connection's window, which is given back."""
+        """Drops a stream, and returns to the connection's window the bytes that its handler has not read."""
         del self._streams[stream.number]
         self._active = time.monotonic()
         if stream.unread:

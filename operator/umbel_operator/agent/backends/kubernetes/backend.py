@@ -137,7 +137,8 @@ class KubernetesBackend:
         return [obj for items in found for obj in items if manifests.RETAINED not in obj["metadata"]["labels"]]
 
     def _is_ours(self, obj: Object) -> bool:
-        """Objects that an earlier version has made do not have this label."""
+        """Whether an object belongs to this agent's hub. One without the hub's label does, because earlier versions did
+        not set it."""
         return not self.hub or obj["metadata"]["labels"].get(HUB, self.hub) == self.hub
 
     def _labelled(self, obj: Object) -> Object:

@@ -56,7 +56,7 @@ def arguments(
 
 
 def fence(folder: Path, token: str) -> list[str]:
-    """Returns arguments with which the client ends itself once another start of it is wanted."""
+    """Returns the arguments that make a client exit as soon as a newer start has replaced it."""
     return ["--while", str(folder / TOKEN), token]
 
 

@@ -71,7 +71,7 @@ class ProcessBackend:
             return self._directory.all()
 
     def _client_signs(self) -> dict[str, object]:
-        """Returns a value for each client that changes when something happens to it."""
+        """Returns a fingerprint of each client's state, which changes whenever something happens to the client."""
         self._children = [child for child in self._children if child.poll() is None]
         found: dict[str, object] = {}
         for kept in self._all_folders():
@@ -95,7 +95,7 @@ class ProcessBackend:
 
 
 def _sign(kept: ClientFolder) -> object:
-    """If the folder cannot be read, the next reconcile of its client says so."""
+    """Returns the fingerprint of one client. If its folder cannot be read, the client's next reconcile reports that."""
     try:
         alive = launcher.is_running(kept.folder, kept.start.token) if kept.start is not None else None
     except OSError:

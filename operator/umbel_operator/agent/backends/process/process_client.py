@@ -160,8 +160,8 @@ class ProcessClient(FolderClient):
         return False
 
     def _next_start(self, start: ClientStart, state: ProcessState) -> restarts.Restart:
-        """If nobody could record the client's end, for example because the machine went down, its start counts as the
-        end."""
+        """Returns the next start. If the client's end was not recorded, for example because the machine went down, the
+        pause counts from its start."""
         code, ended = (state.exit.code, state.exit.at) if state.exit else (None, start.started)
         return restarts.next_start(start, code, min(ended, self._now))
 

@@ -112,8 +112,8 @@ class SlurmBackend:
         return SlurmJobs(queue, history, self._mark)
 
     async def _history(self, gone: Collection[str]) -> Mapping[str, BatchJob]:
-        """Asks the accounting how jobs ended that have left the queue. While it does not answer, only that stays
-        unknown."""
+        """Asks the accounting how jobs ended that have left the queue. If the accounting does not answer, the rest of
+        the observation is still valid."""
         try:
             return await self._scheduler.history(gone) if gone else {}
         except (Unavailable, Rejected) as error:
@@ -164,7 +164,7 @@ class SlurmBackend:
         logs.info("a client is told to end" if signal else "cancelled a job", name=job)
 
     async def _client_signs(self) -> dict[str, object]:
-        """Returns a value for each client that changes when something happens to it."""
+        """Returns a fingerprint of each client's state, which changes whenever something happens to the client."""
         folders = await asyncio.to_thread(self._all_folders)
         if not any(kept.start for kept in folders):
             return {kept.owner.client: kept.report for kept in folders}

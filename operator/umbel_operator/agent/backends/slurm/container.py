@@ -79,7 +79,7 @@ def workdir_source(slurm: SlurmSettings) -> dict[str, str]:
 
 
 def data_path(source: str, *, first: bool = False) -> str:
-    """Returns `ctx.dataset.path`. ``first``: as the first version had it."""
+    """Returns `ctx.dataset.path`. ``first``: return the path that the first release used."""
     return DATA if first else path_in_container(source)
 
 

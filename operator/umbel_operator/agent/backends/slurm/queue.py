@@ -1,6 +1,6 @@
 """The scheduler's queue as it was seen last.
 
-Computing centres ask their users not to call `squeue` in a loop. So it is called soon after an action or a change, then
+Computing centers ask their users not to call `squeue` in a loop. So it is called soon after an action or a change, then
 after growing pauses, and while nothing happens no more often than the site file allows. If it fails, it is called again
 at least once a minute.
 """
@@ -54,5 +54,5 @@ class Queue:
         return self._seen
 
     def touched(self) -> None:
-        """Forgets what was seen, because a job is submitted or ended now."""
+        """Clears the cache, because a job is about to be submitted or canceled."""
         self._looked, self._pause = None, self._first

@@ -79,8 +79,9 @@ def job_status(job: BatchJob) -> JobStatus:
 
 
 def unasked_status(job: BatchJob, notice: float) -> JobStatus:
-    """Explains a job that the agent has not told to end. ``notice``: seconds from TERM to the time limit. A client also
-    ends as if it were told to if it has to start again, for example because its ranks have not found each other."""
+    """Explains a job that the agent has not told to end. ``notice``: seconds from TERM to the time limit. A client that
+    needs a restart, for example because its ranks have not found each other, exits with the same code as one that was
+    told to stop."""
     found = job_status(job)
     if found.reason != STOPPED or _was_over(job, notice):
         return found
