@@ -94,7 +94,11 @@ def _read_by_rules(node: Node) -> Node:
     """Returns the default of a mapping. The API server checks a default before it fills in the defaults of its fields,
     so it has to have those that a rule reads."""
     read = {name for rule in node.get(RULES, ()) for name in re.findall(r"self\.(\w+)", rule["rule"])}
-    return {name: it["default"] for name, it in node.get("properties", {}).items() if name in read and "default" in it}
+    return {
+        name: field["default"]
+        for name, field in node.get("properties", {}).items()
+        if name in read and "default" in field
+    }
 
 
 def _list_type(items: Node) -> Node:

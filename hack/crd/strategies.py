@@ -25,11 +25,13 @@ def _rule(valid: str, field: str, message: str, *arguments: str) -> Rule:
 
 def of_spec() -> Iterator[Rule]:
     """Yields the rules that compare the strategy with other fields."""
-    for it in CONFLICTS:
-        invalid = f"self.strategy.name in {list(it.strategies)} && ({it.setting.cel})"
+    for conflict in CONFLICTS:
+        invalid = f"self.strategy.name in {list(conflict.strategies)} && ({conflict.setting.cel})"
         stored = invalid.replace("self.", "oldSelf.value().")  # by a release that did not know the conflict
         valid = f"!({invalid}) || oldSelf.hasValue() && {stored}"
-        yield _rule(valid, it.field, f"{it.fault}; {it.remedy}", "self.strategy.name") | {"optionalOldSelf": True}
+        yield _rule(valid, conflict.field, f"{conflict.fault}; {conflict.remedy}", "self.strategy.name") | {
+            "optionalOldSelf": True
+        }
     yield _enough_updates()
     for exclusion in (*EXCLUSIONS, *programs.EXCLUSIONS):
         said, valid = exclusion.refusal(), f"!({exclusion.protection.cel} && ({exclusion.setting.cel}))"

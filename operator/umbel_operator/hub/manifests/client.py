@@ -42,7 +42,7 @@ def federated_client(
     app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
     algorithm = strategy if ":" in strategy else ""
     server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None
-    earlier = EarlierJobModel.model_construct(**continues) if continues else None
+    earlier = EarlierJobModel.model_construct(name=continues["name"], uid=continues["uid"]) if continues else None
     spec = SpecModel.model_construct(
         job=JobModel.model_construct(name=job.name, namespace=job.namespace, uid=job.uid),
         silo=participant.name,
