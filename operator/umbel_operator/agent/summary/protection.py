@@ -74,7 +74,7 @@ def guarantee(terms: JobTerms | None, spending: str) -> Iterator[Statement]:
     yield Statement(
         "Neighboring datasets",
         f"ε compares two datasets of the same size. In one, {unit} contributes, and in the other it contributes "
-        "nothing. If its data is replaced by other data, ε is about twice as large.",
+        "nothing. If its data is replaced by other data, ε is about twice as large, or more for a large ε.",
     )
     yield Statement("In plain words", _meaning(noise, unit))
     if noise.unit == "Member":
