@@ -1,8 +1,8 @@
 """Computes the weighted sum of updates so that it has the same bits in any order of addition.
 
 Updates arrive in an order that the network decides, and a floating-point sum depends on its order. With such a sum no
-run could be repeated. This module is why the same seed and members give the same model in a simulation, on a cluster
-and under secure aggregation. It keeps no update, so its memory does not grow with the number of silos.
+run could be repeated. This module is why the same seed and members give the same model in a simulation and on a
+cluster. It keeps no update, so its memory does not grow with the number of silos.
 
 Each product of weight and component is rounded to an integer number of equal steps, and these numbers are added as
 integers. Integer addition does not depend on the order.

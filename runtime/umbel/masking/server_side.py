@@ -3,8 +3,8 @@
 `aggregation_of` is the only place where the server and the simulation ask which of the two a job has. They get a
 `ServerAggregation`, and make the same calls in both cases. Its counterpart in the silo is `umbel.client.aggregation`.
 
-Both implementations give the same model, to the last bit. A simulation therefore adds its updates in the clear, and
-takes only the size of an upload and the precision of the sum from secure aggregation.
+Masks cancel exactly, so they change no bit of a sum. A simulation therefore adds its updates in the clear, and takes
+only the size of an upload and the precision of the sum from secure aggregation.
 """
 
 from __future__ import annotations
