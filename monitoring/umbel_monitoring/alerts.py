@@ -31,7 +31,7 @@ time() - max {PER_JOB} (fl_round_deadline_timestamp_seconds > 0)
             severity="critical",
             summary=f"A round of {JOB} is past its deadline",
             description=(
-                f"The open round of {JOB} should have closed {{ $value | humanizeDuration }} ago. "
+                f"The open round of {JOB} should have closed {{{{ $value | humanizeDuration }}}} ago. "
                 "Rounds always close at their deadline, so its server must be hanging."
             ),
             parameters={
@@ -49,7 +49,7 @@ unless {PER_JOB.replace("by", "on")}
             hold="0m",
             severity="critical",
             summary=f"{JOB} abandons its rounds",
-            description=f"{{ $value }} rounds of {JOB} in a row were abandoned; the model is not being updated.",
+            description=f"{{{{ $value }}}} rounds of {JOB} in a row were abandoned; the model is not being updated.",
             parameters={
                 "rounds": (
                     3,
@@ -91,7 +91,7 @@ max by (fl_namespace, fl_job, reason) (
             hold="15m",
             severity="warning",
             summary=f"No round of {JOB} can open",
-            description=f"{JOB} has been waiting for its silos for a long time: {{ $labels.reason }}.",
+            description=f"{JOB} has been waiting for its silos for a long time: {{{{ $labels.reason }}}}.",
         ),
         Alert(
             name="UmbelCheckpointOld",
