@@ -15,7 +15,7 @@ groups:
           summary: >-
             A round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is past its deadline
           description: >-
-            The open round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} should have closed { $value | humanizeDuration } ago. Rounds always close at their deadline, so its server must be hanging.
+            The open round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} should have closed {{`{{ $value | humanizeDuration }}`}} ago. Rounds always close at their deadline, so its server must be hanging.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundPastDeadline.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.roundsAbandoned.enabled }}
@@ -32,7 +32,7 @@ groups:
           summary: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} abandons its rounds
           description: >-
-            { $value } rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row were abandoned; the model is not being updated.
+            {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row were abandoned; the model is not being updated.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundsAbandoned.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.updatesRejected.enabled }}
@@ -68,7 +68,7 @@ groups:
           summary: >-
             No round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} can open
           description: >-
-            {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has been waiting for its silos for a long time: { $labels.reason }.
+            {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has been waiting for its silos for a long time: {{`{{ $labels.reason }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelWaitingForSilos.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.checkpointOld.enabled }}
