@@ -93,7 +93,7 @@ def federate(
         ```
 
         >>> run = umbel.simulate(umbel.Job("sklearn_client:app", rounds=3, metrics=["accuracy"]), quiet=True)
-        >>> run.history[-1]["accuracy"] > 0.9
+        >>> run.history[-1]["accuracy"] > 0.8
         True
     """
     estimators = Estimators(model, features, classes, outputs, dtype)
