@@ -85,23 +85,31 @@ class HubModel(Part):
 
 
 class MetadataModel(HubModel):
+    """The metadata of a FederatedClient."""
+
     name: DnsLabel = Field(description="Name of the FederatedClient.")
     namespace: DnsLabel = Field(description="Namespace of the silo at the hub.")
     generation: Integer = Field(default=1, ge=0, description="Generation of the spec.")
 
 
 class JobModel(HubModel):
+    """The job to which a FederatedClient belongs."""
+
     name: JobName = Field(description="Name of the job.")
     namespace: DnsLabel = Field(description="Namespace of the job at the hub.")
     uid: DnsLabel = Field(description="UID of the job.")
 
 
 class EarlierJobModel(HubModel):
+    """The earlier job that this one continues."""
+
     name: JobName = Field(description="Name of the earlier job.")
     uid: DnsLabel = Field(description="UID of the earlier job.")
 
 
 class AppModel(HubModel):
+    """The code that the silo runs for the job."""
+
     image: Annotated[str, AfterValidator(_image)] = Field(
         strict=True, max_length=512, pattern=IMAGE, description="Image of the client."
     )
@@ -114,11 +122,15 @@ class AppModel(HubModel):
 
 
 class ResourcesModel(HubModel):
+    """The resources of the silo's client."""
+
     requests: Amounts = Field(default_factory=dict, description="What must be free on a node, by resource.")
     limits: Amounts = Field(default_factory=dict, description="What may be used at most, by resource.")
 
 
 class PrivacyModel(HubModel):
+    """The job's privacy settings, as the silo sees them."""
+
     min_cohort: Integer = Field(ge=1, le=1000, description="Minimum number of silos behind a released value.")
     min_examples: Integer = Field(
         ge=1, le=1_000_000_000_000, description="Minimum number of examples behind a released value."
@@ -126,6 +138,8 @@ class PrivacyModel(HubModel):
 
 
 class ServerModel(HubModel):
+    """The server to which the silo's client connects."""
+
     url: Annotated[str, AfterValidator(_server)] = Field(
         strict=True,
         max_length=512,
@@ -195,6 +209,8 @@ class ConditionModel(HubModel):
 
 
 class FinalModel(HubModel):
+    """The job's final model."""
+
     round: Integer = Field(ge=0, description="The round that produced it.")
 
 

@@ -45,6 +45,8 @@ class AgentIdentity:
 
 
 class Agent:
+    """The agent of a silo. It keeps a worker for each FederatedClient that the hub has for the silo."""
+
     def __init__(self, context: AgentContext, identity: AgentIdentity, tokens: credentials.TokenSource) -> None:
         self._context = context
         self._identity = identity

@@ -22,6 +22,8 @@ MANAGED_BY = names.MANAGED_BY
 
 @dataclass(frozen=True, slots=True)
 class JobReference:
+    """The identity of the FederatedJob to which a FederatedClient belongs."""
+
     name: str
     namespace: str
     uid: str

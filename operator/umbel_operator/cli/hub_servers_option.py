@@ -22,12 +22,16 @@ Annotations = Mapping[LabelKey, Text]
 
 
 class Balancer(Part):
+    """The settings for the servers' Services of type LoadBalancer."""
+
     annotations: Annotations = Field(default_factory=dict, description="Annotations of the Service.")
     class_: str = Field(default="", alias="class", strict=True, description="Its loadBalancerClass.")
     external_traffic_policy: Literal["", "Cluster", "Local"] = Field(default="", description="As in a Service.")
 
 
 class ServersSection(Part):
+    """The settings of this cluster for the pods and Services of all jobs' servers."""
+
     fixed_user: Flag = Field(default=True, description="Whether pods name their user.")
     pod_labels: Labels = Field(default_factory=dict, description="More labels of the pods.")
     pod_annotations: Annotations = Field(default_factory=dict, description="Annotations of the pods.")

@@ -59,6 +59,8 @@ class AfterImport:
 
 
 class _Loader:
+    """A wrapper around a module's loader that calls one hook before the module runs and another after it."""
+
     def __init__(self, inner: Any, first: Hook, then: Hook) -> None:
         self._first = first
         self._inner = inner

@@ -34,6 +34,8 @@ def copied_to(path: Path) -> Iterator[None]:
 
 
 class _File:
+    """The log file, to which several threads append. A failure to write it is ignored."""
+
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()

@@ -96,6 +96,8 @@ def _computed(path: str, analysis: Analysis, name: str) -> Iterator[Fault]:
 
 @dataclass(frozen=True, slots=True)
 class _StepChecks:
+    """The checks of one step of an analysis, which is at ``path`` in the manifest."""
+
     analysis: Analysis
     path: str
 

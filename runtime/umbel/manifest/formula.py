@@ -53,6 +53,8 @@ Term = tuple[Factor, ...]  # a product; the empty one is the intercept
 
 @dataclass(frozen=True, slots=True)
 class Formula:
+    """A parsed formula: its response, the terms on its right side, and whether it has an intercept."""
+
     response: Factor | None
     terms: tuple[Term, ...]
     intercept: bool

@@ -87,6 +87,8 @@ class _Code(str):
 
 
 class _CodeLoader(Loader):
+    """A YAML loader that keeps the text of each number with a leading zero."""
+
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         value = super().construct_object(node, deep)
         return _Code(node.value) if isinstance(value, int | float) and LEADING_ZERO.fullmatch(node.value) else value

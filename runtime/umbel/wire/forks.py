@@ -19,6 +19,8 @@ SHARED = ("torch", "torch._dynamo")
 
 
 class _Inherited:
+    """The socket to the fork server, if this process has inherited one."""
+
     server: socket.socket | None = None
 
 

@@ -10,6 +10,8 @@ T = TypeVar("T")
 
 
 class Mailbox(Generic[T]):
+    """A queue of messages with one reader."""
+
     __slots__ = ("_arrival", "_messages")
 
     def __init__(self) -> None:

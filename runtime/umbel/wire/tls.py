@@ -44,6 +44,8 @@ class SharedBuffer:
 
 
 class _LeanProtocol(sslproto.SSLProtocol):
+    """A variant of asyncio's TLS protocol whose connections share a read buffer."""
+
     max_size = READ_BYTES
     _ssl_buffer = _ssl_buffer_view = SharedBuffer()
 

@@ -18,6 +18,8 @@ CANDIDATE = "candidate.json"
 
 
 class MembershipStore(Protocol):
+    """The place where an agent stores its membership of a hub."""
+
     @property
     def where(self) -> str:
         """Names the place in messages."""
@@ -73,6 +75,8 @@ class FileStore:
 
 
 class SecretStore:
+    """A `MembershipStore` in a Secret of the agent's namespace."""
+
     def __init__(self, silo: kube.Kube, namespace: str, name: str, key: str = KEY) -> None:
         self._silo, self._namespace, self._name, self._key = silo, namespace, name, key
         self.where = f"Secret {name} in namespace {namespace}"

@@ -208,6 +208,8 @@ EVERYWHERE = {"defaults", "ceilings"}  # sections of `pods` that apply to all ba
 
 
 class _Names(Part):
+    """A list of datasets, by their names."""
+
     names: tuple[LabelValue, ...] = Field(default=(), max_length=256, description="Names of datasets.")
 
 

@@ -37,6 +37,8 @@ class Statement:
 
 @dataclass(frozen=True, slots=True)
 class Section:
+    """A titled group of statements in a summary."""
+
     title: str
     statements: Sequence[Statement]
 

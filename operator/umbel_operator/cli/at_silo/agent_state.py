@@ -20,6 +20,8 @@ Result = TypeVar("Result")
 
 
 class SiloNamespace(NamedTuple):
+    """A namespace in the silo's cluster, with a connection to that cluster's API."""
+
     api: kube.Kube
     name: str
 

@@ -53,6 +53,8 @@ class JoinGranted:
 
 @dataclass(frozen=True, slots=True)
 class JoinRefused:
+    """The decision to refuse a silo's request, with the HTTP status of the answer."""
+
     status: int
     reason: str
     message: str

@@ -24,6 +24,8 @@ APPLY_AGAIN = "a failed job stays failed, so delete it and apply it again"
 
 @dataclass(frozen=True, slots=True)
 class JobOutcome:
+    """The way in which a job has ended, and when."""
+
     type: Literal["Complete", "Failed"]
     reason: str
     message: str

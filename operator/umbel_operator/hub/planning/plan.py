@@ -62,6 +62,8 @@ class RecordEvent:
 
 @dataclass(frozen=True, slots=True)
 class SetStatus:
+    """The action that writes the job's status."""
+
     status: Object
 
 

@@ -18,11 +18,15 @@ from umbel_operator.kube import FEDERATED_CLIENT, Kube
 
 
 class ClientChanged(Protocol):
+    """A function that is told about each change of a job's FederatedClients."""
+
     def __call__(self, uid: str, name: ClientName, version: int | None) -> None:
         """Reports a client of the job ``uid``. ``version``: None if it was deleted, 0 if the version is not known."""
 
 
 class ClientIndex:
+    """An index of the FederatedClients by the job to which they belong."""
+
     def __init__(self, kube: Kube, changed: ClientChanged) -> None:
         self._kube = kube
         self._changed = changed

@@ -121,6 +121,8 @@ class Column(Part):
 
 
 class _Rows(Part):
+    """The fields that all steps share: a title, and a filter for the rows."""
+
     title: Words | None = Field(default=None, description="The heading of the result.")
     where: Notation | None = Field(default=None, description="The rows to use, like age >= 50 and sex == 'female'.")
 
@@ -182,7 +184,7 @@ class Survival(_Rows):
     formula: Notation | None = Field(default=None, description="The terms of a Cox model, like age + sex.")
 
 
-class EarlyStopping(Part):
+class TreesEarlyStopping(Part):
     """Stops when the loss on held-out rows no longer falls."""
 
     held_out: Real = Field(default=0.2, gt=0, le=0.5, description="The share of the rows that is held out.")
@@ -208,7 +210,9 @@ class Trees(_Rows):
     l2: Real = Field(default=1.0, ge=0, alias="l2", description="The L2 penalty on the values of leaves.")
     min_gain: Real = Field(default=0.0, ge=0, description="The least fall of the loss for which a node is split.")
     min_child_weight: Real = Field(default=1.0, ge=0, description="The least sum of hessians in a leaf.")
-    early_stopping: EarlyStopping | None = Field(default=None, description="Default: all trees are grown on all rows.")
+    early_stopping: TreesEarlyStopping | None = Field(
+        default=None, description="Default: all trees are grown on all rows."
+    )
     cover: Flag = Field(
         default=False, description="Write each node's sum of hessians, which SHAP needs and which tells more of rows."
     )

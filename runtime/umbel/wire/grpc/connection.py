@@ -62,6 +62,8 @@ def translate(error: grpc.aio.AioRpcError) -> TransportError:
 
 
 class GrpcSession:
+    """A client's session with the server, as one streaming gRPC call."""
+
     def __init__(self, call: Any) -> None:
         self._call = call
         self._writing = asyncio.Lock()  # a call has one write at a time

@@ -52,6 +52,8 @@ def options(limits: Limits) -> list[tuple[str, int]]:
 
 
 class GrpcListener:
+    """A gRPC server that passes the clients' calls on to a `Service`."""
+
     def __init__(self, service: Service, limits: Limits) -> None:
         self.address = ""
         self._service = service

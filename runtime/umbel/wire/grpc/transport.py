@@ -8,6 +8,8 @@ from umbel.wire.transport import Limits, Listener, Service, TransportError
 
 
 class GrpcTransport:
+    """The transport for ``grpcs://`` URLs."""
+
     async def listen(self, url: str, service: Service, credentials: Credentials | None, limits: Limits) -> Listener:
         from umbel.wire.grpc.listener import GrpcListener  # imports cryptography, which clients do not need
 

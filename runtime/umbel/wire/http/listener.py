@@ -44,6 +44,8 @@ Handler = Callable[[str, web.BaseRequest, list[str]], Awaitable[web.StreamRespon
 
 
 class HttpListener:
+    """An HTTP server that passes the clients' requests on to a `Service`."""
+
     def __init__(self, service: Service, limits: Limits) -> None:
         self.address = ""
         self._service = service

@@ -10,6 +10,8 @@ from umbel.wire.transport import Limits, Service, TransportError
 
 
 class HttpTransport:
+    """The transport for ``https://`` URLs."""
+
     async def listen(self, url: str, service: Service, credentials: Credentials | None, limits: Limits) -> HttpListener:
         if credentials is None:
             raise ValueError("https:// needs a certificate, a key and a trust bundle")

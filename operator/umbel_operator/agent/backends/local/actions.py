@@ -31,6 +31,8 @@ class InstallCertificate:
 
 @dataclass(frozen=True, slots=True)
 class InstallPrivacyFile:
+    """The action that writes the privacy file into a client's folder."""
+
     folder: Path
     text: str
 
@@ -44,6 +46,8 @@ class MarkState:
 
 @dataclass(frozen=True, slots=True)
 class RemoveSecrets:
+    """The action that removes the secrets from a client's folder."""
+
     folder: Path
 
 

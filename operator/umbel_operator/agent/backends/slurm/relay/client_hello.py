@@ -57,6 +57,8 @@ def _handshake(data: bytes) -> bytes:
 
 
 class _Fields:
+    """A reader of the consecutive fields in a TLS message."""
+
     def __init__(self, data: bytes) -> None:
         self._data, self._at = data, 0
 

@@ -14,6 +14,8 @@ DEFAULT_PORTS = {"grpcs": 8443, "https": 443}
 
 @dataclass(frozen=True, slots=True)
 class RouteAddress:
+    """The host and the port of a server that the relay may connect to."""
+
     host: str
     port: int
 

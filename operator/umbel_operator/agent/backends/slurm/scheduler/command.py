@@ -27,6 +27,8 @@ class NotInstalled(UmbelError):
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
+    """The exit code and the output of a scheduler's command."""
+
     code: int
     out: str
     err: str

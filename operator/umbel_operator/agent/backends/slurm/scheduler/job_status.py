@@ -15,6 +15,8 @@ EARLY_SECONDS = 60.0  # the scheduler's notice of the time limit may come this m
 
 
 class JobPhase(Enum):
+    """The phase of a batch job, into which the scheduler's many states are grouped."""
+
     QUEUED = "queued"
     RUNNING = "running"
     ENDING = "ending"  # told to end, or being cleaned up; its processes may still run
