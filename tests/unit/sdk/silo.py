@@ -12,13 +12,13 @@ from umbel.sdk.steps import Progress
 
 
 class Silo:
-    def __init__(self, app, local=(), **settings):
-        self.app, self.settings, self.round = app, settings, 0
+    def __init__(self, app, local=(), name="a", **settings):
+        self.app, self.name, self.settings, self.round = app, name, settings, 0
         self.model = make(app, 0, settings.get("config", {}), local).arrays
 
     def context(self, **more):
-        seed_globals(0, self.round, "a")
-        return Context(silo="a", round=self.round, **self.settings, **more)
+        seed_globals(0, self.round, self.name)
+        return Context(silo=self.name, round=self.round, **self.settings, **more)
 
     def train(self, cut_at=None):
         """Returns (finished steps, planned steps, whether the work is partial)."""

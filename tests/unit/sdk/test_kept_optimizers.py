@@ -56,7 +56,7 @@ def test_plain_sgd_stores_nothing():
 
 def numbered(app, count):
     """Returns clients that take turns with one module, as the numbered clients of a simulation do."""
-    silos = [Silo(copy.deepcopy(app), state={}) for _ in range(count)]
+    silos = [Silo(copy.deepcopy(app), name=str(number), state={}) for number in range(count)]
     for silo in silos:
         app.share_with(silo.app)
     return silos
@@ -93,19 +93,34 @@ def test_numbered_clients_each_have_their_own_state_of_such_an_optimizer(make):
     assert [trained(silo) for _ in range(3) for silo in silos] == [1, 1, 2.5, 2.5, 4.25, 4.25]
 
 
-def test_numbered_clients_keep_the_optimizers_that_the_script_holds_for_each_of_them():
+def with_dict_of_optimizers(key, momentum=0.5):
+    """Returns three numbered clients. ``key`` chooses the optimizer of a training, by its context."""
     optimizers = {}
 
     def train(model, batches, ctx):
-        if (name := ctx.config["name"]) not in optimizers:
-            optimizers[name] = torch.optim.SGD(model.parameters(), lr=1, momentum=0.5)
-        descend(model, batches, optimizers[name])
+        if key(ctx) not in optimizers:
+            optimizers[key(ctx)] = torch.optim.SGD(model.parameters(), lr=1, momentum=momentum)
+        descend(model, batches, optimizers[key(ctx)])
 
-    silos = numbered(federated(train), 3)
-    for number, silo in enumerate(silos):
-        silo.settings["config"] = {"name": number}
-    assert [[trained(silo) for silo in silos] for _ in range(3)] == [[1] * 3, [2.5] * 3, [4.25] * 3]
-    assert silos[-1].notices == ["optimizer in process"]
+    return numbered(federated(train), 3)
+
+
+@pytest.mark.parametrize(("order", "right"), [((0, 1, 2), [1, 1, 1]), ((0, 0, 1, 2), [1, 2.5, 1, 1])])
+def test_an_optimizer_for_each_numbered_client_is_refused_before_it_gives_a_wrong_result(order, right):
+    silos = with_dict_of_optimizers(lambda ctx: ctx.silo)
+    assert [trained(silos[number]) for number in order] == right
+    with pytest.raises(umbel.Unsupported, match="keeps an optimizer for each client"):
+        silos[0].train()
+
+
+@pytest.mark.parametrize(
+    ("key", "momentum"),
+    [(lambda ctx: ctx.silo, 0), (lambda ctx: ctx.round, 0), (lambda ctx: (ctx.silo, ctx.round), 0.5)],
+    ids=["without state", "one for each round", "never used again"],
+)
+def test_other_optimizers_that_the_script_holds_are_accepted(key, momentum):
+    silos = with_dict_of_optimizers(key, momentum)
+    assert [[trained(silo) for silo in silos] for _ in range(3)] == [[1] * 3, [2] * 3, [3] * 3]
 
 
 def test_a_parameter_outside_the_module_gets_a_notice_if_train_makes_the_optimizer():

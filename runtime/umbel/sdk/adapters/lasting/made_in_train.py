@@ -31,12 +31,15 @@ from umbel.sdk.context import Context
 PREFIX = "made-in-train/"  # of the names in the silo's state
 REUSED = "made-in-train"  # is in the state once a later training has used these objects again
 ROUND = f"{REUSED}-round"  # the round in which they were stored
-TWIN = "+"  # is appended to a name that another survivor has already
 FALSE_ALARMS = 2  # after so many objects that were not kept after all, only their use in a later training counts
 WHERE = "make it at the top of the file or in the module's __init__"
 SHARED = (
     "`train` makes {} once and keeps it outside the module, so all silos of a simulation would use the first one's; "
     f"{WHERE}"
+)
+ONE_FOR_EACH = (
+    "`train` keeps an optimizer for each client, and Umbel cannot tell them apart because numbered clients share one "
+    f"module; use a single optimizer, whose state Umbel then keeps for each client, and {WHERE}"
 )
 NOT_MADE_AGAIN = (
     f"after a restart, `train` has not made its {{}} before its first optimizer step, so it cannot be restored; {WHERE}"
@@ -92,8 +95,9 @@ class MadeInTrain:
         self._first_groups: weakref.WeakKeyDictionary[Optimizer, saving.Groups] = weakref.WeakKeyDictionary()
         self._stepped: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # in this training
         self._stepped_again: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # and also in an earlier one
-        # What an optimizer held before it was cleared for a new client, in case that client turns out not to use it.
-        self._set_aside: weakref.WeakKeyDictionary[Optimizer, Any] = weakref.WeakKeyDictionary()
+        # The only client that has stepped each optimizer, or None if several have.
+        self._only_user: weakref.WeakKeyDictionary[Optimizer, str | None] = weakref.WeakKeyDictionary()
+        self._has_state = False  # some optimizer has had a state, such as momentum
         self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
         self._false_alarms, self._trained, self._scheduled = 0, False, 0
 
@@ -129,7 +133,6 @@ class MadeInTrain:
                 raise Unsupported(NOT_MADE_AGAIN.format(name.split("/")[1]))
             ctx._progress.remarks += (saving.IN_PROCESS,)
         self._stale = []
-        self._set_aside.clear()
         for name, kept in alive.items():
             survivor, saved = self._survivors[name], state.get(name)
             if saved is not None and survivor.holds != hashlib.sha256(saved.data).digest():
@@ -139,7 +142,6 @@ class MadeInTrain:
             elif isinstance(kept, LRScheduler) and saving.position(kept) != survivor.position:
                 ctx._progress.remarks += (saving.STEPPED_OUTSIDE,)
             elif saved is None and kept in self._first_groups and not rehearsed:
-                self._set_aside[kept] = dict(kept.state), saving.groups_of(kept)
                 kept.state.clear()
                 saving.set_groups(kept, self._first_groups[kept])
             survivor.holds, survivor.position = None, saving.position(kept)
@@ -161,10 +163,22 @@ class MadeInTrain:
             ctx._progress.remarks += (NOT_FEDERATED,)
         if optimizer in self._first_groups:
             self._stepped_again.add(optimizer)
+            self._note_reuse(optimizer, ctx.silo)
         else:
+            self._only_user[optimizer] = ctx.silo
             self._first_groups[optimizer] = saving.groups_of(optimizer)
         if any(survivor.reference() is optimizer for survivor in self._survivors.values()):
             saving.follow_parameters(optimizer)
+
+    def _note_reuse(self, optimizer: Optimizer, client: str) -> None:
+        """Raises Unsupported if the script has one optimizer for each numbered client, and they have state.
+
+        They all hold the same parameters, so Umbel could not tell which of them a stored state belongs to.
+        """
+        if self._only_user.get(optimizer) != client:
+            self._only_user[optimizer] = None
+        elif self._has_state and any(user not in (None, client) for user in self._only_user.values()):
+            raise Unsupported(ONE_FOR_EACH)
 
     def store(self, state: dict[str, Any], ctx: Context, shared: bool) -> None:
         """Puts the state of all that has outlived this training into the silo's ``state``."""
@@ -172,10 +186,9 @@ class MadeInTrain:
             if shared:
                 raise Unsupported(SHARED.format("a scheduler"))
             ctx._progress.remarks += (saving.IN_PROCESS,)
+        self._has_state |= any(optimizer.state for optimizer in self._stepped)
         self._forget_replaced()
         self._discover(by_trainer=ctx._progress.delegated)
-        if shared and any(name.endswith(TWIN) and isinstance(kept, Optimizer) for name, kept in self._alive().items()):
-            ctx._progress.remarks += (saving.IN_PROCESS,)  # one for each client: a new process cannot tell them apart
         for name in [name for name in state if name.startswith(REUSED)]:
             del state[name]
         for name, kept in self._alive().items():
@@ -210,10 +223,6 @@ class MadeInTrain:
             else:
                 lasts = kept is not None and kept.optimizer in self._optimizers()
             if not lasts:
-                if isinstance(kept, Optimizer) and kept in self._set_aside:
-                    state, groups = self._set_aside.pop(kept)
-                    kept.state.update(state)
-                    saving.set_groups(kept, groups)
                 del self._survivors[name]
                 self._false_alarms += 0 if survivor.reused else FALSE_ALARMS
             survivor.reused = lasts
@@ -270,6 +279,6 @@ class MadeInTrain:
             if optimizer is kept or optimizer in self._optimizers():
                 name = f"{PREFIX}{type(kept).__name__}/{saving.sort_key(optimizer, self._module)[0][0]}"
                 while name in self._survivors:
-                    name += TWIN
+                    name += "+"
                 if only is None or name in only:
                     self._survivors[name] = Survivor(weakref.ref(kept), reused=kept in self._stepped_again)
