@@ -158,6 +158,13 @@ def test_dates_in_every_form(tmp_path, form):
         np.testing.assert_array_equal(read(path, {name: DATE}, name), (table[name] - pd.Timestamp("1970")).dt.days)
 
 
+@pytest.mark.parametrize("code", ["9999-12-31", "31.12.9999", "12/31/9999"])
+@pytest.mark.parametrize("cell", ["9999-12-31", "9999-12-31 00:00:00", "31/12/9999", "12/31/9999"])
+def test_a_date_in_missing_matches_in_every_notation(tmp_path, code, cell):
+    (path := tmp_path / "t.csv").write_text(f"id,day\n1,{cell}\n2,02.01.1970\n3,25.01.1970\n")
+    np.testing.assert_array_equal(read(path, {"day": DATE | {"missing": [code]}}, "day"), [np.nan, 1, 24])
+
+
 def test_a_site_sets_the_order_of_dates_and_a_code_proves_none(tmp_path):
     (path := tmp_path / "t.csv").write_text("id,day\n1,31/12/9999\n2,02/01/1970\n3,-9\n")
     columns = {"day": {"date": True, "missing": ["31/12/9999", -9]}}

@@ -52,15 +52,23 @@ def date_readings(text: str) -> dict[str, datetime.date]:
     return found
 
 
-def proven_order(column: Iterable[Cells], missing: Container[str]) -> str | None:
+def certain_dates(texts: Iterable[str]) -> set[datetime.date]:
+    """Returns the dates of those texts that can be read in only one way, like 31.12.9999 or 01/01/1900."""
+    readings = ({*date_readings(text).values()} for text in texts)
+    return {date for dates in readings if len(dates) == 1 for date in dates}
+
+
+def proven_order(column: Iterable[Cells], missing: Container[datetime.date]) -> str | None:
     """Returns the order of the first date that only one order explains, or None.
 
-    ``missing`` has the column's codes for missing values, in lower case. A code like 31/12/9999 proves nothing.
+    ``missing`` has the dates that stand for a missing value. Such a code, like 31/12/9999, proves nothing.
     """
     for cells in column:
         distinct: Iterable[Any] = cells if isinstance(cells, list) else plain(cells).to_pylist()
         for text in dict.fromkeys(cell for cell in distinct if isinstance(cell, str)):
             text = tidy(text)
-            if _YEAR_LAST.fullmatch(text) and text.casefold() not in missing and len(found := date_readings(text)) == 1:
-                return next(iter(found))
+            if _YEAR_LAST.fullmatch(text) and len(found := date_readings(text)) == 1:
+                [(order, date)] = found.items()
+                if date not in missing:
+                    return order
     return None

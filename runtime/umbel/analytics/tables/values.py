@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from umbel.analytics.tables.columns import DeclaredColumn, Label, tidy
-from umbel.analytics.tables.dates import date_readings, day_number, proven_order
+from umbel.analytics.tables.dates import certain_dates, date_readings, day_number, proven_order
 from umbel.analytics.tables.errors import NO_RESULT, Reason, TableError, quoted
 from umbel.analytics.tables.notation import TRUTH, Notation, is_text, may_contain, plain, readings
 from umbel.analytics.tables.source import Cells
@@ -37,6 +37,7 @@ class Converter:
         self._column, self._notation, self._totals = column, notation, totals
         self._missing_texts = {tidy(code).casefold() for code in column.missing if isinstance(code, str)}
         self._missing_numbers = [number for code in column.missing if (number := _number_of(code)) is not None]
+        self._missing_dates = certain_dates(tidy(code) for code in column.missing if isinstance(code, str))
         self._blanks = pa.array([*MISSING, *(code for code in column.missing if isinstance(code, str))])
         self._exact: dict[str, int] = {}
         self._similar: dict[str | float, set[int]] = {}
@@ -50,7 +51,7 @@ class Converter:
 
     def choose_date_order(self, setting: str | None, column: Iterable[Cells]) -> None:
         """Takes the order of day and month from the site's setting, or else from the whole column."""
-        self._date_order = setting or proven_order(column, self._missing_texts)
+        self._date_order = setting or proven_order(column, self._missing_dates)
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
         cells = cells if isinstance(cells, list) else plain(cells)
@@ -130,6 +131,8 @@ class Converter:
             raise _BadCell(
                 "NotADate", "is not a date like 2020-01-31 or 31.01.2020; correct it, or list it in `missing`"
             )
+        if {*found.values()} <= self._missing_dates:  # a code need not have the column's order of day and month
+            return math.nan
         if len({*found.values()}) > 1 and not self._date_order:
             raise _BadCell(
                 "AmbiguousDate", "can have the day or the month first; set `dateOrder` to DayFirst or MonthFirst"
@@ -139,7 +142,7 @@ class Converter:
             raise _BadCell(
                 "AmbiguousDate", f"does not fit the column's order, {self._date_order}; write all dates alike"
             )
-        return math.nan if date.isoformat() in self._missing_texts else day_number(date)
+        return math.nan if date in self._missing_dates else day_number(date)
 
     def _check_calculated(self, text: str) -> None:
         """Refuses a spreadsheet's error or uncalculated formula, even in a column with `other: true`."""
