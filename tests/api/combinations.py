@@ -1,4 +1,4 @@
-"""Settings that do not go together, as arguments of `api.crds.job`.
+"""Incompatible settings, as arguments of `api.crds.job`.
 
 Every check of a manifest needs an entry here (tests/unit/manifest/test_combinations.py). The API server gets each of
 them in test_crds_combinations.py.
@@ -23,6 +23,7 @@ SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 COLUMNS = {
     "y": {},
     "age": {},
+    "born": {"date": True},
     "sex": {"levels": ["f", "m"]},
     "cp": {"levels": [1, 2, 3]},
     "one": {"levels": [1]},
@@ -149,6 +150,16 @@ BY_OPERATOR: list[dict[str, Any]] = [
     column(other=True),
     column(levels=[1, 1]),
     column(levels=[0, 1], missing=[0]),
+    column(cuts=[2, 1]),
+    column(labels=["low"]),
+    column(cuts=[1], labels=["low"]),
+    column(cuts=[1], labels=[1, "1"]),
+    *(column(compute=it) for it in ("a + 1", "b +")),
+    column(compute="b", missing=[0]),
+    column(date=True),
+    step("describe", columns=["born"]),
+    *(step("survival", time="y", event="sex", times=it, interval=1) for it in ([2, 1], [1.5])),
+    step("survival", time="y", event="sex", times=[1]),
     step("describe", by="age"),
     step("describe", by="many"),
     step("describe", columns=["age"], correlations=True),
