@@ -13,6 +13,7 @@ import pytest
 from umbel.manifest.fields.config import Settings
 from umbel.server.handlers import member_session
 from umbel.server.handlers.sessions import Sessions
+from umbel.server.handlers.training_session import TrainingSession
 from umbel.server.telemetry.traffic import Traffic
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
@@ -25,7 +26,7 @@ LAYOUT = Layout.of({"w": np.zeros(1, np.float32)})
 async def test_a_hello_that_is_late_is_no_reason_to_stay_away(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_session, "HELLO_SECONDS", 0.01)
     driver: Any = SimpleNamespace(engine=SimpleNamespace(members_known=True, is_member=lambda _: True))
-    session = member_session.MemberSession(
+    session = TrainingSession(
         SILOS[0],
         job=job(),
         uid="uid",

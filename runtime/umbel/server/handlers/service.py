@@ -17,8 +17,8 @@ from umbel.rounds import events as ev
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.join_limit import JoinLimit
 from umbel.server.handlers.member_check import MemberCheck
-from umbel.server.handlers.member_session import MemberSession
 from umbel.server.handlers.sessions import Sessions
+from umbel.server.handlers.training_session import TrainingSession
 from umbel.server.handlers.update_receiver import UpdateReceiver
 from umbel.server.handlers.uploads import Uploads
 from umbel.server.telemetry.traffic import Traffic
@@ -55,7 +55,7 @@ class FederationService:
         self._members = MemberCheck(driver.engine, uid, traffic)
         self._updates = UpdateReceiver(driver, uploads, traffic, executor, clock)
         self._new_session = partial(
-            MemberSession,
+            TrainingSession,
             job=job,
             uid=uid,
             settings=settings,

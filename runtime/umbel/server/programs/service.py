@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 import xxhash
 
-from umbel.core.questions.answering import MAX_ANSWER, QUESTIONS, Answer
+from umbel.core.questions.answering import MAX_ANSWER
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
-from umbel.sdk import questions
 from umbel.server import messages
 from umbel.server.handlers.member_check import MemberCheck
-from umbel.server.handlers.member_session import HELLO_SECONDS
-from umbel.server.handlers.sessions import Channel, Sessions
+from umbel.server.handlers.sessions import Sessions
 from umbel.server.programs.driver import QuestionDriver
+from umbel.server.programs.question_session import QuestionSession, read_answer
 from umbel.server.telemetry.traffic import Traffic
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast, Bytes, Refusal
@@ -48,8 +47,10 @@ class QuestionService:
         sessions: Sessions,
         traffic: Traffic,
     ) -> None:
-        self._job, self._uid, self._settings = job, uid, settings
-        self._driver, self._sessions, self._traffic = driver, sessions, traffic
+        self._job, self._driver, self._sessions, self._traffic = job, driver, sessions, traffic
+        self._new_session = partial(
+            QuestionSession, job=job, uid=uid, settings=settings, driver=driver, sessions=sessions, traffic=traffic
+        )
         self._members = MemberCheck(driver.engine, uid, traffic)
         self._uploads: dict[str, _Upload] = {}  # only the newest one of each silo is held, also after it broke off
 
@@ -62,82 +63,8 @@ class QuestionService:
     def unreadable(self, silo: str, *, cut_off: bool = False) -> None:
         self._traffic.refused["MALFORMED"] += not cut_off
 
-    async def session(
-        self, silo: str, inbound: AsyncIterator[pb.ClientMessage]
-    ) -> AsyncGenerator[pb.ServerMessage, None]:
-        try:
-            async with asyncio.timeout(HELLO_SECONDS):
-                first = await anext(inbound)
-        except (TimeoutError, StopAsyncIteration):
-            return
-        if reason := self._objection(silo, first):
-            self._traffic.joins["refused"] += 1
-            yield pb.ServerMessage(refused=messages.refused(reason))
-            return
-        yield pb.ServerMessage(welcome=self._welcome(silo, first.hello))
-        channel = self._sessions.open(silo)
-        listening = asyncio.create_task(self._listen(channel, inbound))
-        try:
-            async for message in channel:
-                yield message
-        finally:
-            listening.cancel()
-            self._sessions.close(channel)
-            self._driver.leave(channel)
-
-    def _objection(self, silo: str, first: pb.ClientMessage) -> str:
-        if not self._driver.engine.members_known:
-            return "NOT_READY"
-        if not self._driver.engine.is_member(silo):
-            return "NOT_A_MEMBER"
-        if first.WhichOneof("kind") != "hello":
-            return "PROTOCOL_ERROR"
-        if QUESTIONS not in first.hello.features:
-            return "QUESTIONS"
-        if not messages.features_needed(self._job).issubset(first.hello.features):
-            return "PROTECTION"
-        return "" if messages.common_version(first.hello.protocol_versions) else "NO_COMMON_VERSION"
-
-    def _welcome(self, silo: str, hello: pb.Hello) -> pb.Welcome:
-        spec, metadata = self._job.spec, self._job.metadata
-        return pb.Welcome(
-            protocol_version=messages.common_version(hello.protocol_versions),
-            features=[QUESTIONS, *messages.masking_features(self._job)],
-            job=f"{metadata.namespace}/{metadata.name}",
-            job_uid=self._uid,
-            epoch=self._driver.epoch,
-            seed=spec.seed,
-            config_json=json.dumps(self._settings.of(silo)),
-            max_upload_bytes=MAX_ANSWER,
-            program=pb.Program(
-                analysis_json=json.dumps(spec.analysis_json()),
-                silos=len(spec.silos),
-                min_cohort=spec.privacy.min_cohort,
-                min_examples=spec.privacy.min_examples,
-            ),
-        )
-
-    async def _listen(self, channel: Channel, inbound: AsyncIterator[pb.ClientMessage]) -> None:
-        joined = False
-        try:
-            async for message in inbound:
-                kind = message.WhichOneof("kind")
-                if kind == "declare" and not joined:
-                    joined = True
-                    self._traffic.joins["accepted"] += 1
-                    self._driver.join(channel)
-                elif kind == "answer" and joined:
-                    sent = message.answer
-                    self._traffic.up += len(sent.body)
-                    answer = _read(sent.body, sent.reason, sent.detail)
-                    self._driver.take(channel.silo, sent.epoch, sent.number, sent.attempt, answer)
-                elif kind == "sum" and joined:
-                    self._driver.take_step(channel.silo, message.sum)
-                elif kind != "heartbeat":
-                    channel.end(messages.refused("PROTOCOL_ERROR"))
-                    return
-        finally:
-            channel.end()
+    def session(self, silo: str, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
+        return self._new_session(silo).run(inbound)
 
     async def get_model(self, silo: str, request: pb.GetModelRequest) -> Broadcast:
         self._members.check(silo, request.job_uid, "GetModel")
@@ -175,7 +102,7 @@ class QuestionService:
                 del self._uploads[silo]
                 if len(body) != header.length or xxhash.xxh3_128_digest(body) != frame.digest:
                     break
-                self._driver.take(silo, header.epoch, header.round, header.attempt, _read(body))
+                self._driver.take(silo, header.epoch, header.round, header.attempt, read_answer(body))
                 return messages.ack("ACCEPTED")
             if len(body) + len(frame) > header.length:
                 del self._uploads[silo]
@@ -199,10 +126,3 @@ class QuestionService:
     async def put_evaluation(self, silo: str, report: pb.Evaluation) -> pb.Ack:
         self._members.check(silo, report.job_uid, "PutEvaluation")
         return messages.ack("ROUND_CLOSED")
-
-
-def _read(body: bytes | bytearray, reason: str = "", detail: str = "") -> Answer | questions.Refusal:
-    try:
-        return questions.Refusal(reason, detail) if reason else Answer.from_bytes(body)
-    except ValueError:
-        return questions.Refusal("InvalidAnswer", "its bytes are neither an answer nor a refusal")

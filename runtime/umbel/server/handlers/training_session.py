@@ -1,0 +1,133 @@
+"""The session of one silo in a training job.
+
+The server sends the silo tasks. The silo may decline a task, declare another number of examples, and report that it has
+stored the final model.
+"""
+
+from __future__ import annotations
+
+from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
+from umbel.aggregation.single_updates import SingleUpdateStrategy
+from umbel.algorithms.algorithm import Algorithm
+from umbel.job import FederatedJob
+from umbel.manifest.fields.config import Settings
+from umbel.masking.server_side import aggregation_of
+from umbel.rounds import events as ev
+from umbel.server import messages
+from umbel.server.engine_driver import EngineDriver
+from umbel.server.handlers.join_limit import JoinLimit
+from umbel.server.handlers.member_session import MemberSession
+from umbel.server.handlers.sessions import Channel, Sessions
+from umbel.server.telemetry.traffic import Traffic
+from umbel.tensors import codecs
+from umbel.tensors.layout import HALF_PRECISION, Layout
+from umbel.wire import umbel_pb2 as pb
+from umbel.wire import zstd
+
+
+class TrainingSession(MemberSession):
+    """The server's end of one silo's session in a training job.
+
+    ``layouts`` are the model's layout and an update's. Only the devices of a pool have a ``join_limit``.
+    """
+
+    __slots__ = ("_driver", "_features", "_join_limit", "_layouts", "_settings", "_uid")
+
+    def __init__(
+        self,
+        silo: str,
+        *,
+        job: FederatedJob,
+        uid: str,
+        settings: Settings,
+        driver: EngineDriver,
+        sessions: Sessions,
+        traffic: Traffic,
+        layouts: tuple[Layout, Layout],
+        join_limit: JoinLimit | None = None,
+    ) -> None:
+        super().__init__(silo, job, driver.engine, sessions, traffic)
+        self._uid = uid
+        self._settings = settings
+        self._driver = driver
+        self._layouts = layouts
+        self._join_limit = join_limit
+        self._features: tuple[str, ...] = ()
+
+    def _missing_feature(self, hello: pb.Hello) -> str | None:
+        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS)
+        self._features = tuple(feature for feature in optional if feature in hello.features)
+        if self._layouts[0].half_precision and HALF_PRECISION not in hello.features:
+            return "HALF_PRECISION"
+        if isinstance(self._driver.strategy, Algorithm) and ALGORITHMS not in hello.features:
+            return "ALGORITHM"
+        if self._lacks_protection(hello):
+            return "PROTECTION"
+        return aggregation_of(self._job).refusal(hello.features, self._driver.coordinator.model)
+
+    def _delay(self) -> float | None:
+        if self._join_limit is None or self._join_limit.admit() or self._is_awaited():
+            return None
+        return self._join_limit.send_away()
+
+    def _is_awaited(self) -> bool:
+        """Whether the open round waits for this member's update. It has only lost its connection then."""
+        engine, view = self._driver.engine, self._driver.view()
+        return engine.check_upload(self._silo, engine.epoch, view.round, view.attempt) is None
+
+    def _welcome(self, version: int) -> pb.ServerMessage:
+        epoch, strategy = self._driver.engine.epoch, self._driver.strategy
+        config = self._settings.of(self._silo)
+        message = messages.welcome(
+            version, self._job, self._uid, epoch, config, self._layouts, strategy.scalars, self._features
+        )
+        if any(tensor.buffer for tensor in self._layouts[0].tensors):
+            message.welcome.weight = (self._job.spec.strategy.weights or {}).get(self._silo, int(strategy.uniform))
+            message.welcome.single_updates = isinstance(strategy, SingleUpdateStrategy)
+            message.welcome.features.append(BUFFER_VALUES)
+        if isinstance(strategy, Algorithm):
+            message.welcome.algorithm.CopyFrom(messages.algorithm(self._job.spec.strategy.name, strategy))
+            message.welcome.max_upload_bytes = self._driver.coordinator.model.query.reply.nbytes
+        aggregation_of(self._job).complete_welcome(message.welcome, self._driver.coordinator.model)
+        if message.welcome.update_codec in zstd.COMPRESSIBLE:
+            message.welcome.features.append(zstd.FEATURE)
+        return message
+
+    def _open(self) -> Channel:
+        return self._sessions.open(self._silo, model_codec=self._driver.model.agree(self._features))
+
+    def _leave(self, channel: Channel) -> None:
+        self._driver.feed(ev.Left(self._silo, channel.number))
+
+    def _is_valid(self, declare: pb.Declare) -> bool:
+        return 1 <= declare.num_examples <= self._job.spec.limits.max_examples
+
+    def _join(self, channel: Channel, declare: pb.Declare) -> str | None:
+        if not self._is_valid(declare):
+            return "BAD_EXAMPLE_COUNT"
+        self._traffic.joins["accepted"] += 1
+        self._driver.join(channel, declare.num_examples, declare.receipt)
+        return None
+
+    def _handle(self, channel: Channel, message: pb.ClientMessage) -> str | None:
+        match message.WhichOneof("kind"):
+            case "declare":
+                if not self._is_valid(message.declare):
+                    return "BAD_EXAMPLE_COUNT"
+                self._driver.feed(ev.Declared(channel.silo, channel.number, message.declare.num_examples))
+            case "decline":
+                decline = message.decline
+                reason = (
+                    pb.DeclineReason.Name(decline.reason)
+                    if decline.reason in pb.DeclineReason.values()
+                    else "UNSPECIFIED"
+                )
+                evaluation = decline.phase == pb.EVALUATE
+                self._driver.feed(ev.Declined(channel.silo, decline.round, decline.attempt, evaluation, reason))
+            case "stored":
+                self._sessions.stored(channel)
+            case "sum":
+                return None if self._driver.take_step(channel.silo, message.sum) else "PROTOCOL_ERROR"
+            case _:
+                return "PROTOCOL_ERROR"
+        return None
