@@ -6,7 +6,7 @@ only then does a silo know which ones it has.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from umbel.algorithms.algorithm import Algorithm
@@ -123,7 +123,7 @@ class MaskedRounds:
         for each in self._sums():
             each.repeat(silo)
 
-    def header_fault(self, silo: str, header: pb.UpdateHeader) -> str | None:
+    def header_fault(self, silo: str, header: pb.UpdateHeader, accepted: Collection[str]) -> str | None:
         if header.codec != MASKED or self._updates is None or not self._updates.collects_from(silo):
             return "MALFORMED"
         return None if header.length == self.length else "WRONG_LENGTH"

@@ -94,8 +94,9 @@ class RoundExchange(Protocol):
     def take(self, silo: str, step: pb.SumStep) -> bool:
         """Takes a silo's step of a secure sum. Returns False if the job's protocol has no such messages."""
 
-    def header_fault(self, silo: str, header: pb.UpdateHeader) -> str | None:
-        """Returns the RejectReason for an upload with this header; None if its bytes are wanted."""
+    def header_fault(self, silo: str, header: pb.UpdateHeader, accepted: Collection[str]) -> str | None:
+        """Returns the RejectReason for an upload with this header; None if its bytes are wanted. ``accepted``: the
+        codecs in which a plain update may come over the silo's transport."""
 
 
 class PlainServer:
@@ -117,7 +118,7 @@ class PlainServer:
     def rounds(
         self, uid: str, coordinator: Coordinator, host: Host, send: SendStep, subject: ModelDigest
     ) -> RoundExchange:
-        return PlainRounds(self._job, coordinator.model)
+        return PlainRounds(coordinator.model)
 
     def refusal(self, features: Collection[str], model: GlobalModel) -> str | None:
         return None
@@ -135,8 +136,7 @@ class PlainRounds:
     length = 0
     wake_at: float | None = None
 
-    def __init__(self, job: FederatedJob, model: GlobalModel) -> None:
-        self._job = job
+    def __init__(self, model: GlobalModel) -> None:
         self._model = model
 
     def act(self, action: do.Action) -> None:
@@ -151,10 +151,10 @@ class PlainRounds:
     def take(self, silo: str, step: pb.SumStep) -> bool:
         return False
 
-    def header_fault(self, silo: str, header: pb.UpdateHeader) -> str | None:
+    def header_fault(self, silo: str, header: pb.UpdateHeader, accepted: Collection[str]) -> str | None:
         compressed = header.codec in zstd.INSIDE
         codec = zstd.INSIDE.get(header.codec, header.codec)
-        if codec not in codecs.accepted(codecs.named(self._job.spec.compression.updates)):
+        if codec not in accepted:
             return "MALFORMED"
         length = codecs.encoded_length(codec, self._model.query.reply)
         if not (0 < header.length < length if compressed else header.length == length):

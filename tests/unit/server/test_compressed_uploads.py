@@ -5,7 +5,6 @@ from __future__ import annotations
 import tracemalloc
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -51,11 +50,15 @@ class Server(AcceptingDriver):
     """A receiver with one buffer. This is also its driver, which accepts each update and keeps a copy."""
 
     def __init__(self, executor: ThreadPoolExecutor) -> None:
-        self.compression = SimpleNamespace(updates="Int8")
         self.traffic, self.uploads = Traffic(), Uploads(LAYOUT, 1)
-        job = SimpleNamespace(spec=SimpleNamespace(compression=self.compression))
-        super().__init__(LAYOUT, job)
-        self.receiver = UpdateReceiver(self, self.uploads, self.traffic, executor, lambda: 0.0)
+        super().__init__(LAYOUT)
+        self._executor = executor
+        self.receive_with("Int8")
+
+    def receive_with(self, updates: str) -> None:
+        """``updates``: the job's ``spec.compression.updates``."""
+        codec = codecs.named(updates)
+        self.receiver = UpdateReceiver(codec, self, self.uploads, self.traffic, self._executor, lambda: 0.0)
 
     async def put(self, data: bytes, start: int = 0, stop: int | None = None, codec: str = zstd.CODEC) -> pb.Ack:
         async def frames() -> AsyncIterator[bytes | pb.Commit]:
@@ -120,7 +123,7 @@ async def test_a_frame_has_to_be_shorter_than_its_content(server: Server, length
 
 @pytest.mark.parametrize("updates", ["None", "BFloat16", "TopK"])
 async def test_only_a_job_with_int8_takes_it(server: Server, updates: str) -> None:
-    server.compression.updates = updates
+    server.receive_with(updates)
     assert (await server.put(FRAME)).reason == pb.MALFORMED
 
 

@@ -34,7 +34,7 @@ async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None
     manifest = manifest.model_copy(
         update={"spec": manifest.spec.model_copy(update={"compression": SimpleNamespace(updates="BFloat16")})}
     )
-    driver: Any = AcceptingDriver(LAYOUT, manifest)
+    driver: Any = AcceptingDriver(LAYOUT)
     encoded = codecs.encoded("bfloat16", LAYOUT, SENT.view(np.uint8)).tobytes()
     header = pb.UpdateHeader(job_uid="uid", length=len(encoded), codec="bfloat16", offset=0)
 

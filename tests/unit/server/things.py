@@ -103,10 +103,10 @@ class Stage:
 class AcceptingDriver:
     """Stands in for the driver, with the real checks but without rounds: it accepts each update and keeps a copy."""
 
-    def __init__(self, layout: Layout, manifest: FederatedJob | None = None) -> None:
+    def __init__(self, layout: Layout) -> None:
         self.engine = SimpleNamespace(check_upload=lambda *_: None, is_member=lambda _: True)
         self.coordinator = SimpleNamespace(model=GlobalModel(job(), layout, layout.empty()))
-        self.exchange = PlainRounds(manifest or job(), self.coordinator.model)
+        self.exchange = PlainRounds(self.coordinator.model)
         self.updates: list[bytes] = []
 
     def feed(self, event: object) -> None:

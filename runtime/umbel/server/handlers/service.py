@@ -22,6 +22,7 @@ from umbel.server.handlers.training_session import TrainingSession
 from umbel.server.handlers.update_receiver import UpdateReceiver
 from umbel.server.handlers.uploads import Uploads
 from umbel.server.telemetry.traffic import Traffic
+from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.evaluations import metrics_of
@@ -53,7 +54,8 @@ class FederationService:
         self._sessions = sessions
         self._traffic = traffic
         self._members = MemberCheck(driver.engine, uid, traffic)
-        self._updates = UpdateReceiver(driver, uploads, traffic, executor, clock)
+        codec = codecs.named(job.spec.compression.updates)
+        self._updates = UpdateReceiver(codec, driver, uploads, traffic, executor, clock)
         self._new_session = partial(
             TrainingSession,
             job=job,

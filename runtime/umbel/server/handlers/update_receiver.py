@@ -34,17 +34,20 @@ FIRST_FRAME_SECONDS = 40.0  # for older clients, whose first frame has 2 MiB; at
 class UpdateReceiver:
     """The handler of the silos' uploads.
 
-    Faults are names of the protocol's RejectReason.
+    There is one for each transport, and ``codec`` is the job's update codec over that transport: `Auto` means another
+    one over HTTP than over gRPC. Faults are names of the protocol's RejectReason.
     """
 
     def __init__(
         self,
+        codec: str,
         driver: EngineDriver,
         uploads: Uploads,
         traffic: Traffic,
         executor: Executor,
         clock: Callable[[], float],
     ) -> None:
+        self._accepted_codecs = codecs.accepted(codec)
         self._driver = driver
         self._uploads = uploads
         self._traffic = traffic
@@ -60,7 +63,7 @@ class UpdateReceiver:
             if verdict == ("REJECTED", "NOT_IN_COHORT"):
                 self._traffic.refused["NOT_IN_COHORT"] += 1
             return messages.ack(*verdict)
-        if (fault := self._driver.exchange.header_fault(silo, header)) is not None:
+        if (fault := self._driver.exchange.header_fault(silo, header, self._accepted_codecs)) is not None:
             return self._spoiled(silo, header, fault)
         upload = Upload(silo, token, header.length, header.offset)
         task = asyncio.create_task(self._receive(upload, header, frames))
