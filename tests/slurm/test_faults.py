@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import signal
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from umbel_slurm.processes import is_alive, kill, until
 from umbel_slurm.site import CONTROLLER, Site
 
 from umbel_operator.agent.backends.slurm.scheduler.base import OutcomeUnknown, Rejected, Unavailable
-from umbel_operator.agent.backends.slurm.scheduler.command import KEPT
+from umbel_operator.agent.backends.slurm.scheduler.command import KEPT, run
 from umbel_operator.agent.backends.slurm.scheduler.job_status import JobPhase
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
 
@@ -264,6 +265,18 @@ async def test_an_agent_that_stops_leaves_no_command_behind(user: SlurmUser, tmp
     with pytest.raises(asyncio.CancelledError):
         await submitting
     assert not is_alive(int(pid.read_text()))
+
+
+async def test_a_command_that_is_canceled_while_it_starts_is_ended_with_its_children(tmp_path: Path) -> None:
+    script = f"(touch {tmp_path}/started; sleep 60; touch {tmp_path}/survived) & wait"
+    running = asyncio.create_task(run(["sh", "-c", script], environment=os.environ, seconds=600))
+    for _ in range(3):  # enough turns of the loop to start the process, and too few to connect its pipes
+        await asyncio.sleep(0)
+    until((tmp_path / "started").exists, "the command to start")  # blocks the loop
+    running.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    assert not (tmp_path / "survived").exists()
 
 
 async def test_without_accounting_nothing_is_known_of_the_past(user: SlurmUser) -> None:

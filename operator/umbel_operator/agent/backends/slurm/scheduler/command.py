@@ -46,15 +46,7 @@ def inherited(environment: Mapping[str, str]) -> dict[str, str]:
 async def run(argv: Sequence[str], *, environment: Mapping[str, str], input: str = "", seconds: float) -> CommandResult:
     """Raises TimedOut or NotInstalled. If the caller is cancelled, the command is killed."""
     try:
-        process = await asyncio.create_subprocess_exec(
-            *argv,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env=environment,
-            cwd="/",
-            start_new_session=True,
-        )
+        process = await _start(argv, environment)
     except FileNotFoundError:
         raise NotInstalled(argv[0]) from None
     except OSError as error:
@@ -70,6 +62,23 @@ async def run(argv: Sequence[str], *, environment: Mapping[str, str], input: str
         raise
     assert process.returncode is not None, "communicate waits for its end"
     return CommandResult(process.returncode, out.decode(errors="replace"), err.decode(errors="replace"))
+
+
+async def _start(argv: Sequence[str], environment: Mapping[str, str]) -> asyncio.subprocess.Process:
+    """Starts the command in a session of its own. If asyncio is canceled while it connects the pipes, it kills only the
+    first process, and waits until the others have closed them. So the start is completed, and then undone."""
+    pipe = asyncio.subprocess.PIPE
+    starting = asyncio.ensure_future(
+        asyncio.create_subprocess_exec(
+            *argv, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, cwd="/", start_new_session=True
+        )
+    )
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        with contextlib.suppress(OSError):  # the command could not be started
+            await _end(await starting)
+        raise
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
