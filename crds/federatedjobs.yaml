@@ -2751,6 +2751,12 @@ spec:
                     pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
                     x-kubernetes-int-or-string: true
                     minimum: 0
+                  spool:
+                    description: 'Encrypted: the server keeps the updates of the open round on its volume,
+                      under keys that exist only in memory, so that its memory does not depend on the
+                      model. Default: no update is written to a disk.'
+                    type: string
+                    enum: [Encrypted]
                   imagePullSecrets:
                     description: Secrets to pull the image.
                     type: array
@@ -2956,6 +2962,10 @@ spec:
                   message: cannot change once the job exists; delete the job and apply it again
                   reason: FieldValueForbidden
                   fieldPath: .uploadMemory
+                - rule: 'has(self.spool) ? has(oldSelf.spool) && self.spool == oldSelf.spool : !has(oldSelf.spool)'
+                  message: cannot change once the job exists; delete the job and apply it again
+                  reason: FieldValueForbidden
+                  fieldPath: .spool
               suspend:
                 description: While true, no round opens. An open round is abandoned, which does not count
                   as a failure.

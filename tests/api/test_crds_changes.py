@@ -66,6 +66,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "server.resources.requests": ({"cpu": 1}, {"cpu": 2}),
     "server.resources.limits": ({"cpu": "1"}, {"memory": "1Gi"}),
     "server.imagePullSecrets": ([{"name": "a"}], [{"name": "b"}]),
+    "server.spool": (None, "Encrypted"),
     "server.uploadMemory": ("1Gi", "2Gi"),
     "server.checkpoint.size": ("1Gi", "2Gi"),
     "server.checkpoint.storageClassName": ("a", "b"),

@@ -131,6 +131,11 @@ class Server(Part):
         description="Memory for updates that are being received; further uploads wait. Two updates always fit. "
         "Default: 64Mi.",
     )
+    spool: Literal["Encrypted"] | None = Field(
+        default=None,
+        description="Encrypted: the server keeps the updates of the open round on its volume, under keys that exist "
+        "only in memory, so that its memory does not depend on the model. Default: no update is written to a disk.",
+    )
     image_pull_secrets: tuple[SecretReference, ...] = Field(
         default=(), max_length=16, description="Secrets to pull the image."
     )
