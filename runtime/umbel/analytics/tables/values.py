@@ -54,7 +54,8 @@ class Converter:
         self._date_order = setting or proven_order(column, self._missing_dates)
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
-        cells = cells if isinstance(cells, list) else plain(cells)
+        is_float32 = not isinstance(cells, list) and pa.types.is_float32(cells.type)
+        cells = cells if isinstance(cells, list) else widened(plain(cells))
         if self._column.declared or self._column.date:
             return categorized(self._column, self._each_distinct(cells, rows))
         numbers = None if isinstance(cells, list) else self._cast(cells)
@@ -62,8 +63,10 @@ class Converter:
         if self._totals:
             self._totals.add(self._column.name, numbers, rows)
         absent = np.isnan(numbers)
-        for code in self._missing_numbers:  # compared in the stored type: a float32 of 99.9 is not the float64
+        for code in self._missing_numbers:
             absent |= numbers == code
+            if is_float32:  # which stores the code 99999999 as 100000000
+                absent |= numbers == pa.scalar(code, pa.float32()).as_py()
         return categorized(self._column, np.where(absent, np.nan, numbers))
 
     def _cast(self, cells: pa.Array) -> NDArray[Any] | None:
@@ -199,8 +202,23 @@ class Converter:
         return _BadCell("NotANumber", "is not a number; correct it, list it in `missing`, or declare `levels`")
 
 
+def widened(cells: pa.Array) -> pa.Array:
+    """Returns narrow floats as the shortest decimals that they stand for: 0.7, and not 0.699999988.
+
+    So they compare with the job's numbers as they would in a CSV file. Whole numbers are exact, and are kept.
+    """
+    if pa.types.is_float16(cells.type):
+        texts = pa.array(cells.to_numpy(zero_copy_only=False).astype(str))
+    elif pa.types.is_float32(cells.type):
+        texts = cells.cast(pa.string())
+    else:
+        return cells
+    stored = cells.cast(pa.float64())
+    return pc.if_else(pc.equal(pc.floor(stored), stored), stored, texts.cast(pa.float64()))
+
+
 def categorized(column: DeclaredColumn, values: NDArray[Any]) -> Values:
-    """Applies a column's `above`, `cuts` and `labels`. Numbers are compared in their stored type."""
+    """Applies a column's `above`, `cuts` and `labels`."""
     found = values
     if column.above is not None:
         found = values > column.above
@@ -231,8 +249,6 @@ def _distinct(cells: Cells) -> tuple[list[Any], NDArray[Any]]:
         seen: dict[Any, int] = {}
         indices = np.array([seen.setdefault(cell, len(seen)) for cell in cells], np.intp)
         return list(seen), indices
-    if pa.types.is_float32(cells.type):
-        cells = cells.cast(pa.string()).cast(pa.float64())  # the level 0.1, and not 0.10000000149
     if pa.types.is_nested(cells.type) or pa.types.is_null(cells.type):
         return cells.to_pylist(), np.arange(len(cells))
     encoded = cells.dictionary_encode(null_encoding="encode")
