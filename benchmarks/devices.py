@@ -1,6 +1,7 @@
 """Many devices of a pool at one server: joining, waiting, and a round with some of them.
 
     python benchmarks/devices.py [--devices N] [--cohort N] [--kilobytes N] [--restart]
+    python benchmarks/devices.py --devices 100000 --waiting 2000
 
 The server is the shipped process. The devices are connections of hack/tools/devices, each with mutual TLS, a name of
 its own and the requests of docs/http.md. They send random updates. The output has the seconds until all have joined,
@@ -9,6 +10,9 @@ the server's memory and its share of a core while nothing happens, and the secon
 With ``--restart`` the server is then killed in the middle of a further round, and started again. The output says
 whether that round was still committed, and when all devices were back. Both times count from the kill. No more rounds
 follow it, because devices that need no time to train would keep the server busy.
+
+With ``--waiting`` only that many devices stay connected, and the server paces the others. New devices arrive at 100 per
+second, and rounds run meanwhile. The output has one line per minute, until every device has joined at least once.
 """
 
 from __future__ import annotations
@@ -21,6 +25,7 @@ import resource
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -41,13 +46,15 @@ spec:
   rounds: {{total: 1000, updates: {cohort}, timeoutSeconds: 120, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   privacy: {{minCohort: 3, allowSmallCohort: true}}
-  pool: {{name: phones, waiting: {devices}}}
+  pool: {{name: phones, waiting: {waiting}}}
   server: {{transports: [http]}}
   suspend: true
 """
 ROUNDS = 5  # measured rounds; the job has more, so that it does not end
 IDLE_SECONDS = 30
 DIAL_SECONDS = 20  # the devices' first connections are spread over this time
+NEW_PER_SECOND = 100  # devices that connect for the first time, in a paced pool
+WORK_SECONDS = 10  # the mean time for which a device of a paced pool pretends to train
 PATIENCE = 300
 
 
@@ -119,13 +126,15 @@ class Pool:
 
 
 async def start_devices(pool: Pool, home: Path, options: argparse.Namespace) -> asyncio.subprocess.Process:
-    """Starts the devices, which print a line whenever all of them have joined."""
+    """Starts the devices, which print a line when each of them has joined."""
+    paced = options.waiting < options.devices
+    spread, work = (options.devices / NEW_PER_SECOND, WORK_SECONDS) if paced else (DIAL_SECONDS, 0)
     update = np.random.default_rng(0).standard_normal(options.kilobytes * 250, np.float32).tobytes()
     (home / "update").write_bytes(update + xxhash.xxh3_128(update).digest() + frames.PADDING)
     return await asyncio.create_subprocess_exec(
         options.program,
         *("-address", urlsplit(pool.url).netloc, "-name", NAME, "-tls", str(pool.fleet.certificate.parent)),
-        *("-devices", str(options.devices), "-spread", f"{DIAL_SECONDS}s"),
+        *("-devices", str(options.devices), "-spread", f"{spread}s", "-work", f"{work}s"),
         *("-update", str(home / "update"), "-length", str(len(update))),
         stdout=subprocess.PIPE,
     )
@@ -160,11 +169,29 @@ async def kill_in_a_round(pool: Pool, devices: int, after: float) -> None:
     print(f"restarted, all back: {time.monotonic() - killed:.1f} s", flush=True)
 
 
+async def watch_pacing(pool: Pool, devices: asyncio.subprocess.Process, count: int) -> None:
+    """Lets rounds run, and prints the server's load once a minute until all ``count`` devices have joined."""
+    assert devices.stdout is not None
+    await pool.ask("POST", "resume")
+    began, joined = time.monotonic(), asyncio.ensure_future(devices.stdout.readline())
+    while not joined.done() and time.monotonic() - began < count / NEW_PER_SECOND + PATIENCE:
+        await asyncio.wait([joined], timeout=60)
+        connected = json.loads(await pool.ask("GET", "status"))["connected"]
+        outcomes = dict(Counter(record["outcome"] for record in pool.rounds()))
+        load = f"{pool.seconds_used():.0f} s of CPU, {pool.megabytes():.0f} MiB, {connected} connected"
+        print(f"after {time.monotonic() - began:.0f} s: {load}, rounds: {outcomes}", flush=True)
+    if not joined.done() or joined.result() != b"joined\n":
+        raise SystemExit("not all devices have joined: the run failed")
+    print(f"each of {count} devices has joined", flush=True)
+
+
 async def measure(options: argparse.Namespace, home: Path) -> None:
     pool = Pool(home, options)
     empty, began = pool.megabytes(), time.monotonic()
     devices = await start_devices(pool, home, options)
     try:
+        if options.waiting < options.devices:
+            return await watch_pacing(pool, devices, options.devices)
         joined = await all_joined(devices, began)
         used = pool.seconds_used()
         print(f"{options.devices} devices joined: {joined:.1f} s, {used:.1f} s of CPU", flush=True)
@@ -194,7 +221,9 @@ def main() -> None:
     parser.add_argument("--cohort", type=int, default=1000)
     parser.add_argument("--kilobytes", type=int, default=100)
     parser.add_argument("--restart", action="store_true", help="kill the server during a round, and start it again")
+    parser.add_argument("--waiting", type=int, help="devices that may stay connected; default: all")
     options = parser.parse_args()
+    options.waiting = options.waiting or options.devices
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     built = subprocess.run([HERE.parent / "hack/tools/build", "devices"], check=True, stdout=subprocess.PIPE, text=True)

@@ -81,6 +81,11 @@ async def test_a_model_arrives_over_a_link_that_never_lasts_for_one_of_its_frame
     assert np.array_equal(into, model)
 
 
+@pytest.mark.parametrize(("delivered", "frame"), [(0, 65_536), (6_000_000, 500_000), (10**9, 2 * 1024 * 1024)])
+def test_frames_are_short_only_after_a_connection_that_broke_early(delivered: int, frame: int) -> None:
+    assert frames.after_break(2 * 10**9, delivered) == frame
+
+
 @pytest.mark.parametrize(("asked", "begins", "most"), [(0, 0, 960_000), (80_000, 7, 80_000), (1, 7, 65_536)])
 def test_a_client_gets_the_shorter_frames_that_it_asks_for(asked: int, begins: int, most: int) -> None:
     model = MODEL[:960_000]

@@ -1,5 +1,5 @@
 // Thousands of devices of a pool for benchmarks/devices.py, each with a connection of its own. They speak the protocol
-// of docs/http.md and send the same update in every round. The program prints "joined" whenever all of them have joined.
+// of docs/http.md and send the same update in every round. The program prints "joined" once each has joined at least once.
 package main
 
 import (
@@ -19,6 +19,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -47,6 +48,7 @@ var (
 	spread  = flag.Duration("spread", 20*time.Second, "time in which the devices dial for the first time")
 	update  = flag.String("update", "", "file with what follows the header of an update: data, digest and padding")
 	length  = flag.Uint64("length", 0, "bytes of the data in that file")
+	work    = flag.Duration("work", 0, "mean time for which a device pretends to train")
 
 	joined  atomic.Int64
 	content []byte
@@ -86,11 +88,15 @@ func check(err error) {
 func live(ended chan<- bool) {
 	device := drawn()
 	time.Sleep(random.N(*spread + 1))
+	countOnce := sync.OnceFunc(func() {
+		if joined.Add(1) == *count {
+			fmt.Println("joined")
+		}
+	})
 	for pause := time.Second / 2; ; pause = min(2*pause, longestPause) {
-		it := &session{device: device}
+		it := &session{device: device, onJoin: countOnce}
 		over, err := it.run()
 		if it.joined {
-			joined.Add(-1)
 			pause = time.Second / 2
 		}
 		if over {
@@ -111,6 +117,7 @@ type session struct {
 	in     *bufio.Reader
 	out    *tls.Conn
 	joined bool
+	onJoin func()
 	away   time.Duration // after which the server wants the device to come back
 }
 
@@ -150,9 +157,7 @@ func (it *session) run() (bool, error) {
 				return false, err
 			}
 			it.joined = true
-			if joined.Add(1) == *count {
-				fmt.Println("joined")
-			}
+			it.onJoin()
 		case task:
 			if err = it.train(fields(message)); err != nil {
 				return false, err
@@ -172,6 +177,7 @@ func (it *session) train(task map[protowire.Number]value) error {
 	if _, _, err := it.ask("GET", fmt.Sprintf("models/%s/%d", it.job, task[version].number), nil); err != nil {
 		return err
 	}
+	time.Sleep(*work/2 + random.N(*work+1))
 	header := protowire.AppendTag(nil, 1, protowire.BytesType)
 	header = protowire.AppendString(header, it.job)
 	for field, number := range []uint64{task[round].number, task[attempt].number, task[epoch].number, *length} {

@@ -19,6 +19,7 @@ from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
 from umbel.rounds.view import View
 from umbel.server import messages
+from umbel.server.handlers.return_schedule import ReturnSchedule
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.handlers.uploads import Uploads
 from umbel.server.served_model import ServedModel
@@ -61,6 +62,7 @@ class EngineDriver:
         self._saver = saver
         self._publication = publication
         self._sessions = sessions
+        self._returns = ReturnSchedule()
         self._uploads = uploads
         self._worker = worker
         self._log = log
@@ -179,7 +181,8 @@ class EngineDriver:
             case do.SendCancel():
                 self._sessions.send(action.session, messages.cancel(action))
             case do.EndSession():
-                self._sessions.end(action.session, messages.refused(action.reason, action.retry_after))
+                delay = self._returns.delay(action.retry_after, time.monotonic()) if action.retry_after else 0.0
+                self._sessions.end(action.session, messages.refused(action.reason, delay))
             case do.OpenRound():
                 self._prepared = self._submitted
                 self._publication.training_opened()

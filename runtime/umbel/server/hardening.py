@@ -9,7 +9,7 @@ import resource
 from umbel.server.telemetry import logs
 
 PR_SET_DUMPABLE = 4  # see prctl(2)
-OPEN_FILES = 65_536
+OPEN_FILES = 2**18  # spec.pool.waiting allows 100,000 devices, and a gRPC client has two connections
 DUMPABLE = "UMBEL_TEST_DUMPABLE"  # "1" lets a test read the memory of the process
 
 
@@ -32,5 +32,8 @@ def allow_connections() -> None:
     """Raise the limit of open files. With the usual 1,024, a thousand silos would leave none for a checkpoint."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    while soft != resource.RLIM_INFINITY and soft < wanted:
+        try:
+            return resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+        except ValueError:  # macOS has a maximum that the hard limit does not show
+            wanted //= 2

@@ -83,8 +83,17 @@ def longest(length: int, *, quick: bool) -> int:
 
 
 def shortest(length: int) -> int:
-    """Returns the length of the frames of a download after one that broke off. A client cannot ask for less."""
+    """Returns the shortest frames that a client can ask for."""
     return min(FIRST_FRAME_BYTES, longest(length, quick=False))
+
+
+def after_break(length: int, delivered: int) -> int:
+    """Returns the length of a download's frames after a connection that broke when it had ``delivered`` bytes.
+
+    If the next connection lasts as long, it loses at most a twelfth of what it carries. The shortest frames are only
+    for links that need them, since they cost three times the CPU time.
+    """
+    return max(shortest(length), longest(delivered, quick=False))
 
 
 def payload(frame: bytes) -> memoryview | None:

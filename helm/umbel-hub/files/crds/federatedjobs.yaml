@@ -2085,14 +2085,14 @@ spec:
                       of silos, or half of it if Buffered.'
                     type: integer
                     minimum: 1
-                    maximum: 1000
+                    maximum: 10000
                     format: int64
                   quorum:
                     description: 'Minimum number of updates with which a round is committed. Default:
                       2/3 of `updates`, at least privacy.minCohort.'
                     type: integer
                     minimum: 1
-                    maximum: 1000
+                    maximum: 10000
                     format: int64
                   timeoutSeconds:
                     description: Time from the opening of a round to its deadline.

@@ -10,6 +10,7 @@ from pydantic import Field
 from umbel.manifest.fields.scalars import METRIC, Flag, Integer, Part, Real
 
 MAX_SILOS = 1000
+MAX_UPDATES = 10_000  # in one round; only a pool has that many members
 MAX_METRICS = 16
 LOSS = "loss"  # a metric of every job, also when it is not listed
 DAY = 86_400
@@ -59,14 +60,14 @@ class Rounds(Part):
     updates: Integer | None = Field(
         default=None,
         ge=1,
-        le=MAX_SILOS,
+        le=MAX_UPDATES,
         description="A round closes as soon as it has this many updates. Default: the number of silos, or half "
         "of it if Buffered.",
     )
     quorum: Integer | None = Field(
         default=None,
         ge=1,
-        le=MAX_SILOS,
+        le=MAX_UPDATES,
         description="Minimum number of updates with which a round is committed. Default: 2/3 of `updates`, at "
         "least privacy.minCohort.",
     )

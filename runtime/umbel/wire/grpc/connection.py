@@ -142,7 +142,7 @@ class GrpcConnection:
         if not request.HasField("frame_bytes"):
             request.frame_bytes = frames.longest(len(into), quick=False)
         call, began = self._get_model(copy.copy(request)), time.monotonic()
-        request.frame_bytes = frames.shortest(len(into))  # for the next try, if this one breaks off
+        held = request.offset
         calling = asyncio.create_task(self._call_regularly(request.job_uid))
         download = Download(into, request.offset)
         try:
@@ -157,6 +157,7 @@ class GrpcConnection:
         finally:
             call.cancel()
             calling.cancel()
+            request.frame_bytes = frames.after_break(len(into), request.offset - held)  # in case there is another try
         request.offset = 0
         request.frame_bytes = frames.longest(len(into), quick=time.monotonic() - began < frames.QUICK_SECONDS)
         return download.verified_digest()
