@@ -1268,6 +1268,20 @@ spec:
                     maximum: 14
                     default: 6
                     format: int64
+                  minSiloRows:
+                    description: 'The smallest center: a silo with fewer usable rows sits a step out.
+                      The smallest cell is spec.privacy.minExamples. Default: the same number, or 1 with
+                      rulesApplyTo: Sum.'
+                    type: integer
+                    minimum: 1
+                    maximum: 1000000000
+                    format: int64
+                  rulesApplyTo:
+                    description: 'Whose rows must meet minExamples and the three rows for each parameter
+                      of a model. Sum lets small silos take part, and needs secure aggregation and each
+                      site''s consent. Default: EachSilo.'
+                    type: string
+                    enum: [EachSilo, Sum]
               seed:
                 description: Seed of the initial model, of the selection of members and of the clients.
                 type: integer

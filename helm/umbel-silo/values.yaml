@@ -20,6 +20,9 @@ site: {}
   #   silo.
   # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. Default: 0
   # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
+  # policy.privacy.allowRulesOnSum: Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows
+  #   than minExamples, and trusts the hub to apply the thresholds to the sum. Default: false
+  # policy.privacy.minSiloRows: Minimum spec.analysis.minSiloRows that an analysis must have. Default: 0
   # policy.privacy.secureAggregation: Weakest spec.privacy.secureAggregation that a job may have. Default: none is
   #   required.
   # policy.privacy.peers: Whose keys secure aggregation trusts: the fingerprint of each other silo's agent, by silo

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
+from umbel.analytics.thresholds import rules_on_sum, silo_minimum
 from umbel_operator.agent.allocation import allocation, over_in_all
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.request import request_of
@@ -192,8 +193,13 @@ def _terms(client: FederatedClient, site: SiteFile) -> Decision | None:
 
 
 def _analysis(client: FederatedClient, site: SiteFile) -> Decision | None:
-    if not client.terms or (analysis := job_terms.read(client.terms).analysis) is None:
+    if not client.terms or (analysis := (terms := job_terms.read(client.terms)).analysis) is None:
         return None
+    least = site.policy.privacy
+    if rules_on_sum(terms) and not least.allow_rules_on_sum:
+        return Decision(PRIVACY_TOO_WEAK, "rulesApplyTo Sum needs policy.privacy.allowRulesOnSum")
+    if silo_minimum(terms) < least.min_silo_rows:
+        return Decision(PRIVACY_TOO_WEAK, f"minSiloRows {silo_minimum(terms)}, at least {least.min_silo_rows}")
     table = site.datasets[client.dataset].table
     refusal = f"datasets.{client.dataset} has no table" if table is None else table.refusal(analysis)
     return None if refusal is None else Decision(ANALYSIS_NOT_ALLOWED, refusal)

@@ -7,27 +7,34 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from umbel.analytics.suppression import published, small
+from umbel.analytics.thresholds import silo_minimum
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefused
 
 
 def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any], needed: int = 0) -> dict[str, Any]:
     """Returns the numbers of silos and rows behind a result. Raises ProgramError if too few silos take part.
 
-    ``found`` has the sums ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a silo needs to
-    take part, if the step needs more than `minExamples`.
+    ``found`` has the sums ``silos``, ``rows`` and ``dropped``. ``needed`` is the number of rows that a model needs:
+    in each silo, or in the sum if the rules apply to that.
     """
-    count, needed = int(found["silos"]), max(needed, ctx.min_examples)
+    count, of_each = int(found["silos"]), silo_minimum(ctx, needed)
     if count < ctx.min_cohort:
         fault = (
-            f"only {count} of the silos {'has' if count == 1 else 'have'} at least {needed} usable rows, and "
+            f"only {count} of the silos {'has' if count == 1 else 'have'} at least {of_each} usable rows, and "
             f"spec.privacy.minCohort is {ctx.min_cohort}"
         )
-        if needed > ctx.min_examples:
+        if of_each > silo_minimum(ctx):
             raise ProgramError(f"TooManyParameters: {fault}; use fewer terms, so that fewer rows are needed")
         raise ProgramError(f"{fault}; leave out columns that are often missing, or widen `where`")
+    if found["rows"] < ctx.min_examples:
+        fault = f"all silos together have fewer than {ctx.min_examples} usable rows"
+        raise ProgramError(f"{fault}; leave out columns that are often missing, or widen `where`")
+    if found["rows"] < needed:
+        fault = f"all silos together have fewer than the {needed} usable rows that the model needs"
+        raise ProgramError(f"TooManyParameters: {fault}; use fewer terms")
     result = {"silos": count, "rows": int(found["rows"]), "dropped": published(found["dropped"], ctx.min_examples)}
     if count < len(silos):
-        result["rowsNeeded"] = needed
+        result["rowsNeeded"] = of_each
         with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know the question
             others = silos.sum("selected_rows", step=index)["rows"] - found["rows"] - found["dropped"]
             result["leftOut"] = published(others, ctx.min_examples)

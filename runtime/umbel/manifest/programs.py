@@ -13,7 +13,8 @@ from pydantic.alias_generators import to_snake
 from umbel.manifest import analysis_checks
 from umbel.manifest.compatibility import POOL, PRIVATE_PARAMETERS, Setting, equals
 from umbel.manifest.errors import Fault
-from umbel.manifest.fields.rounds import LOSS, Evaluation, Rounds
+from umbel.manifest.fields.analysis import Analysis
+from umbel.manifest.fields.rounds import LOSS, Evaluation, Privacy, Rounds
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.protection import NOISE, Exclusion
 
@@ -97,3 +98,14 @@ def refusals(spec: Spec) -> Iterator[Fault]:
         yield from (exclusion.refusal() for exclusion in EXCLUSIONS if exclusion.setting.holds(spec))
     if spec.analysis is not None:
         yield from analysis_checks.faults(spec.analysis)
+        yield from _thresholds(spec.analysis, spec.privacy)
+
+
+def _thresholds(analysis: Analysis, privacy: Privacy) -> Iterator[Fault]:
+    if analysis.rules_apply_to == "Sum":
+        if not privacy.secure_aggregation:
+            fault = "Sum needs secure aggregation, or the hub would see a small silo's own values"
+            yield Fault("spec.analysis.rulesApplyTo", fault, "set spec.privacy.secureAggregation: Everyone")
+    elif (analysis.min_silo_rows or privacy.min_examples) < privacy.min_examples:
+        fault = "is less than spec.privacy.minExamples, which each silo applies to its own rows"
+        yield Fault("spec.analysis.minSiloRows", fault, "raise it, or set spec.analysis.rulesApplyTo: Sum")

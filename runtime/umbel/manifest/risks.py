@@ -163,6 +163,9 @@ def _privacy(spec: Spec) -> Iterator[Risk]:
     if privacy.min_examples < 11:
         message = f"{privacy.min_examples} is less than 11: released numbers can tell about single examples"
         yield Risk("spec.privacy.minExamples", message)
+    if spec.analysis is not None and spec.analysis.rules_apply_to == "Sum":
+        message = "Sum: the silos trust the hub with the thresholds; each site must set policy.privacy.allowRulesOnSum"
+        yield Risk("spec.analysis.rulesApplyTo", message)
     if privacy.allow_individual_release:
         message = "true: the server may keep single updates until a round closes, and publish one unchanged"
         yield Risk("spec.privacy.allowIndividualRelease", message)

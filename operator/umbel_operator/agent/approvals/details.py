@@ -9,6 +9,7 @@ from dataclasses import asdict
 import yaml
 from pydantic.alias_generators import to_camel
 
+from umbel.analytics.thresholds import TRUSTS_THE_HUB, rules_on_sum
 from umbel.manifest.risks import weak_budget
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
@@ -49,9 +50,14 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
 
 def warnings(text: str) -> list[str]:
     """Returns a warning for each setting in a job's terms that protects little."""
-    if (noise := job_terms.noise_in(text)) is None:
+    try:
+        terms = job_terms.read(text)
+    except ValueError:
         return []
-    return [*map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]
+    trust = [TRUSTS_THE_HUB] * rules_on_sum(terms)
+    if (noise := terms.noise) is None:
+        return trust
+    return [*trust, *map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]
 
 
 def _earlier_data(request: ApprovalRequest, known: Iterable[ApprovalRequest]) -> str:

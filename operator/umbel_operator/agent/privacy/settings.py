@@ -28,6 +28,14 @@ class PrivacyMinimum(Part):
         default=0, ge=0, le=1000, description="Minimum spec.privacy.minCohort that a job must have."
     )
     min_examples: Integer = Field(default=0, ge=0, description="Minimum spec.privacy.minExamples that a job must have.")
+    allow_rules_on_sum: Flag = Field(
+        default=False,
+        description="Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows than "
+        "minExamples, and trusts the hub to apply the thresholds to the sum.",
+    )
+    min_silo_rows: Integer = Field(
+        default=0, ge=0, description="Minimum spec.analysis.minSiloRows that an analysis must have."
+    )
     secure_aggregation: Literal["Quorum", "Everyone"] | None = Field(
         default=None,
         description="Weakest spec.privacy.secureAggregation that a job may have. Default: none is required.",

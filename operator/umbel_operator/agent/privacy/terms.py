@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from pydantic import TypeAdapter, ValidationError
 
+from umbel.analytics.thresholds import rules_on_sum
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.privacy.terms import JobTerms, NoiseTerms
@@ -51,6 +52,7 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         "strategy": client.algorithm in ("", terms.strategy),
         "minCohort": terms.min_cohort >= client.privacy["minCohort"],
         "minExamples": terms.min_examples >= client.privacy["minExamples"],
+        "rulesApplyTo": bool(terms.secure_aggregation) or not rules_on_sum(terms),
     }
     if terms.secure_aggregation:
         roster = len(terms.silos)

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.grid import snapped
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -59,7 +60,7 @@ class _DescribedRows:
         if ("describe", index) not in ctx.cache:
             ctx.cache["describe", index] = self._counted()
         self.rows, self.dropped, self.present = ctx.cache["describe", index]
-        self.enough = self.present >= ctx.min_examples
+        self.enough = self.present >= silo_minimum(ctx)
 
     def _read(self) -> Iterator[tuple[Batch, Floats]]:
         step, names = self.layout.step, self.layout.columns
@@ -72,7 +73,7 @@ class _DescribedRows:
             known = ~np.isnan(group)
             rows, dropped = rows + int(known.sum()), dropped + int((~known).sum())
             present += np.array([(known & ~np.isnan(batch[name])).sum() for name in self.layout.columns], np.int64)
-        return (rows, dropped, present) if rows >= self._ctx.min_examples else (0, 0, present * 0)
+        return (rows, dropped, present) if rows >= silo_minimum(self._ctx) else (0, 0, present * 0)
 
     def __iter__(self) -> Iterator[tuple[int, Batch]]:
         """Yields batches of one group each."""
@@ -161,6 +162,6 @@ class DescribeQuestions:
             known = (~np.isnan(deviations)).astype(np.float64)
             deviations[known == 0] = 0
             sums += [known @ known.T, deviations @ known.T, deviations**2 @ known.T, deviations @ deviations.T]
-        enough = sums[0] >= ctx.min_examples
+        enough = sums[0] >= silo_minimum(ctx)
         pairs, first, second, products = sums * enough
         return {"silos": enough, "rows": pairs.astype(np.int64), "first": first, "second": second, "products": products}

@@ -65,7 +65,7 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     if step.correlations:
         centres = np.array([column.means[0] for column in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centres)
-        values = _correlations(products, ctx.min_cohort)
+        values = _correlations(products, ctx.min_cohort, ctx.min_examples)
         values[telling] = values[:, telling] = np.nan  # they would give the other columns of the few rows
         result["correlations"] = {"columns": layout.numbers, "values": values}
     return result
@@ -111,7 +111,7 @@ def _moments(
         visible = np.flatnonzero((rows > 0) & ~hidden) + 1
         shown = [0, *(visible.tolist() if layout.step.by else ())]
         distributions = [Distribution(int(size), ctx.min_examples, layout.analysis.digits) for size in sizes]
-        enough = found["contributing"][places[column]] >= ctx.min_cohort
+        enough = found["contributing"][places[column]] >= ctx.min_cohort and rows.sum() >= ctx.min_examples
         numbers[name] = _Numbers(means, deviations, distributions, shown if enough else [])
     return numbers
 
@@ -217,10 +217,10 @@ def _crosstab(
     return result | {"counts": table.cells, "rowTotals": table.row_totals, "columnTotals": table.column_totals}
 
 
-def _correlations(sums: Mapping[str, Any], cohort: int) -> Floats:
+def _correlations(sums: Mapping[str, Any], cohort: int, least: int) -> Floats:
     rows, first = np.maximum(sums["rows"], 1), sums["first"]
     squares = sums["second"] - first**2 / rows
     varies = squares > 1e-12 * sums["second"]
-    known = varies & varies.T & (sums["silos"] >= cohort)
+    known = varies & varies.T & (sums["silos"] >= cohort) & (rows >= least)
     values = (sums["products"] - first * first.T / rows) / np.sqrt(np.where(known, squares * squares.T, 1))
     return np.where(known, values.clip(-1, 1), np.nan)

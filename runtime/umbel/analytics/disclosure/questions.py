@@ -17,6 +17,7 @@ from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.tables.table import table_of
+from umbel.analytics.thresholds import rules_on_sum, silo_minimum
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -50,7 +51,8 @@ class _ModelMatrix:
             self._centres[:-1] = 1, *(self._survey["total"] / self.stratum)
 
     def __iter__(self) -> Iterator[Floats]:
-        for design, response, weights in self._batches() if self._survey["silos"] else ():
+        idle = rules_on_sum(self._ctx) and not self._survey.get("events", True)  # it adds nothing to a Cox model
+        for design, response, weights in self._batches() if self._survey["silos"] and not idle else ():
             block = np.vstack([np.ones(len(response)), design, response]) - self._centres[:, None]
             if self._view in (ABOVE, BELOW):
                 block = block[:, (block[-1] > 0) == (self._view == ABOVE)]
@@ -85,7 +87,7 @@ class _CellMatrix:
         self._takes_part = [
             glm_questions.surveyed(ctx, index, GlmSpec(analysis, step))["silos"]
             if isinstance(step, Glm)
-            else own >= ctx.min_examples
+            else own >= silo_minimum(ctx)
             for index, (analysis, step), own in zip(indices, steps, rows, strict=True)
         ]
 
@@ -159,7 +161,9 @@ def _leverages(
         b"".join([str(table_of(ctx).digest).encode(), *(lines.tobytes() for lines in bases)])
     ).digest()
     secret = np.random.default_rng(int.from_bytes(seed, "big"))
-    return span.leverages(matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum)
+    return span.leverages(
+        matrix, bases[0], bases[1:], ctx.min_examples, secret, matrix.stratum, small_strata=rules_on_sum(ctx)
+    )
 
 
 class DisclosureQuestions:

@@ -49,18 +49,24 @@ def leverages(
     least: int,
     secret: np.random.Generator,
     stratum: int = 0,
+    *,
+    small_strata: bool = False,
 ) -> dict[str, Any]:
     """Counts the rows whose leverage is high by any of the orthonormal bases ``measures``, and sums the products of the
     others. ``stratum``: the number of the silo's rows, if it has an intercept of its own.
+
+    In a silo of a few rows, that intercept alone gives every row a high leverage, although it is not published. So with
+    ``small_strata`` it can at most double a leverage. That restores what centering takes from rows that are at most
+    half of their silo.
 
     The products get secret weights, which keep the directions in which they vanish. Without those, the difference to
     the products of all rows would show the server the rows that were set aside.
     """
     kept, sums, total, aside, lone = np.zeros((len(basis), len(basis))), np.zeros(len(basis)), 0.0, 0, 0
     for block in blocks:
-        leverage = np.max([np.square(measure @ block).sum(axis=0) for measure in measures], axis=0) + (
-            stratum and 1 / stratum
-        )
+        leverage = np.max([np.square(measure @ block).sum(axis=0) for measure in measures], axis=0)
+        if stratum:
+            leverage += np.minimum(leverage, 1 / stratum) if small_strata else 1 / stratum
         high = leverage >= 1 / (least - 0.5)
         aside, lone = aside + int(high.sum()), lone + int((leverage >= NEAR_ONE).sum())
         values, weights = basis @ block, secret.uniform(1, HEAVIEST, len(high)) * ~high

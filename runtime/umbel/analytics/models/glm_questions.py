@@ -62,7 +62,9 @@ def surveyed(ctx: QuestionContext, index: int, model: GlmSpec) -> dict[str, Any]
         # With one outcome in all rows, a silo's own intercept is infinite, and its rows say nothing of the others.
         varies = survey.sums["nonzero"] > 0 and (survey.sums["notOne"] > 0 or model.family == "Poisson")
         informative = varies or model.family == "Gaussian" or not model.step.adjust_for_silo
-        ctx.cache["glm", index] = survey.answer(ctx.min_examples, intercept=model.intercept, informative=informative)
+        ctx.cache["glm", index] = survey.answer(
+            ctx, intercept=model.intercept, informative=informative, within_silos=model.step.adjust_for_silo
+        )
     return dict(ctx.cache["glm", index])
 
 

@@ -10,16 +10,16 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.analytics.disclosure.variation import ROWS_PER_PARAMETER, TermVariation, check_variation
 from umbel.analytics.models.design import Design
 from umbel.analytics.rows import Batch, Floats
 from umbel.analytics.suppression import small
-from umbel.sdk.questions import ProgramError
-
-ROWS_PER_PARAMETER = 3
+from umbel.analytics.thresholds import rules_on_sum, silo_minimum
+from umbel.sdk.questions import ProgramError, QuestionContext
 
 
 def rows_needed(design: Design, least: int, *, intercept: bool) -> int:
-    """Returns the fewest complete rows with which a silo takes part in a model."""
+    """Returns the fewest complete rows that a model needs: in each silo, or in the sum if the rules apply to that."""
     return max(least, ROWS_PER_PARAMETER * (len(design.parameters) + intercept))
 
 
@@ -45,6 +45,7 @@ class ModelSums:
     def __init__(self, design: Design, further: Sequence[str]) -> None:
         self._design = design
         width = len(design.parameters)
+        self._variation = TermVariation(width)
         self.sums: dict[str, Any] = {
             "rows": 0,
             "dropped": 0,
@@ -58,6 +59,7 @@ class ModelSums:
 
     def add(self, batch: Batch, rows: int, dropped: int, **further: float) -> None:
         matrix = self._design.matrix(batch, rows)
+        self._variation.add(matrix)
         terms = {"rows": rows, "dropped": dropped, "total": matrix.sum(axis=1), "magnitude": abs(matrix).sum(axis=1)}
         terms |= {"zeros": (matrix == 0).sum(axis=1), "ones": (matrix == 1).sum(axis=1)}
         for number, crossing in enumerate(self._design.crossings):
@@ -67,11 +69,21 @@ class ModelSums:
         for name, term in (terms | further).items():
             self.sums[name] = self.sums[name] + term
 
-    def answer(self, least: int, *, intercept: bool, informative: bool = True) -> dict[str, Any]:
-        """Returns the sums, or zeros if the silo sits the model out."""
-        if self.sums["rows"] < rows_needed(self._design, least, intercept=intercept) or not informative:
-            return {"silos": 0} | {name: value * 0 for name, value in self.sums.items()}
-        return {"silos": 1} | self.sums
+    def answer(
+        self, ctx: QuestionContext, *, intercept: bool, within_silos: bool, informative: bool = True
+    ) -> dict[str, Any]:
+        """Returns the sums, or zeros if the silo sits the model out.
+
+        ``within_silos``: the model compares rows only within a silo.
+        """
+        sums = dict(self.sums)
+        if within_silos and rules_on_sum(ctx):
+            compares = bool(sums.get("events", True))  # a Cox model compares rows only at events
+            sums |= {name: counts * compares for name, counts in self._variation.answer().items()}
+        needed = silo_minimum(ctx, rows_needed(self._design, ctx.min_examples, intercept=intercept))
+        if sums["rows"] < needed or not informative:
+            return {"silos": 0} | {name: value * 0 for name, value in sums.items()}
+        return {"silos": 1} | sums
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +142,8 @@ def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Param
     active = np.array(
         [all(part.index in present[part.factor.column][part.contrast :] for part in own) for own in parts], bool
     )
+    if "apart" in found:
+        check_variation(found, active, design.names, least)
     compared = [part.factor.column for own in parts for part in own if part.contrast]
     return Parameters(
         active,

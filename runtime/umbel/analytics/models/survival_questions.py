@@ -11,6 +11,7 @@ from umbel.analytics.grid import snapped
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -45,7 +46,7 @@ def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
         survey = ModelSums(design, ("events",))
         for batch, rows, dropped in batches_of(ctx, analysis, step, design.columns):
             survey.add(batch, rows, dropped, events=batch[step.event].sum())
-        ctx.cache["cox", index] = survey.answer(ctx.min_examples, intercept=False)
+        ctx.cache["cox", index] = survey.answer(ctx, intercept=False, within_silos=True)
     return dict(ctx.cache["cox", index])
 
 
@@ -58,7 +59,7 @@ class SurvivalQuestions:
         total, left_out, time = 0, 0, 0.0
         for batch, rows, dropped in batches_of(ctx, analysis, own, [own.by] if own.by else []):
             total, left_out, time = total + rows, left_out + dropped, time + batch[own.time].sum()
-        enough = total >= ctx.min_examples
+        enough = total >= silo_minimum(ctx)
         return {"silos": enough, "rows": total * enough, "dropped": left_out * enough, "time": time * enough}
 
     @question
@@ -73,7 +74,7 @@ class SurvivalQuestions:
             times = np.ceil(batch[own.time] / interval * (1 - 1e-12)).clip(0, MAX_INTERVALS + 1)  # 0.3 / 0.1 is 3
             cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times
             np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), 1)
-        return {"counts": counts * (counts.sum() >= ctx.min_examples)}
+        return {"counts": counts * (counts.sum() >= silo_minimum(ctx))}
 
     @question
     def cox_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:

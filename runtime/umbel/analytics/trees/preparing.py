@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import basis
+from umbel.analytics.thresholds import silo_minimum
 from umbel.analytics.trees.binning import FeatureCells
 from umbel.analytics.trees.cells import SIZES, parts_of
 from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Feature
@@ -51,10 +52,13 @@ def _feature(name: str, column: Column, found: Mapping[str, FeatureCells]) -> Fe
 
 def _too_few(ctx: ProgramContext, step: Trees, census: dict[str, Any], used: Sequence[str]) -> str | None:
     least, cohort = f"{ctx.min_examples} rows (minExamples)", f"{ctx.min_cohort} silos (minCohort)"
+    own = least if silo_minimum(ctx) == ctx.min_examples else f"{silo_minimum(ctx)} rows (minSiloRows)"
     if census["silos"] < ctx.min_cohort:
-        return f"fewer than {cohort} have {least} with a value of {step.target}; widen `where`, or add silos"
+        return f"fewer than {cohort} have {own} with a value of {step.target}; widen `where`, or add silos"
+    if census["rows"] < ctx.min_examples:
+        return f"fewer than {least} have a value of {step.target}; widen `where`, or add silos"
     if not used:
-        return f"no feature has values in {least} in each of {cohort}; choose other features"
+        return f"no feature has values in {own} in each of {cohort}; choose other features"
     if step.early_stopping and min(census["training"], census["rows"] - census["training"]) < ctx.min_examples:
         return f"fewer than {least} are held out, or are left; change earlyStopping.heldOut, or remove earlyStopping"
     if census["classes"] and sum(count >= ctx.min_examples for count in census["classes"]) < 2:

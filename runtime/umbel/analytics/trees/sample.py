@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.rows import selected
 from umbel.analytics.tables.store import Batch
+from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Trees
 from umbel.sdk.questions import QuestionContext
 
@@ -16,7 +17,7 @@ from umbel.sdk.questions import QuestionContext
 class TreeRows:
     """The rows and features that a silo contributes to a `trees` step.
 
-    These are the rows that pass the filter and have a target, or none if there are fewer than `minExamples`. A feature
+    These are the rows that pass the filter and have a target, or none if there are fewer than `minSiloRows`. A feature
     with fewer values than that counts as missing in all rows. ``offered`` says for each feature whether it has values,
     and ``dropped`` counts the rows without a target.
     """
@@ -31,8 +32,8 @@ class TreeRows:
             rows, dropped = rows + len(batch[step.target]), dropped + without
             present += [np.count_nonzero(~np.isnan(batch[name])) for name in self.features]
             hashes += [_hashes(batch, ctx.seed)] if step.early_stopping else []
-        self.rows, self.dropped = (rows, dropped) if rows >= ctx.min_examples else (0, 0)
-        self.offered = present >= ctx.min_examples
+        self.rows, self.dropped = (rows, dropped) if rows >= silo_minimum(ctx) else (0, 0)
+        self.offered = present >= silo_minimum(ctx)
         self.training = np.ones(self.rows, np.bool_)
         if step.early_stopping and self.rows:
             self.training = _draws(np.concatenate(hashes)) >= step.early_stopping.held_out

@@ -249,6 +249,18 @@ class Analysis(Part):
     digits: Integer = Field(
         default=6, ge=2, le=14, description="The most significant digits of a bin's edge in describe and survival."
     )
+    min_silo_rows: Integer | None = Field(
+        default=None,
+        ge=1,
+        le=10**9,
+        description="The smallest center: a silo with fewer usable rows sits a step out. The smallest cell is "
+        "spec.privacy.minExamples. Default: the same number, or 1 with rulesApplyTo: Sum.",
+    )
+    rules_apply_to: Literal["EachSilo", "Sum"] | None = Field(
+        default=None,
+        description="Whose rows must meet minExamples and the three rows for each parameter of a model. Sum lets small "
+        "silos take part, and needs secure aggregation and each site's consent. Default: EachSilo.",
+    )
 
     def described(self, step: Describe) -> tuple[str, ...]:
         return step.columns or tuple(name for name, own in self.columns.items() if name != step.by and not own.date)

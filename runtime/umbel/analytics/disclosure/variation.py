@@ -1,0 +1,62 @@
+"""The rules on the sum for a model that compares rows only within a silo: a Cox model, or one with `adjustForSilo`.
+
+A silo in which a term is constant says nothing about its coefficient. If 500 patients of twelve centers all had one
+drug, and a center of four tried two, then the drug's coefficient describes these four. So only the rows of the silos in
+which a term varies count for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.rows import Floats
+from umbel.analytics.suppression import Mask, small
+from umbel.sdk.questions import ProgramError
+
+ROWS_PER_PARAMETER = 3
+ROUNDING = 1e-12  # values that differ by less than this share are the same
+
+
+class TermVariation:
+    """The lowest and the highest value of each term in one silo, and how many rows have them. Only counts are sent."""
+
+    def __init__(self, width: int) -> None:
+        self._rows = 0
+        self._ends = np.full((2, width), np.inf)  # the minima of the terms, and of their negatives
+        self._at_ends = np.zeros((2, width), np.int64)
+
+    def add(self, matrix: Floats) -> None:
+        """``matrix`` has a line for each term."""
+        self._rows += matrix.shape[1]
+        for ends, counts, sign in zip(self._ends, self._at_ends, (1, -1), strict=True):
+            values = sign * matrix
+            lowest = np.minimum(ends, values.min(axis=1, initial=np.inf))
+            bound = lowest + ROUNDING * abs(lowest)
+            counts[:] = counts * (ends <= bound) + (values <= bound[:, None]).sum(axis=1)
+            ends[:] = lowest
+
+    def answer(self) -> dict[str, Any]:
+        apart = self._rows - self._at_ends
+        varies = apart.any(axis=0).astype(np.int64)
+        return {"varyingSilos": varies, "varyingRows": varies * self._rows, "apart": apart}
+
+
+def check_variation(found: Mapping[str, Any], active: Mask, names: Sequence[str], least: int) -> None:
+    """Raises ProgramError if a term rests on too few rows. ``found`` is the sum of the silos' `TermVariation`.
+
+    A term that varies nowhere passes, since the fit reports it as collinear.
+    """
+    remedy = "only silos in which a term varies count for it, so remove the term, or join levels"
+    for at in np.flatnonzero(small(found["apart"], least).any(axis=0) & active):
+        raise ProgramError(f"{names[at]} sets fewer than {least} rows apart from the others of their silos; {remedy}")
+    # Each silo's own baseline uses up one row. Terms may vary in the same silos, so each needs enough rows for itself
+    # and for all terms that have fewer.
+    spare = found["varyingRows"] - found["varyingSilos"]
+    terms = sorted(np.flatnonzero(active & (spare > 0)), key=lambda at: spare[at])
+    for number, at in enumerate(terms, 1):
+        if spare[at] < ROWS_PER_PARAMETER * number:
+            fault = f"the silos in which {names[at]} varies have fewer than {ROWS_PER_PARAMETER} rows per parameter"
+            raise ProgramError(f"TooManyParameters: {fault}; {remedy}")
