@@ -40,9 +40,10 @@ def lung() -> pd.DataFrame:
 
 
 def contexts(
-    folder: Path, pooled: pd.DataFrame, columns: dict, steps: list[dict], **terms: Any
+    folder: Path, pooled: pd.DataFrame, columns: dict, steps: list[dict], settings: dict | None = None, **terms: Any
 ) -> list[QuestionContext]:
-    analysis = Analysis.model_validate({"columns": columns, "steps": steps})
+    """``settings``: further fields of spec.analysis."""
+    analysis = Analysis.model_validate({"columns": columns, "steps": steps, **(settings or {})})
     assert list(faults(analysis)) == []
     approved, silos = analysis.model_dump(mode="json", by_alias=True, exclude_none=True), []
     for number, (_, rows) in enumerate(pooled.groupby("silo"), 1):

@@ -36,13 +36,18 @@ def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any
     if count < len(silos):
         result["rowsNeeded"] = of_each
         with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know the question
-            others = silos.sum("selected_rows", step=index)["rows"] - found["rows"] - found["dropped"]
-            result["leftOut"] = published(others, ctx.min_examples)
+            everyone = silos.sum("filtered_rows", step=index)
+            result["leftOut"] = published(everyone["rows"] - found["rows"] - found["dropped"], ctx.min_examples)
+            if everyone["uncounted"]:
+                result["uncountedSilos"] = int(everyone["uncounted"])
     return result
 
 
 def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:
-    """Replaces ``rows``, ``dropped`` and ``leftOut`` by lower bounds where a small count would follow from them."""
+    """Replaces ``rows``, ``dropped`` and ``leftOut`` by lower bounds where a small count would follow from them.
+
+    ``leftOut`` also becomes a range if some silos are too small to say how many rows they have.
+    """
     results = [(step["where"], result) for step in steps for result in (step, step.get("cox")) if result]
     models = [result for _, result in results if result.get("step") not in ("describe", "survival")]
     totals = [step["rows"] for step in steps if step["step"] in ("describe", "survival")]
@@ -65,3 +70,6 @@ def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:
     for where, result in results:
         if result.get("leftOut") and where in unknown:
             result |= {"leftOut": None, "leftOutAtLeast": least}
+        elif uncounted := result.get("uncountedSilos"):
+            known = result["leftOut"]
+            result |= {"leftOut": None, "leftOutAtLeast": known, "leftOutAtMost": known + uncounted * (least - 1)}

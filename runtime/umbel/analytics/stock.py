@@ -28,6 +28,7 @@ from umbel.analytics.models.glm import glm
 from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.models.survival import survival
 from umbel.analytics.models.survival_questions import SurvivalQuestions
+from umbel.analytics.thresholds import silo_minimum
 from umbel.analytics.trees.program import boost
 from umbel.analytics.trees.silo import TreeQuestions
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
@@ -73,7 +74,8 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
     blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
-    return {"silos": len(silos), "minExamples": ctx.min_examples, "labels": labels, "steps": done}
+    thresholds = {"minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx)}
+    return {"silos": len(silos), **thresholds, "labels": labels, "steps": done}
 
 
 def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int) -> dict[str, Any]:

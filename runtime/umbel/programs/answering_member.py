@@ -8,7 +8,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from umbel.analytics.thresholds import TRUSTS_THE_HUB, rules_on_sum
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare
@@ -49,8 +48,8 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
     }
     if differing := [field for field, same in agrees.items() if not same]:
         raise RefusedError(f"{', '.join(differing)}: the server's job is not what this silo has approved in --privacy")
-    if rules_on_sum(terms) and not masked:
-        raise RefusedError("spec.analysis.rulesApplyTo: Sum needs secure aggregation, which the job lacks")
+    if (terms.analysis or {}).get("rulesApplyTo") == "Sum" and not masked:
+        raise RefusedError("spec.analysis.rulesApplyTo: Sum needs secure aggregation; give --privacy a job that has it")
     return {
         "config": config,
         "seed": terms.seed,
@@ -96,8 +95,6 @@ class AnsweringMember(Member):
     async def _declare(self, link: Link, welcome: pb.Welcome) -> None:
         if not self.job_uid:
             self._protection.join(welcome.job_uid)
-            if rules_on_sum(self._approved.terms):
-                log.info(TRUSTS_THE_HUB)
         self.job_uid = welcome.job_uid
         await link.send(declare(0))
         log.info("%s: connected", welcome.job)

@@ -43,7 +43,7 @@ def test_the_job_fails_if_all_steps_do(tmp_path) -> None:
         analyse(tmp_path, penguins(), PENGUINS, REFUSED, RARE)
 
 
-@pytest.mark.parametrize(("rows", "left_out", "words"), [(22, 22, "22"), (4, None, "fewer than 11")])
+@pytest.mark.parametrize(("rows", "left_out", "words"), [(22, 22, "22"), (4, None, "at most 10")])
 def test_a_small_silo_sits_a_model_out(rows: int, left_out: int | None, words: str, tmp_path) -> None:
     table = penguins().dropna()
     table.loc[table.index[:rows], "silo"] = 0
@@ -63,7 +63,9 @@ def test_every_kind_of_step_counts_the_rows_left_out(tmp_path) -> None:
         {"survival": {"time": "body_mass_g", "event": "seen"}},
         {"trees": {"target": "sex", "trees": 1}},
     )
-    result = analyse(tmp_path, table, PENGUINS | {"seen": {}}, *steps, table={"allowTrees": True})
+    result = analyse(
+        tmp_path, table, PENGUINS | {"seen": {}}, *steps, table={"allowTrees": True}, settings={"minSiloRows": 11}
+    )
     assert [(it["silos"], it["rows"], it["leftOut"]) for it in result["steps"]] == [(3, 316, 17)] * 3
 
 

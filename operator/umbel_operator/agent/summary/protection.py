@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
+from umbel.analytics.thresholds import counts_small_silos, silo_minimum
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.summary.parts import Statement
@@ -30,6 +31,8 @@ def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int
         yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {seen}")
         promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."
         yield Statement("Results", f"Whoever can read the job at the hub gets its results. {promise}")
+        if terms.analysis is not None:
+            yield Statement("Smallest part", _smallest_part(terms))
         yield Statement("Refusals", "If the silo refuses a question, the hub learns the reason and the silo's name.")
     else:
         noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
@@ -50,6 +53,14 @@ def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)
+
+
+def _smallest_part(terms: JobTerms) -> str:
+    least = silo_minimum(terms)
+    if least == 1:
+        return "This silo takes part in a step even with a single row."
+    words = f"This silo sits a step out if it has fewer than {least} usable rows."
+    return words + " It then still reports their number, however small." * counts_small_silos(terms)
 
 
 def _metrics(terms: JobTerms | None, seen: str) -> Statement:

@@ -17,7 +17,7 @@ from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.tables.table import table_of
-from umbel.analytics.thresholds import rules_on_sum, silo_minimum
+from umbel.analytics.thresholds import counts_small_silos, rules_on_sum, silo_minimum
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -207,8 +207,13 @@ class DisclosureQuestions:
         return _leverages(ctx, _SumMatrix(ctx, vectors, centers), basis, measures)
 
     @question
-    def selected_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        """Counts the rows that pass a step's filter, also in a silo that sits the step out."""
+    def filtered_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
+        """Counts the rows that pass a step's filter, also in a silo that sits the step out.
+
+        A silo with fewer than `minExamples` of them says only that, unless the analysis counts small silos.
+        """
         analysis, own = step_of(ctx, step, Describe, Glm, Survival, Trees)
         first = next(iter(analysis.columns))
-        return {"rows": sum(len(batch[first]) for batch in selected(ctx, analysis, own, [first]))}
+        rows = sum(len(batch[first]) for batch in selected(ctx, analysis, own, [first]))
+        counted = rows >= ctx.min_examples or counts_small_silos(ctx)
+        return {"rows": rows * counted, "uncounted": not counted and ctx.min_examples > 1}

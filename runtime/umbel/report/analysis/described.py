@@ -29,11 +29,11 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
         rows.append([label, *[""] * len(sizes)])
         if column["all"] is None:
             rows.append([" not released", *[ABSENT] * len(sizes)])
-            notes.append(f"{label}: too few silos ({column['silos']}) have {words.least} values or more.")
+            notes.append(f"{label}: too few silos ({column['silos']}) have {words.silo_minimum} values or more.")
             continue
         rows += _lines(column, sizes)
         if column["silos"] < step["silos"]:
-            kept = f"; a silo's values count as missing if it has fewer than {words.least}" * bool(
+            kept = f"; a silo's values count as missing if it has fewer than {words.silo_minimum}" * bool(
                 column["withholding"]
             )
             notes.append(f"{label}: values from {column['silos']} silos{kept}.")
@@ -82,7 +82,7 @@ def _percentile(found: Json, deviation: float | None) -> str:
 def _crosstab(words: Wording, crosstab: Json) -> ReportTable:
     title = f"{words.label(crosstab['rows'])} by {words.label(crosstab['columns'])}"
     if crosstab["counts"] is None:
-        return ReportTable(title, [], [], [f"Not released: too few silos have {words.least} values or more."])
+        return ReportTable(title, [], [], [f"Not released: too few silos have {words.silo_minimum} values or more."])
     across = [*(words.group(crosstab["columns"], level) for level in crosstab["columnLevels"]), "missing"]
     kept = [at for at, total in enumerate(crosstab["columnTotals"]) if at < len(across) - 1 or total != 0]
     lines = list(zip([*crosstab["rowLevels"], "missing"], crosstab["counts"], crosstab["rowTotals"], strict=True))

@@ -37,6 +37,10 @@ class Wording:
     def least(self) -> int:
         return int(self.result["minExamples"])
 
+    @property
+    def silo_minimum(self) -> int:
+        return int(self.result.get("minSiloRows", self.least))
+
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
 
@@ -50,7 +54,7 @@ class Wording:
         return f"{number}. {step['title'] or HEADINGS[step['step']]}"
 
     def extent(self) -> str:
-        """Says how many silos and rows are behind the job's results."""
+        """Says how many silos and rows are behind the job's results, and how many are left out."""
         results = [
             part for step in self.result["steps"] for part in (step, step.get("cox")) if part and "failed" not in part
         ]
@@ -58,7 +62,22 @@ class Wording:
         rows = _range([part["rows"] for part in results if part["rows"] is not None])
         failed = sum("failed" in step for step in self.result["steps"])
         said = f"Computed from the sums of {silos} of the job's {self.result['silos']} silos, with {rows} rows."
+        fewest = min(results, key=lambda part: (part["silos"], -(part.get("leftOut") or 0)))
+        if absent := self.result["silos"] - fewest["silos"]:
+            which = "The result with the fewest silos" if len(results) > 1 else "That"
+            their_rows = f" with {self._left_out(fewest)}" if "leftOut" in fewest else ""
+            said += f" {which} leaves out {absent} silo{'s' * (absent > 1)}{their_rows}."
+        else:
+            said += " No silo was left out."
         return said + f" {failed} of {len(self.result['steps'])} steps failed." * bool(failed)
+
+    def _left_out(self, step: Json) -> str:
+        if (exact := step["leftOut"]) is not None:
+            return f"{exact:,} row{'s' * (exact != 1)}"
+        low, high = step.get("leftOutAtLeast"), step.get("leftOutAtMost")
+        if high:
+            return f"{low:,} to {high:,} rows" if low else f"at most {high:,} rows"
+        return f"at least {low:,} rows" if low else f"fewer than {self.least} rows"
 
     def basis(self, step: Json) -> str:
         """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
@@ -71,10 +90,10 @@ class Wording:
         if absent:
             adjusted = ", or the same outcome in all" if step.get("adjustForSilo") else ""
             needed = step.get("rowsNeeded", self.least)
-            said.append(f"The other{'s' * (absent > 1)} had fewer than {needed} usable rows{adjusted}.")
-        if (left_out := step.get("leftOut", 0)) != 0:
-            bound = "at least" if "leftOutAtLeast" in step else "fewer than"
-            said.append(f"That leaves out {f'{bound} {self.least}' if left_out is None else f'{left_out:,}'} rows.")
+            few = f"fewer than {needed}" if needed > 1 else "no"
+            said.append(f"The other{'s' * (absent > 1)} had {few} usable rows{adjusted}.")
+        if step.get("leftOut", 0) != 0:
+            said.append(f"That leaves out {self._left_out(step)}.")
         if (dropped := step.get("dropped", 0)) != 0:
             bound = "At least" if "droppedAtLeast" in step else "Fewer than"
             many = f"{bound} {self.least}" if dropped is None else f"{dropped:,}"
