@@ -29,7 +29,15 @@ UNIQUE = {
     "spec.server.transports": "",
 }
 # The fields of a step that name one column, and those that list several.
-COLUMN = ("describe.by", "glm.weights", "survival.time", "survival.event", "survival.by", "trees.target")
+COLUMN = (
+    "describe.by",
+    "glm.weights",
+    "survival.time",
+    "survival.event",
+    "survival.by",
+    "survival.weights",
+    "trees.target",
+)
 COLUMNS = ("describe.columns", "trees.features")
 STEP = "self.steps[n]"
 

@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import Literal
 
 from umbel.manifest.errors import Fault, nearest, path_of, shown
+from umbel.manifest.expressions import earlier_steps
 from umbel.manifest.expressions.checks import check_computed, check_filter
 from umbel.manifest.fields.analysis import OTHER, Analysis, Column, Describe, Glm, Step, Survival, Trees
 from umbel.manifest.formula import Factor, Formula, NotationError, parse_factor, parse_formula
@@ -34,6 +35,10 @@ NO_FEATURES = ("there is no column besides the target", "add one to spec.analysi
 
 def faults(analysis: Analysis) -> Iterator[Fault]:
     """Yields every fault of an analysis whose fields are valid by themselves."""
+    yield from list(_columns_and_steps(analysis)) or earlier_steps.faults(analysis)
+
+
+def _columns_and_steps(analysis: Analysis) -> Iterator[Fault]:
     for name, column in analysis.columns.items():
         path = path_of(("spec", "analysis", "columns", name))
         yield from _column(path, column)
@@ -86,6 +91,8 @@ def _computed(path: str, analysis: Analysis, name: str) -> Iterator[Fault]:
             yield Fault(f"{path}.{field}", "cannot be combined with compute", remedy)
     if name in analysis.ancestors(name):
         remedy = "declare the column of the tables under another name, with `from`, and compute from that"
+        if any(result.function == "predict" for result in analysis.results(name)):
+            remedy = "use a model's prediction only in later steps"
         yield Fault(f"{path}.compute", f"computes {shown(name)} from itself", remedy)
         return
     try:
@@ -155,6 +162,8 @@ class _StepChecks:
     def _describe(self, step: Describe) -> Iterator[Fault]:
         yield from self._listed("columns", step.columns)
         yield from self._groups(step.by)
+        if step.tests and not step.by:
+            yield self._fault("tests", "is given without `by`", "name the column whose groups are compared")
         for number, crosstab in enumerate(step.crosstabs):
             yield from self._named(f"crosstabs[{number}].rows", crosstab.rows, "levels")
             yield from self._named(f"crosstabs[{number}].columns", crosstab.columns, "levels")
@@ -191,7 +200,10 @@ class _StepChecks:
         yield from self._named("event", step.event, "binary")
         yield from self._groups(step.by)
         yield from self._times(step.times or (), step.interval)
+        yield from self._named("weights", step.weights, "numbers")
         if step.formula is None:
+            for field in (field for field in ("weights", "robust") if getattr(step, field)):
+                yield self._fault(field, "applies only to a Cox model", "add a `formula`, or leave it out")
             return
         try:
             formula = parse_formula(step.formula)

@@ -778,6 +778,17 @@ spec:
                     there, or correct the name".format([n, self.steps[n].survival.by]))[0]
                 - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
                     16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
+                    && has(self.steps[n].survival) && has(self.steps[n].survival.weights) && !(self.steps[n].survival.weights
+                    in self.columns))
+                  optionalOldSelf: true
+                  messageExpression: >-
+                    [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22,
+                    23, 24, 25, 26, 27, 28, 29, 30, 31].map(n, n < size(self.steps) && has(self.steps[n].survival)
+                    && has(self.steps[n].survival.weights) && !(self.steps[n].survival.weights in self.columns),
+                    "spec.analysis.steps[%d].survival.weights: '%s' is not in spec.analysis.columns; add
+                    it there, or correct the name".format([n, self.steps[n].survival.weights]))[0]
+                - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                    16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31].exists(n, n < size(self.steps)
                     && has(self.steps[n].trees) && has(self.steps[n].trees.target) && !(self.steps[n].trees.target
                     in self.columns))
                   optionalOldSelf: true
@@ -1004,8 +1015,15 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 2048
+                            name:
+                              description: Lets `compute` use this step's results, as mean(name, column)
+                                and sd(name, column).
+                              type: string
+                              minLength: 1
+                              maxLength: 63
                             columns:
-                              description: 'Default: all columns except dates.'
+                              description: 'Default: all columns except dates and those that use a step''s
+                                result.'
                               type: array
                               maxItems: 256
                               default: []
@@ -1061,6 +1079,10 @@ spec:
                               description: Also Pearson's correlations of the columns of numbers.
                               type: boolean
                               default: false
+                            tests:
+                              description: Compare the groups of `by` with chi-squared tests, and Welch's
+                                t tests or ANOVA.
+                              type: boolean
                         glm:
                           description: A regression.
                           type: object
@@ -1077,6 +1099,11 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 2048
+                            name:
+                              description: Lets `compute` use this model's prediction, as predict(name).
+                              type: string
+                              minLength: 1
+                              maxLength: 63
                             formula:
                               description: The model, like disease ~ age + sex + log(chol).
                               type: string
@@ -1159,6 +1186,15 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 2048
+                            weights:
+                              description: A column of weights for the Cox model. The curves are not weighted.
+                              type: string
+                              minLength: 1
+                              maxLength: 63
+                            robust:
+                              description: 'Report robust standard errors for the Cox model. Default:
+                                true if it has weights.'
+                              type: boolean
                         trees:
                           description: Gradient-boosted trees.
                           type: object
@@ -1181,8 +1217,8 @@ spec:
                               minLength: 1
                               maxLength: 63
                             features:
-                              description: 'Default: all columns except dates and those that share a source
-                                with the target, by name.'
+                              description: 'Default: all columns except dates, those that use a step''s
+                                result, and those that share a source with the target, by name.'
                               type: array
                               maxItems: 256
                               default: []

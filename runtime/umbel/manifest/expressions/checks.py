@@ -18,8 +18,10 @@ from umbel.manifest.expressions.grammar import (
     Constant,
     Expression,
     Operation,
+    StepResult,
     columns_in,
     parse_expression,
+    results_in,
 )
 from umbel.manifest.fields.analysis import Column
 from umbel.manifest.formula import NotationError
@@ -56,7 +58,7 @@ def check_computed(column: Column, columns: Mapping[str, Column]) -> None:
 
 def _kind_of(text: str, columns: Mapping[str, Column]) -> Kind:
     expression = parse_expression(text)
-    if not any(columns_in(expression)):
+    if not any(columns_in(expression)) and not any(results_in(expression)):
         raise NotationError("uses no column", "name a column, without quotes")
     return _Kinds(columns).of(expression)
 
@@ -76,6 +78,8 @@ class _Kinds:
                     remedy = nearest(name, list(self._columns))
                     raise NotationError(f"{shown(name)} is not in spec.analysis.columns", remedy)
                 return "levels" if self._columns[name].categories else "date" if self._columns[name].date else "number"
+            case StepResult():
+                return "number"
             case Operation(operator, operands):
                 return self._operation(operator, operands)
 

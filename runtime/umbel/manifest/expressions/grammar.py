@@ -2,7 +2,7 @@
 
 From the loosest binding to the tightest, the grammar has ``or``, ``and``, the comparisons (with ``in``, ``not in``,
 ``is missing`` and ``is not missing``), ``+`` and ``-``, ``*`` and ``/``, the minus sign, and ``^``. The operands are
-columns, numbers, levels in quotes, ``date('2020-01-31')`` and calls of `FUNCTIONS`.
+columns, numbers, levels in quotes, ``date('2020-01-31')``, calls of `FUNCTIONS`, and the `RESULTS` of earlier steps.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ FUNCTIONS = {
     "if": 3,
     **dict.fromkeys(("coalesce", "max", "min")),
 }
+RESULTS = ("mean", "predict", "sd")
 MAX_NESTING = 16  # of parentheses and calls
 MAX_ARITHMETIC = 100  # operators; with MAX_NESTING this bounds the depth of a tree, and so every recursion over it
 
@@ -51,7 +52,19 @@ class Operation:
     operands: tuple[Expression, ...]
 
 
-Expression = ColumnName | Constant | Operation
+@dataclass(frozen=True, slots=True, order=True)
+class StepResult:
+    """A reference to a result of the step with the name ``step``: a column's mean or SD, or a model's prediction."""
+
+    function: str
+    step: str
+    column: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.function}({self.step}, {self.column})" if self.column else f"{self.function}({self.step})"
+
+
+Expression = ColumnName | Constant | Operation | StepResult
 
 
 @functools.lru_cache(maxsize=1024)  # a silo evaluates the same text for every batch of rows
@@ -65,11 +78,20 @@ def parse_expression(text: str) -> Expression:
 
 def columns_in(expression: Expression) -> Iterator[str]:
     """Yields the name of each column that the expression uses, as often as it occurs."""
-    if isinstance(expression, ColumnName):
-        yield expression.name
-    elif isinstance(expression, Operation):
+    return (part.name for part in parts_of(expression) if isinstance(part, ColumnName))
+
+
+def results_in(expression: Expression) -> Iterator[StepResult]:
+    """Yields each result of a step that the expression uses, as often as it occurs."""
+    return (part for part in parts_of(expression) if isinstance(part, StepResult))
+
+
+def parts_of(expression: Expression) -> Iterator[Expression]:
+    """Yields the expression and all expressions within it."""
+    yield expression
+    if isinstance(expression, Operation):
         for operand in expression.operands:
-            yield from columns_in(operand)
+            yield from parts_of(operand)
 
 
 class _Parser:
@@ -151,7 +173,19 @@ class _Parser:
         name = tokens.name("write a column, a number or a level in quotes there")
         if not tokens.take("("):
             return ColumnName(name)
+        if name in RESULTS:
+            return self._result(name)
         return self._date() if name == "date" else self._call(name)
+
+    def _result(self, function: str) -> Expression:
+        example = "predict(propensity)" if function == "predict" else f"{function}(baseline, age)"
+        remedy = f"begin with the `name` of an earlier step, like {example}"
+        step, column = self._tokens.name(remedy), ""
+        if function != "predict":
+            self._tokens.need(",", remedy=remedy)
+            column = self._tokens.name()
+        self._tokens.need(")")
+        return StepResult(function, step, column)
 
     def _nested(self) -> Expression:
         self._nesting += 1
@@ -163,7 +197,8 @@ class _Parser:
 
     def _call(self, name: str) -> Expression:
         if name not in FUNCTIONS:
-            raise NotationError(f"{shown(name)} is not a function", f"use one of {', '.join(sorted(FUNCTIONS))}")
+            known = ", ".join(sorted([*FUNCTIONS, *RESULTS]))
+            raise NotationError(f"{shown(name)} is not a function", f"use one of {known}")
         arguments = [self._nested()]
         while self._tokens.need(",", ")") == ",":
             arguments.append(self._nested())

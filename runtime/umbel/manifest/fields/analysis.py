@@ -15,9 +15,9 @@ from pydantic import Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind, shown
-from umbel.manifest.expressions.grammar import columns_in, parse_expression
+from umbel.manifest.expressions.grammar import StepResult, columns_in, parse_expression, results_in
 from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, ShortKey, tidy
-from umbel.manifest.formula import NotationError
+from umbel.manifest.formula import NotationError, parse_factor, parse_formula
 
 MAX_COLUMNS = 256
 MAX_LEVELS = 64
@@ -119,6 +119,13 @@ class Column(Part):
             return tuple(columns_in(parse_expression(self.compute))) if self.compute else ()
         return ()
 
+    @property
+    def results(self) -> tuple[StepResult, ...]:
+        """The results of steps that `compute` names. Empty if it cannot be parsed."""
+        with contextlib.suppress(NotationError):
+            return tuple(dict.fromkeys(results_in(parse_expression(self.compute)))) if self.compute else ()
+        return ()
+
 
 class _Rows(Part):
     """The fields that all steps share: a title, and a filter for the rows."""
@@ -137,8 +144,13 @@ class Crosstab(Part):
 class Describe(_Rows):
     """Counts, missing values, means, standard deviations, percentiles and histograms."""
 
+    name: ShortKey | None = Field(
+        default=None, description="Lets `compute` use this step's results, as mean(name, column) and sd(name, column)."
+    )
     columns: tuple[ShortKey, ...] = Field(
-        default=(), max_length=MAX_COLUMNS, description="Default: all columns except dates."
+        default=(),
+        max_length=MAX_COLUMNS,
+        description="Default: all columns except dates and those that use a step's result.",
     )
     by: ShortKey | None = Field(default=None, description="A column with levels, by which rows are grouped.")
     percentiles: tuple[Annotated[Real, Field(ge=5, le=95)], ...] = Field(
@@ -147,11 +159,17 @@ class Describe(_Rows):
     bins: Integer = Field(default=20, ge=2, le=MAX_BINS, description="The most bins of a histogram.")
     crosstabs: tuple[Crosstab, ...] = Field(default=(), max_length=MAX_CROSSTABS, description="Cross tables.")
     correlations: Flag = Field(default=False, description="Also Pearson's correlations of the columns of numbers.")
+    tests: Flag | None = Field(
+        default=None, description="Compare the groups of `by` with chi-squared tests, and Welch's t tests or ANOVA."
+    )
 
 
 class Glm(_Rows):
     """A generalised linear model."""
 
+    name: ShortKey | None = Field(
+        default=None, description="Lets `compute` use this model's prediction, as predict(name)."
+    )
     formula: Notation = Field(description="The model, like disease ~ age + sex + log(chol).")
     family: Literal["Gaussian", "Binomial", "Poisson"] | None = Field(
         default=None, description="Default: Binomial if the response has levels, otherwise Gaussian."
@@ -160,6 +178,14 @@ class Glm(_Rows):
     offset: Words | None = Field(default=None, description="A term whose coefficient is 1, like log(years).")
     robust: Flag = Field(default=False, description="Report robust (sandwich, HC0) standard errors.")
     adjust_for_silo: Flag = Field(default=False, description="Each silo fits its own intercept, and keeps it.")
+
+    @property
+    def predictors(self) -> tuple[str, ...]:
+        """The columns of the terms and of the offset. Empty if they cannot be parsed, which the checks report."""
+        with contextlib.suppress(NotationError):
+            offset = [parse_factor(self.offset)] if self.offset else []
+            return tuple(dict.fromkeys(factor.column for factor in (*parse_formula(self.formula).factors, *offset)))
+        return ()
 
 
 class Survival(_Rows):
@@ -182,6 +208,16 @@ class Survival(_Rows):
         "`interval`. Default: up to seven round times.",
     )
     formula: Notation | None = Field(default=None, description="The terms of a Cox model, like age + sex.")
+    weights: ShortKey | None = Field(
+        default=None, description="A column of weights for the Cox model. The curves are not weighted."
+    )
+    robust: Flag | None = Field(
+        default=None, description="Report robust standard errors for the Cox model. Default: true if it has weights."
+    )
+
+    @property
+    def has_robust_errors(self) -> bool:
+        return bool(self.weights) if self.robust is None else self.robust
 
 
 class TreesEarlyStopping(Part):
@@ -198,7 +234,8 @@ class Trees(_Rows):
     features: tuple[ShortKey, ...] = Field(
         default=(),
         max_length=MAX_COLUMNS,
-        description="Default: all columns except dates and those that share a source with the target, by name.",
+        description="Default: all columns except dates, those that use a step's result, and those that share a source "
+        "with the target, by name.",
     )
     kind: Literal["Classification", "Regression"] | None = Field(
         default=None, description="Default: Classification if the target has levels."
@@ -262,24 +299,43 @@ class Analysis(Part):
         "silos take part, and needs secure aggregation and each site's consent. Default: EachSilo.",
     )
 
+    @property
+    def named_steps(self) -> dict[str, int]:
+        """The index of each step that has a name."""
+        kinds = (step.describe or step.glm for step in self.steps)
+        return {step.name: index for index, step in enumerate(kinds) if step and step.name}
+
     def described(self, step: Describe) -> tuple[str, ...]:
-        return step.columns or tuple(name for name, own in self.columns.items() if name != step.by and not own.date)
+        return step.columns or tuple(name for name in self._default_columns() if name != step.by)
 
     def features(self, step: Trees) -> tuple[str, ...]:
-        """By default, leaves out dates, and every column that has a source in common with the target."""
+        """By default, leaves out every column that has a source in common with the target."""
         if step.features:
             return step.features
         target = self.sources(step.target)
-        return tuple(
-            sorted(name for name, own in self.columns.items() if not (own.date or self.sources(name) & target))
-        )
+        return tuple(sorted(name for name in self._default_columns() if not self.sources(name) & target))
+
+    def _default_columns(self) -> list[str]:
+        return [name for name, own in self.columns.items() if not (own.date or (own.compute and self.results(name)))]
+
+    def results(self, name: str) -> set[StepResult]:
+        """Returns the results of steps from which a declared column is computed, directly or through others."""
+        return {result for own in (name, *self.ancestors(name)) for result in self.columns[own].results}
+
+    def _inputs(self, column: Column) -> set[str]:
+        """Returns the columns that `compute` names, and those from which the models that it names predict."""
+        names = set(column.inputs)
+        for result in column.results:
+            if result.step in self.named_steps and (model := self.steps[self.named_steps[result.step]].glm):
+                names.update(model.predictors)
+        return names
 
     def ancestors(self, name: str) -> set[str]:
         """Returns the declared columns from which a column is computed, directly or through others."""
         found: set[str] = set()
         pending = [name] if name in self.columns else []
         while pending:
-            new = {*self.columns[pending.pop()].inputs} & (self.columns.keys() - found)
+            new = self._inputs(self.columns[pending.pop()]) & (self.columns.keys() - found)
             found |= new
             pending += new
         return found

@@ -1,0 +1,69 @@
+"""Finds the results of earlier steps that a step uses, and checks that they will exist when it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from umbel.manifest.errors import Fault, nearest, path_of, shown
+from umbel.manifest.expressions.grammar import StepResult, columns_in, parse_expression, results_in
+from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
+from umbel.manifest.formula import parse_formula
+
+
+def columns_used(analysis: Analysis, index: int) -> list[str]:
+    """Returns the columns that a valid step names, also by default or in its filter."""
+    step = analysis.steps[index].settings
+    names: list[str | None] = [*columns_in(parse_expression(step.where))] if step.where else []
+    match step:
+        case Describe():
+            crossed = (name for table in step.crosstabs for name in (table.rows, table.columns))
+            names += [*analysis.described(step), step.by, *crossed]
+        case Glm():
+            response = parse_formula(step.formula).response
+            names += [response.column if response else None, *step.predictors, step.weights]
+        case Survival():
+            factors = parse_formula(step.formula).factors if step.formula else ()
+            names += [step.time, step.event, step.by, step.weights, *(factor.column for factor in factors)]
+        case Trees():
+            names += [step.target, *analysis.features(step)]
+    return list(dict.fromkeys(filter(None, names)))
+
+
+def results_used(analysis: Analysis, index: int) -> list[StepResult]:
+    """Returns the results from which the columns of a valid step are computed."""
+    return sorted({result for name in columns_used(analysis, index) for result in analysis.results(name)})
+
+
+def faults(analysis: Analysis) -> Iterator[Fault]:
+    """Yields the faults in the use of results. The analysis has no other faults."""
+    for name, column in analysis.columns.items():
+        for result in column.results:
+            if words := _unavailable(analysis, result):
+                yield Fault(path_of(("spec", "analysis", "columns", name, "compute")), *words)
+    for index, step in enumerate(analysis.steps):
+        path, own = f"spec.analysis.steps[{index}].{step.kind}", step.settings
+        if isinstance(own, Describe | Glm) and own.name and analysis.named_steps[own.name] != index:
+            yield Fault(f"{path}.name", f"{shown(own.name)} is the name of two steps", "give each its own")
+        for result in results_in(parse_expression(own.where)) if own.where else ():
+            yield Fault(f"{path}.where", f"uses {result}", "compute a column from it, and filter by that column")
+        for result in results_used(analysis, index):
+            if analysis.named_steps.get(result.step, -1) >= index:
+                fault = f"uses a column that needs {result}, which is not known yet"
+                yield Fault(path, fault, f"use that column only after the step {shown(result.step)}")
+
+
+def _unavailable(analysis: Analysis, result: StepResult) -> tuple[str, str] | None:
+    """Returns a fault and its remedy if no step gives this result."""
+    named, name = analysis.named_steps, shown(result.step)
+    if result.step not in named:
+        return f"no step has the name {name}", nearest(result.step, list(named)) if named else "give a step that `name`"
+    step = analysis.steps[named[result.step]]
+    if result.function == "predict":
+        return None if step.glm else (f"the step {name} is not a model", "give predict the name of a glm step")
+    if not step.describe:
+        return f"the step {name} describes no columns", f"give {result.function} the name of a describe step"
+    if result.column not in analysis.described(step.describe):
+        return f"the step {name} does not describe {shown(result.column)}", "add it to that step's `columns`"
+    if analysis.columns[result.column].categories:
+        return f"{shown(result.column)} has levels", f"give {result.function} a column of numbers"
+    return None
