@@ -1164,8 +1164,16 @@ spec:
                               minLength: 1
                               maxLength: 63
                             interval:
-                              description: 'The step of the curves'' time grid. Default: about 1/20 of
-                                the mean time, or less if a tenth of the events would fall into one step.'
+                              description: 'The step of the curves'' time grid. Default: `resolution`.
+                                Without that, about 1/20 of the mean time, or less if a tenth of the events
+                                would fall into one step.'
+                              type: number
+                              minimum: 0
+                              exclusiveMinimum: true
+                            resolution:
+                              description: 'The unit in which times are recorded, like 1 for whole days.
+                                It makes the estimates exact, and shows the hub the counts at each such
+                                time. Default: times are rounded up to `interval`.'
                               type: number
                               minimum: 0
                               exclusiveMinimum: true

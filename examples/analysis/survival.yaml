@@ -16,7 +16,7 @@ spec:
       ecog: {from: ph.ecog, label: ECOG score}
     steps:
       - describe: {by: sex, columns: [age, died]}
-      - survival: {time: days, event: died, by: sex, interval: 30, formula: age + sex + ecog}
+      - survival: {time: days, event: died, by: sex, resolution: 1, formula: age + sex + ecog}
   silos:
     - {name: group-a, dataset: one}
     - {name: group-b, dataset: two}

@@ -101,6 +101,11 @@ def _computed(path: str, analysis: Analysis, name: str) -> Iterator[Fault]:
         yield Fault(f"{path}.compute", error.fault, error.remedy)
 
 
+def _is_multiple(number: float, unit: float) -> bool:
+    units = number / unit
+    return 0 < units < 2**53 and math.isclose(units, round(units), rel_tol=1e-12)
+
+
 @dataclass(frozen=True, slots=True)
 class _StepChecks:
     """The checks of one step of an analysis, which is at ``path`` in the manifest."""
@@ -199,7 +204,7 @@ class _StepChecks:
         yield from self._named("time", step.time, "numbers")
         yield from self._named("event", step.event, "binary")
         yield from self._groups(step.by)
-        yield from self._times(step.times or (), step.interval)
+        yield from self._times(step)
         yield from self._named("weights", step.weights, "numbers")
         if step.formula is None:
             for field in (field for field in ("weights", "robust") if getattr(step, field)):
@@ -214,15 +219,18 @@ class _StepChecks:
             yield self._fault("formula", "has a response", "write only the terms, like age + sex")
         yield from self._terms(formula, (step.time, step.event), needs_terms=True)
 
-    def _times(self, times: tuple[float, ...], interval: float | None) -> Iterator[Fault]:
+    def _times(self, step: Survival) -> Iterator[Fault]:
+        times, interval = step.times or (), step.interval or step.resolution
+        if step.interval and step.resolution and not _is_multiple(step.interval, step.resolution):
+            yield self._fault("interval", "is not a multiple of `resolution`", "change one of the two")
         if any(earlier >= later for earlier, later in pairwise(times)):
             yield self._fault("times", "are not in rising order", "list each time once, the earliest first")
         if times and interval is None:
             yield self._fault("times", "are given without `interval`", "set it to a number that divides all of them")
-        for time in times if interval else ():
-            intervals = time / (interval or 1)
-            if not (intervals < 2**53 and math.isclose(intervals, round(intervals), rel_tol=1e-12)):
-                yield self._fault("times", f"{time:g} is not a multiple of `interval`", "change one of the two")
+        grid = "interval" if step.interval else "resolution"
+        for time in times:
+            if interval and not _is_multiple(time, interval):
+                yield self._fault("times", f"{time:g} is not a multiple of `{grid}`", "change one of the two")
 
     def _factor(self, field: str, factor: Factor, plain: Need) -> Iterator[Fault]:
         need: Need = "levels" if factor.function == "C" else "numbers" if factor.function else plain

@@ -84,7 +84,7 @@ def test_frames(result):
 def test_survival(tmp_path):
     step = {"survival": {"time": "time", "event": "status", "by": "sex", "formula": "age + sex"}}
     result = analyse(tmp_path, lung(), LUNG, step)
-    assert re.search(r"sex = 2 +90 +53 +440", text(result))
+    assert re.search(r"sex = 2 +90 +53 +420 to 440", text(result))
     assert "165 events. Stratified by silo" in " ".join(text(result).split())
     drawn = figures(page("lung", result))
     assert len(drawn["Survival with 95% confidence bands"].findall("polyline")) == 2

@@ -36,7 +36,7 @@ def test_curves_and_log_rank_equal_lifelines(tmp_path, interval, least):
         assert (curve["rows"], curve["events"]) == (len(rows), rows.status.sum())
         assert curve["median"] == fitted.median_survival_time_
         events = np.diff([0, *(rows.status[rows.time <= time].sum() for time in points.index)])
-        assert min(*events, *at_risk) >= least
+        assert min(*events, *(at_risk if least > 1 else ())) >= least
         assert len(points) >= 3
     test = multivariate_logrank_test(table.time, table.sex, table.status)
     assert result["logRank"] == pytest.approx(
@@ -129,10 +129,11 @@ def test_survival_and_numbers_at_risk_at_common_times(tmp_path, least, times, ex
         estimates = pd.concat([fitted.survival_function_, fitted.confidence_interval_], axis=1)
         np.testing.assert_allclose(found[known][["survival", "low", "high"]], estimates[known], rtol=1e-9)
         assert list(found.atRisk.dropna()) == [(rows.time > time).sum() for time in found.atRisk.dropna().index]
-        assert known.all() if times else known.any() and known.equals(found.atRisk.notna())
+        has_number = found.filter(like="atRisk").notna().any(axis=1)
+        assert known.all() if times else known.any() and known.equals(has_number)
         assert least > 1 or found.atRisk.notna().all()
 
 
 def test_a_time_after_the_last_row_has_no_estimate(tmp_path):
     (curve,) = run(tmp_path, lung(), least=1, interval=1, times=[1e6])["curves"]
-    assert curve["times"] == [{"time": 1e6, "survival": None, "low": None, "high": None, "atRisk": None}]
+    assert curve["times"] == [{"time": 1e6, "survival": None, "low": None, "high": None, "atRisk": 0}]

@@ -3,25 +3,48 @@
 A published survival tells a reader how many events have happened so far, and a number at risk then tells how many rows
 were censored. So each published time cuts the events, or the censored rows, into an earlier and a later part. A time
 is published only if none of the parts between all cuts is small. The common times of the table under the figure are
-tried first, then steps that all curves can take together, and last the further steps of each curve.
+tried first, then the latest step of each curve, then steps that all curves can take together, and last all others.
 
-Counts have the shape (group, censored or event, moment), where moment m stands for the time m times the interval.
+Counts have the shape (group, censored or event, moment), where moment m stands for the time m times the grid's unit.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.newton import NORMAL_95
+from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, hidden_in_line, published, small
 
 DEFAULT_TIMES = 7  # at most
+MEDIAN = ("median", "medianAtLeast", "medianLow", "medianHigh")
 UNKNOWN = {"survival": None, "low": None, "high": None}
+
+
+@dataclass(frozen=True, slots=True)
+class TimeGrid:
+    """The times of the counts, and those at which a curve may step.
+
+    Rows are counted at the multiples of ``unit``, and a curve may step at every ``stride``-th of them. ``exact`` says
+    that no time was rounded for this.
+    """
+
+    unit: float
+    stride: int = 1
+    exact: bool = False
+
+    def time(self, moment: int) -> float:
+        return snapped(moment * self.unit, 14)
+
+    def steps(self, counts: Counts) -> list[int]:
+        """Returns the moments of the grid that end an interval with some count."""
+        return sorted({math.ceil(moment / self.stride) * self.stride for moment in np.flatnonzero(counts).tolist()})
 
 
 def at_risk_of(counts: Counts) -> Counts:
@@ -29,38 +52,43 @@ def at_risk_of(counts: Counts) -> Counts:
     return np.cumsum(counts.sum(axis=-2)[..., ::-1], axis=-1)[..., ::-1]
 
 
-def curves_of(counts: Counts, interval: float, times: Sequence[float] | None, least: int) -> list[dict[str, Any]]:
+def curves_of(counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int) -> list[dict[str, Any]]:
     """Returns each group's curve. A group whose size is suppressed has none, because its first point would show it."""
     totals = counts.sum(axis=2)
     hidden = hidden_in_line(totals.sum(axis=1), least)
-    moments = (
-        [round(time / interval) for time in times] if times else _default_moments(counts[~hidden], interval, least)
-    )
-    estimates = {int(group): _KaplanMeier(counts[group], interval, least) for group in np.flatnonzero(~hidden)}
+    moments = [round(time / grid.unit) for time in times] if times else _default_moments(counts[~hidden], grid, least)
+    estimates = {int(group): _KaplanMeier(counts[group], grid, least) for group in np.flatnonzero(~hidden)}
+    for estimate in () if times else estimates.values():
+        estimate.reach_median(moments)
     # Each of these cuts costs the curve some detail, so a time that the analyst did not ask for is used only if it
-    # gives a number at risk too.
+    # gives a number at risk too, or a bound of it.
     entries = {
         group: [estimate.at(moment, needs_at_risk=not times) for moment in moments]
         for group, estimate in estimates.items()
     }
     if least > 1:
-        _align_steps(list(estimates.values()), np.flatnonzero(counts[~hidden, 1].any(axis=0)).tolist())
+        _align_steps(list(estimates.values()), grid.steps(counts[~hidden, 1].sum(axis=0)))
     curves: list[dict[str, Any]] = []
     for group, (censored, events) in enumerate(totals):
-        curve: dict[str, Any] = {"rows": None, "events": None, "median": None, "points": [], "times": []}
+        curve: dict[str, Any] = {"rows": None, "events": None, **dict.fromkeys(MEDIAN), "points": [], "times": []}
         if estimate := estimates.get(group):
             curve["rows"] = int(censored + events)
             curve["events"] = None if small(censored, least) else published(events, least)
-            curve |= {"median": estimate.median(), "points": estimate.points(), "times": entries[group]}
+            curve |= estimate.median() | {"points": estimate.points(), "times": entries[group]}
+            if least == 1:
+                curve["censoredAt"] = [grid.time(moment) for moment in grid.steps(counts[group, 0])]
         curves.append(curve)
     return curves
 
 
 def _align_steps(estimates: Sequence[_KaplanMeier], moments: Sequence[int]) -> None:
-    """Reserves a step in all curves at each moment that allows one in all of them.
+    """Reserves the latest step that each curve can have, and then the steps that all curves can take together.
 
     Equal curves that step at different times would look different. A curve with no step at all is not waited for.
     """
+    for estimate in estimates:
+        if (last := next(filter(estimate.may_step, reversed(moments)), None)) is not None:
+            estimate.reserve_step(last)
     stepping = [estimate for estimate in estimates if any(map(estimate.may_step, moments))]
     for moment in moments:
         if all(estimate.may_step(moment) for estimate in stepping):
@@ -74,15 +102,16 @@ def shows_events(curve: Mapping[str, Any]) -> bool:
     return bool(curve["points"] or curve["events"] or any(entry["survival"] is not None for entry in times))
 
 
-def _default_moments(counts: Counts, interval: float, least: int) -> range:
+def _default_moments(counts: Counts, grid: TimeGrid, least: int) -> range:
     """Returns evenly spaced moments, at round times if possible, for as long as some group has enough rows at risk."""
     last = int(np.count_nonzero((at_risk_of(counts)[:, 1:] >= least).any(axis=0))) - 1
+    last, interval = last // grid.stride, grid.time(grid.stride)
     if last < 1:
         return range(0)
     step = round_step(last * interval / DEFAULT_TIMES) / interval
     if not math.isclose(step, round(step)):
         step = round_step(max(1, last / DEFAULT_TIMES))
-    return range(round(step), last + 1, round(step))
+    return range(round(step) * grid.stride, last * grid.stride + 1, round(step) * grid.stride)
 
 
 class _Cuts:
@@ -102,54 +131,114 @@ class _Cuts:
 
     def add(self, moment: int) -> bool:
         """Cuts the count after this moment if that is allowed, and returns whether it did."""
-        if allowed := self.allows(moment):
+        if (allowed := self.allows(moment)) and self._least > 1:
             self._cuts = np.append(self._cuts, self._running[moment])
         return allowed
 
+    def slack(self, moment: int) -> int | None:
+        """If only a few were counted since the previous cut, returns how many more would still be only a few.
+
+        So a bound can be published that says no more than a suppressed cell does. Returns None if the next cut is so
+        near that the bound would say more.
+        """
+        count = self._running[moment]
+        previous, following = self._cuts[self._cuts <= count].max(), self._cuts[self._cuts >= count].min()
+        if small(count - previous, self._least) and following - previous >= 2 * self._least - 1:
+            return int(previous + self._least - 1 - count)
+        return None
+
+
+def _product_limit(events: Counts, at_risk: Counts) -> tuple[Floats, Floats]:
+    """Returns the survival after each moment, and Greenwood's variance of its logarithm."""
+    hazard = events / np.maximum(at_risk, 1)
+    return np.cumprod(1 - hazard), np.cumsum(hazard / np.maximum(at_risk - events, 1))
+
+
+def _band(survival: Floats, variance: Floats) -> tuple[Floats, Floats]:
+    """Returns the 95% confidence limits, which are symmetric on the scale of log(-log(survival))."""
+    logarithm = np.log(np.where((survival > 0) & (survival < 1), survival, 0.5))  # 0 and 1 are their own limits
+    factor = np.exp(np.minimum(-NORMAL_95 * np.sqrt(variance) / logarithm, 100))
+    return survival**factor, survival ** (1 / factor)
+
 
 class _KaplanMeier:
-    """The estimate for one group, for as long as ``least`` rows remain at risk."""
+    """The estimate for one group, for as long as ``least`` rows remain at risk; to its end if ``least`` is 1."""
 
-    def __init__(self, counts: Counts, interval: float, least: int) -> None:
-        self._interval, self._least = interval, least
-        at_risk = at_risk_of(counts)
-        self._remaining = at_risk[1:][at_risk[1:] >= least]  # after each moment
-        exposed, self._events = at_risk[: len(self._remaining)].astype(np.float64), counts[1, : len(self._remaining)]
-        self._survival = np.cumprod(1 - self._events / exposed)
-        self._variance = np.cumsum(self._events / (exposed * (exposed - self._events)))  # Greenwood's, of the logarithm
+    def __init__(self, counts: Counts, grid: TimeGrid, least: int) -> None:
+        self._grid, self._least = grid, least
+        self._censored, self._events = counts
+        self._at_risk = at_risk_of(counts)
+        self._remaining = self._at_risk - counts.sum(axis=0)  # after each moment
+        self._last = int(np.count_nonzero(self._remaining >= least)) - 1
+        if least == 1:
+            self._last = max(grid.steps(counts.sum(axis=0)), default=-1)
+        self._survival, variance = _product_limit(self._events, self._at_risk)
+        self._low, self._high = _band(self._survival, variance)
         self._censored_cuts, self._event_cuts = (_Cuts(running, least) for running in counts.cumsum(axis=1))
 
-    def median(self) -> float | None:
-        reached = np.flatnonzero((self._survival <= 0.5 + 1e-12) & (self._events.cumsum() >= self._least))
-        return self._time(int(reached[0])) if len(reached) else None
+    def median(self) -> dict[str, float | None]:
+        """Returns the median and its 95% confidence interval, in which the band crosses 1/2. None is "not reached".
+
+        Rounding hides the order within an interval. The estimate is highest if the censored rows leave after the
+        events, and lowest if they leave before them. So the median of the exact times lies between those of these two
+        curves, and the confidence interval is widened to cover both.
+        """
+        lowest, variance = _product_limit(self._events, self._at_risk - self._censored * (not self._grid.exact))
+        found = (
+            self._latest_crossing(self._survival),
+            self._earliest_crossing(lowest),
+            self._earliest_crossing(np.minimum(self._low, _band(lowest, variance)[0])),
+            self._latest_crossing(_band(self._survival, variance)[1]),
+        )
+        return dict(zip(MEDIAN, found, strict=True))
+
+    def _below_half(self, curve: Floats) -> Counts:
+        return np.flatnonzero(curve[: self._last + 1] <= 0.5 + 1e-12)
+
+    def _latest_crossing(self, curve: Floats) -> float | None:
+        """A time before which only a few events lie is replaced by a later one."""
+        reached = self._below_half(np.where(self._events.cumsum() >= self._least, curve, 1))
+        return self._grid.time(int(reached[0])) if len(reached) else None
+
+    def _earliest_crossing(self, curve: Floats) -> float | None:
+        """A time before which only a few events lie is replaced by 0."""
+        if not len(reached := self._below_half(curve)):
+            return None
+        if self._events[: reached[0] + 1].sum() < self._least:
+            return 0.0
+        return self._grid.time(max(0, int(reached[0]) - (not self._grid.exact)))
 
     def may_step(self, moment: int) -> bool:
         """Returns whether the curve can have a further step at this moment."""
-        return moment < len(self._remaining) and self._event_cuts.distance(moment) >= self._least
+        return moment <= self._last and self._event_cuts.distance(moment) >= self._least
 
     def reserve_step(self, moment: int) -> None:
         self._event_cuts.add(moment)
 
+    def reach_median(self, preferred: Sequence[int]) -> None:
+        """Reserves a step at or after the median if it can, so that other cuts do not make the curve end before it."""
+        for moment in (*preferred, *self._grid.steps(self._events)) if self._least > 1 else ():
+            if moment <= self._last and self._survival[moment] <= 0.5 + 1e-12 and self._event_cuts.add(moment):
+                return
+
     def points(self) -> list[dict[str, Any]]:
         """Returns the published steps of the curve."""
-        candidates = (self.at(moment) for moment in np.flatnonzero(self._events).tolist())
-        return [point for point in candidates if point["survival"] is not None]
+        return [point for point in map(self.at, self._grid.steps(self._events)) if point["survival"] is not None]
 
     def at(self, moment: int, *, needs_at_risk: bool = False) -> dict[str, Any]:
         """Returns what may be published of this moment, given everything that was asked for earlier."""
-        useful = moment < len(self._remaining) and (not needs_at_risk or self._censored_cuts.allows(moment))
+        point: dict[str, Any] = {"time": self._grid.time(moment), **UNKNOWN, "atRisk": None}
+        if moment > self._last:
+            return point | {"atRisk": 0} if self._least == 1 else point
+        moment = min(moment, len(self._events) - 1)
+        slack = self._censored_cuts.slack(moment)
+        useful = not needs_at_risk or slack is not None or self._censored_cuts.allows(moment)
         if not useful or not self._event_cuts.add(moment):
-            return {"time": self._time(moment), **UNKNOWN, "atRisk": None}
-        survival = float(self._survival[moment])
-        # The confidence interval is symmetric on the scale of log(-log(survival)).
-        factor = math.exp(-NORMAL_95 * math.sqrt(self._variance[moment]) / math.log(survival)) if survival < 1 else 1
-        return {
-            "time": self._time(moment),
-            "survival": survival,
-            "low": survival**factor,
-            "high": survival ** (1 / factor),
-            "atRisk": int(self._remaining[moment]) if self._censored_cuts.add(moment) else None,
-        }
-
-    def _time(self, moment: int) -> float:
-        return snapped(moment * self._interval, 14)
+            return point
+        estimates = self._survival, self._low, self._high
+        point |= {key: float(values[moment]) for key, values in zip(UNKNOWN, estimates, strict=True)}
+        if self._censored_cuts.add(moment):
+            point["atRisk"] = int(self._remaining[moment])
+        elif slack is not None:
+            point["atRiskAtLeast"] = int(self._remaining[moment]) - slack
+        return point

@@ -13,10 +13,10 @@ from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.conditioning import first_iterate
-from umbel.analytics.models.curves import at_risk_of, curves_of
+from umbel.analytics.models.curves import TimeGrid, at_risk_of, curves_of
 from umbel.analytics.models.newton import Iterate, coefficient_table, inverse, maximum
 from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
-from umbel.analytics.models.survival_questions import MAX_INTERVALS, design_of
+from umbel.analytics.models.survival_questions import MAX_INTERVALS, MAX_PAGES, design_of
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
@@ -29,20 +29,37 @@ CROWDED = 0.1  # a share of the events in one interval
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     found = silos.sum("survival_rows", step=index)
     result = basis(silos, ctx, index, found)
-    interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
+    if step.resolution:
+        grid, counts = _counted_finely(silos, index, step.resolution, step.interval or step.resolution)
+    else:
+        interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
+        grid = TimeGrid(interval)
     levels = analysis.columns[step.by].categories if step.by else (None,)
     curves = [
         {"level": at} | curve
-        for at, curve in zip(levels, curves_of(counts, interval, step.times, ctx.min_examples), strict=True)
+        for at, curve in zip(levels, curves_of(counts, grid, step.times, ctx.min_examples), strict=True)
     ]
-    result |= {"time": step.time, "event": step.event, "by": step.by, "interval": interval, "curves": curves}
+    result |= {"time": step.time, "event": step.event, "by": step.by, "curves": curves}
+    result |= {"interval": grid.time(grid.stride), "resolution": grid.unit, "exact": grid.exact}
     result["eventLevel"] = (analysis.columns[step.event].categories or (0, 1))[1]
-    result["crowded"] = _crowded(counts, 2 * CROWDED, ctx.min_examples)
+    result["crowded"] = not grid.exact and _crowded(counts, 2 * CROWDED, ctx.min_examples)
     result["logRank"] = _log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
     result["cox"] = _cox(silos, ctx, analysis, index, step, counts.sum(axis=(0, 2))) if step.formula else None
     if result["cox"] and any(curve["events"] is None for curve in curves):
         result["cox"]["events"] = None
     return result
+
+
+def _counted_finely(silos: Silos, index: int, resolution: float, interval: float) -> tuple[TimeGrid, Counts]:
+    """Returns the counts at each multiple of ``resolution``, which the silos send in pages."""
+    pages = []
+    for page in range(MAX_PAGES):
+        found = silos.sum("survival_counts", step=index, interval=resolution, page=page)
+        pages.append(found["counts"][..., :-1])
+        if not found["counts"][..., -1].any():
+            grid = TimeGrid(resolution, round(interval / resolution), exact=not found["rounded"])
+            return grid, np.concatenate([*pages, found["counts"][..., -1:]], axis=-1)
+    raise ProgramError(f"some times are longer than {MAX_PAGES * MAX_INTERVALS * resolution:g}; raise `resolution`")
 
 
 def _counted(silos: Silos, index: int, step: Survival, mean: float, least: int) -> tuple[float, Counts]:
@@ -54,9 +71,8 @@ def _counted(silos: Silos, index: int, step: Survival, mean: float, least: int) 
     interval = step.interval or round_step(mean / INTERVALS_IN_MEAN or 1)
     while (counts := ask(interval))[..., -1].any():
         if step.interval:
-            raise ProgramError(
-                f"some times are longer than {MAX_INTERVALS} intervals of {interval:g}; raise `interval`"
-            )
+            fault = f"some times are longer than {MAX_INTERVALS} intervals of {interval:g}"
+            raise ProgramError(f"{fault}; raise `interval`, or set `resolution: {interval:g}`")
         interval = snapped(10 * interval, 1)
     best = interval, counts
     while not step.interval and _crowded(counts, CROWDED, least) and counts[..., 1:].any():

@@ -17,6 +17,7 @@ from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
 MAX_INTERVALS = 4096
+MAX_PAGES = 16  # answers of that many intervals, for a step with `resolution`
 LEAST_RISK, OVERSHOT = 1e-280, 1e30  # where risks underflow, this deviance makes the server halve its step
 
 
@@ -63,18 +64,29 @@ class SurvivalQuestions:
         return {"silos": enough, "rows": total * enough, "dropped": left_out * enough, "time": time * enough}
 
     @question
-    def survival_counts(self, ctx: QuestionContext, *, step: int, interval: float) -> dict[str, Any]:
-        """Rows by group, by censoring or event, and by time, rounded up. The last time stands for all later ones."""
+    def survival_counts(self, ctx: QuestionContext, *, step: int, interval: float, page: int = 0) -> dict[str, Any]:
+        """Rows by group, by censoring or event, and by time, rounded up. The last time stands for all later ones.
+
+        Only a step that was approved with `resolution` has further pages, and tells whether any time was rounded.
+        """
         analysis, own = step_of(ctx, step, Survival)
-        if not interval > 0 or interval != (own.interval or snapped(interval, 1)):
+        if not interval > 0 or interval != (own.resolution or own.interval or snapped(interval, 1)):
             raise Refusal("OffGrid", "the interval is neither the step's nor a round number")
+        if page not in range(MAX_PAGES if own.resolution else 1):
+            raise Refusal("OffGrid", "the step's grid does not have this page")
+        total, rounded = 0, False
         groups = len(analysis.columns[own.by].categories) if own.by else 1
         counts = np.zeros((groups, 2, MAX_INTERVALS + 2), np.int64)
         for batch, rows, _ in batches_of(ctx, analysis, own, [own.by] if own.by else []):
-            times = np.ceil(batch[own.time] / interval * (1 - 1e-12)).clip(0, MAX_INTERVALS + 1)  # 0.3 / 0.1 is 3
-            cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times
-            np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), 1)
-        return {"counts": counts * (counts.sum() >= silo_minimum(ctx))}
+            units = batch[own.time] / interval
+            moments = np.ceil(units * (1 - 1e-12))  # 0.3 / 0.1 is 3
+            rounded |= bool((moments > units * (1 + 1e-12)).any())
+            times = moments - page * (MAX_INTERVALS + 1)
+            cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times.clip(0, MAX_INTERVALS + 1)
+            np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), times >= 0)
+            total += rows
+        enough = total >= silo_minimum(ctx)
+        return {"counts": counts * enough} | ({"rounded": rounded and enough} if own.resolution else {})
 
     @question
     def cox_survey(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:

@@ -197,8 +197,14 @@ class Survival(_Rows):
     interval: Real | None = Field(
         default=None,
         gt=0,
-        description="The step of the curves' time grid. Default: about 1/20 of the mean time, or less if a tenth of "
-        "the events would fall into one step.",
+        description="The step of the curves' time grid. Default: `resolution`. Without that, about 1/20 of the mean "
+        "time, or less if a tenth of the events would fall into one step.",
+    )
+    resolution: Real | None = Field(
+        default=None,
+        gt=0,
+        description="The unit in which times are recorded, like 1 for whole days. It makes the estimates exact, and "
+        "shows the hub the counts at each such time. Default: times are rounded up to `interval`.",
     )
     times: tuple[Annotated[Real, Field(gt=0)], ...] | None = Field(
         default=None,

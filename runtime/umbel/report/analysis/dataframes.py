@@ -10,8 +10,9 @@ from umbel.report.analysis.wording import Json
 Records = list[dict[str, Any]]
 Part = tuple[str, list[str], Records]  # the end of a frame's name, its index, its rows
 
-COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "splits")
+COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "atRiskAtLeast", "splits")
 BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast", "leftOut", "leftOutAtLeast")
+OF_CURVE = ("rows", "events", "median", "medianAtLeast", "medianLow", "medianHigh")
 ALL, MISSING = "(all)", "(missing)"
 
 
@@ -83,7 +84,7 @@ def _survival(step: Json) -> Iterator[Part]:
     yield (
         "",
         ["group"],
-        [{"group": at} | {key: curve[key] for key in ("rows", "events", "median")} for at, curve in curves],
+        [{"group": at} | {key: curve[key] for key in OF_CURVE if key in curve} for at, curve in curves],
     )
     yield ".curves", ["group", "time"], [{"group": at} | point for at, curve in curves for point in curve["points"]]
     entries = [{"group": at} | entry for at, curve in curves for entry in curve.get("times", ())]

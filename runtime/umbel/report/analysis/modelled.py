@@ -11,6 +11,7 @@ from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, ReportTable, Wor
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
 HAZARD_RATIO = "hazard ratio"
+NOT_REACHED = "NR"
 MOST_FEATURES = 20
 
 
@@ -67,22 +68,31 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
             words.group(step["by"], curve["level"]),
             count(curve["rows"]),
             count(curve["events"]),
-            HIDDEN if curve["rows"] is None else ABSENT if curve["median"] is None else f"{curve['median']:.12g}",
+            *_median(curve),
         ]
         for curve in step["curves"]
     ]
     event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
-    notes = [event, *words.hidden(rows), f"Times are rounded up to multiples of {step['interval']:g}."]
+    notes = [event, *words.hidden(rows)]
+    if not step.get("exact"):
+        unit = step.get("resolution", step["interval"])
+        notes.append(
+            f"Times are rounded up to multiples of {unit:g}. For exact estimates, set `resolution` to their unit."
+        )
+    if any(" to " in row[3] for row in rows):
+        notes.append("A median that is given as a range contains the median of the exact times.")
     if step["crowded"]:
         remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
         notes.append(f"Many of the events fall into one interval. {remedy}")
-    if any(row[-1] == ABSENT for row in rows):
-        notes.append(f"{ABSENT} The median is not reached while {words.least} rows remain at risk.")
+    if any(NOT_REACHED in cell for row in rows for cell in row[3:]):
+        notes.append(
+            f"{NOT_REACHED}: not reached" + f" while {words.least} rows remain at risk" * (words.least > 1) + "."
+        )
     if test := step["logRank"]:
         p = p_value(test["p"]).replace("<", "< ") if test["p"] < 0.001 else f"= {p_value(test['p'])}"
         notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, p {p}.")
     yield ReportTable(
-        "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}"], rows, notes
+        "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}", "95% CI"], rows, notes
     )
     yield from _survival_at_times(words, step)
     if cox := step["cox"]:
@@ -92,6 +102,22 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
 
 
+def _median(curve: Json) -> tuple[str, str]:
+    """Writes the median and its confidence interval, which the results of Umbel 0.2 lack."""
+    if curve["rows"] is None:
+        return HIDDEN, HIDDEN
+
+    def span(*keys: str) -> str:
+        ends = [NOT_REACHED if curve[key] is None else f"{curve[key]:.12g}" for key in keys if key in curve]
+        return " to ".join(dict.fromkeys(ends)) or ABSENT
+
+    return span("medianAtLeast", "median"), span("medianLow", "medianHigh")
+
+
+def at_risk(entry: Json) -> str:
+    return f"≥{entry['atRiskAtLeast']:,}" if "atRiskAtLeast" in entry else count(entry["atRisk"])
+
+
 def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
     rows = []
     for curve in step["curves"]:
@@ -99,8 +125,14 @@ def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
             rows.append([words.group(step["by"], curve["level"]), "", ""])
             for entry in curve["times"]:
                 known = entry["survival"] is not None
-                estimate = "{survival:.1%} ({low:.1%} to {high:.1%})".format(**entry) if known else HIDDEN
-                rows.append([f" {entry['time']:.12g}", estimate, count(entry["atRisk"])])
+                estimate = (
+                    "{survival:.1%} ({low:.1%} to {high:.1%})".format(**entry)
+                    if known
+                    else HIDDEN
+                    if words.least > 1
+                    else ABSENT
+                )
+                rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
     if rows:
         notes = ["At risk are the rows whose time is later.", *words.hidden(rows)]
         yield ReportTable(

@@ -1,0 +1,96 @@
+"""Survival curves and their medians, against lifelines on the exact times of the pooled rows."""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+import pandas as pd
+import pytest
+from analyses import LUNG, analyse, contexts, lung
+from lifelines import KaplanMeierFitter
+from lifelines.statistics import multivariate_logrank_test
+from lifelines.utils import median_survival_times
+
+from umbel import analytics
+from umbel.analytics.models.curves import TimeGrid, curves_of
+from umbel.manifest.analysis_checks import faults
+from umbel.manifest.fields.analysis import Analysis
+from umbel.sdk.questions import ProgramError, Refusal
+
+pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines
+
+
+def step(**fields):
+    return {"survival": {"time": "time", "event": "status", "by": "sex"} | fields}
+
+
+def medians(curve):
+    keys = "medianLow", "medianAtLeast", "median", "medianHigh"
+    return [math.inf if curve[key] is None else curve[key] for key in keys]
+
+
+def true_medians(fitted):
+    low, high = median_survival_times(fitted.confidence_interval_).iloc[0]
+    return [low, fitted.median_survival_time_, fitted.median_survival_time_, high]
+
+
+@pytest.mark.parametrize("least", [1, 11])
+@pytest.mark.parametrize("interval", [None, 365])
+def test_with_a_resolution_everything_is_exact_on_any_grid(tmp_path, least, interval):
+    table = lung().assign(time=lambda it: it.time * 17)
+    table.loc[:3, "time"] = [4096, 4097, 4098, 8194]  # where one page of counts ends and the next begins
+    table.loc[table.time.idxmax(), "status"] = 1  # one curve falls to 0
+    (result,) = analyse(tmp_path, table, LUNG, step(resolution=1, interval=interval), min_examples=least)["steps"]
+    assert result["exact"]
+    assert result["logRank"]["p"] == pytest.approx(
+        multivariate_logrank_test(table.time, table.sex, table.status).p_value
+    )
+    for curve, (_, rows) in zip(result["curves"], table.groupby("sex"), strict=True):
+        fitted = KaplanMeierFitter().fit(rows.time, rows.status)
+        expected = pd.concat([fitted.survival_function_, fitted.confidence_interval_], axis=1)
+        points = pd.DataFrame(curve["points"] + curve["times"]).dropna(subset="survival")
+        np.testing.assert_allclose(points[["survival", "low", "high"]], expected.asof(points.time.to_numpy()), 1e-9)
+        assert not (points.time % (interval or 1)).any()
+        assert medians(curve) == true_medians(fitted)
+        assert points.time.max() >= curve["median"]
+        if least == 1 and not interval:
+            assert [it["time"] for it in curve["points"]] == sorted({*rows.time[rows.status == 1]})
+            assert curve["censoredAt"] == sorted({*rows.time[rows.status == 0]})
+        assert ("censoredAt" in curve) == (least == 1)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_ranges_from_rounded_times_hold_the_true_median_and_its_interval(seed):
+    random = np.random.default_rng(seed)
+    death, end = random.exponential([[10], [random.choice([8, 30])]], (2, random.integers(20, 200)))
+    times, events, unit = np.minimum(death, end), 1 * (death < end), random.choice([0.5, 3, 10])
+    counts = np.zeros((1, 2, 400), np.int64)
+    np.add.at(counts[0], (events, np.ceil(times / unit).astype(int)), 1)
+    low, earliest, latest, high = medians(curves_of(counts, TimeGrid(unit), None, 1)[0])
+    true_low, median, _, true_high = true_medians(KaplanMeierFitter().fit(times, events))
+    assert earliest <= median <= latest
+    assert low <= true_low <= true_high <= high
+
+
+@pytest.mark.parametrize("few", range(1, 11))
+def test_a_bound_of_the_number_at_risk_is_the_same_for_any_small_count(few):
+    counts = np.array([[[0, few, 30 - few, 0], [0, 20, 50, 0]]])
+    (entry,) = curves_of(counts, TimeGrid(1), [1], 11)[0]["times"]
+    assert (entry["atRisk"], entry["atRiskAtLeast"]) == (None, 100 - 20 - 10)
+
+
+def test_a_silo_gives_no_finer_counts_than_it_has_approved(tmp_path):
+    silo = contexts(tmp_path, lung(), LUNG, [step(interval=30)])[0]
+    assert list(analytics.app.survival_counts(silo, step=0, interval=30)) == ["counts"]
+    for payload in ({"interval": 1}, {"interval": 30, "page": 1}):
+        with pytest.raises(Refusal, match="OffGrid"):
+            analytics.app.survival_counts(silo, step=0, **payload)
+
+
+def test_a_resolution_that_does_not_fit(tmp_path):
+    assert not analyse(tmp_path, lung(), LUNG, step(resolution=7))["steps"][0]["exact"]
+    with pytest.raises(ProgramError, match="raise `resolution`"):
+        analyse(tmp_path, lung(), LUNG, step(resolution=0.001))
+    (fault,) = faults(Analysis.model_validate({"columns": LUNG, "steps": [step(resolution=7, interval=30)]}))
+    assert "is not a multiple of `resolution`" in str(fault)
