@@ -20,13 +20,19 @@ Step = Describe | Glm | Survival | Trees
 Kind = TypeVar("Kind", bound=Step)
 
 
-def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
-    """Raises Refusal unless the approved analysis has a step of one of these kinds at this index."""
+def analysis_of(ctx: QuestionContext) -> Analysis:
+    """Returns the approved analysis. Raises Refusal if there is none."""
     if ctx.analysis is None:
         raise Refusal("NotApproved", "the job has no spec.analysis")
     if Analysis not in ctx.cache:
         ctx.cache[Analysis] = Analysis.model_validate(ctx.analysis)
     analysis: Analysis = ctx.cache[Analysis]
+    return analysis
+
+
+def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:
+    """Raises Refusal unless the approved analysis has a step of one of these kinds at this index."""
+    analysis = analysis_of(ctx)
     step = analysis.steps[index].settings if type(index) is int and 0 <= index < len(analysis.steps) else None
     if not isinstance(step, kinds):
         names = " or ".join(kind.__name__.lower() for kind in kinds)

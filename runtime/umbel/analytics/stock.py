@@ -22,8 +22,14 @@ from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.describe.step import TABLES, describe
 from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.derived import check_derived
+from umbel.analytics.disclosure.moments import suppress_moments
 from umbel.analytics.disclosure.questions import DisclosureQuestions
+from umbel.analytics.disclosure.reuse import check_reuse
 from umbel.analytics.disclosure.steps import check_together
+from umbel.analytics.disclosure.term_tables import TermTableQuestions
+from umbel.analytics.earlier.receiving import ResultQuestions
+from umbel.analytics.earlier.sending import informed, required_results
+from umbel.analytics.models.fit import FitQuestions
 from umbel.analytics.models.glm import glm
 from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.models.survival import survival
@@ -35,7 +41,16 @@ from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Tr
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefused
 
 
-class Questions(DescribeQuestions, DisclosureQuestions, GlmQuestions, SurvivalQuestions, TreeQuestions):
+class Questions(
+    DescribeQuestions,
+    DisclosureQuestions,
+    FitQuestions,
+    GlmQuestions,
+    ResultQuestions,
+    SurvivalQuestions,
+    TermTableQuestions,
+    TreeQuestions,
+):
     """The app of an analysis: all questions that a silo can be asked."""
 
 
@@ -54,12 +69,13 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     errors: list[ProgramError] = []
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
-        tables = ctx.state.get(TABLES, {})
+        tables, asked = ctx.state.get(TABLES, {}), informed(silos, analysis, done)
         try:
-            result = _run(silos, ctx, analysis, index)
+            result = required_results(analysis, done) | _run(asked, ctx, analysis, index)
             with checking(result):
-                check_together(silos, analysis, [*done, result], ctx.min_examples)
-            check_derived(silos, analysis, [*done, result], ctx.min_examples)
+                check_together(asked, analysis, [*done, result], ctx.min_examples)
+            check_derived(asked, analysis, [*done, result], ctx.min_examples)
+            check_reuse(asked, analysis, [*done, result], ctx.min_examples)
             tables = ctx.state.get(TABLES, {})
         except ProgramError as error:
             result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}
@@ -73,6 +89,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
         numbers = ", ".join(str(number) for number, outcome in enumerate(done, 1) if "failed" in outcome)
         ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
     blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
+    suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
     thresholds = {"minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx)}
     return {"silos": len(silos), **thresholds, "labels": labels, "steps": done}

@@ -83,7 +83,9 @@ def test_a_result_says_that_silos_without_the_questions_could_not_check_it(tmp_p
         """Has the questions that these steps had in Umbel 0.2."""
 
     result = run_in_process(analytics.program, Older(), contexts(tmp_path, penguins(), PENGUINS, [GOOD])).result
-    assert result["steps"][0] == analyse(tmp_path, penguins(), PENGUINS, GOOD)["steps"][0] | {"unchecked": True}
+    expected = analyse(tmp_path, penguins(), PENGUINS, GOOD)["steps"][0]
+    del expected["rSquared"]  # takes a further question
+    assert result["steps"][0] == expected | {"unchecked": True}
     assert "Not checked for rows that it sets apart" in said(result)
 
 

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.basis import basis
+from umbel.analytics.describe.comparison import compared
 from umbel.analytics.describe.distribution import Distribution
 from umbel.analytics.describe.few_values import telling_means
 from umbel.analytics.describe.linked_tables import LinkedTables
@@ -60,6 +61,8 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result["columns"] = [
         _column(ctx, layout, tables, name, found, numbers.get(name), percents) for name in analysis.described(step)
     ]
+    for column in result["columns"] if step.by else ():
+        column |= compared(column, tests=bool(step.tests))
     result["crosstabs"] = [_crosstab(ctx, layout, tables, number, found) for number in range(len(step.crosstabs))]
     ctx.state[TABLES] = earlier | {population: tables.saved}
     if step.correlations:

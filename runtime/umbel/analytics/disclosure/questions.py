@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import math
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -12,6 +13,7 @@ from umbel.analytics.disclosure import span
 from umbel.analytics.disclosure.cells import StepCells
 from umbel.analytics.disclosure.derived import ALL_CELLS, PRESENCE, VALUES
 from umbel.analytics.disclosure.models import ABOVE, BELOW, FITTED, VIEWS, WEIGHTED
+from umbel.analytics.disclosure.moments import row_sets
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
@@ -65,8 +67,8 @@ class _ModelMatrix:
             for batch, rows, _ in model.batches(ctx):
                 yield design.matrix(batch, rows), *model.outcomes(batch)[:2]
         else:
-            for batch, rows, _ in survival_questions.batches_of(ctx, analysis, step, design.columns):
-                yield design.matrix(batch, rows), np.zeros(rows), np.ones(rows)
+            for batch, rows, _ in survival_questions.cox_batches(ctx, analysis, step):
+                yield design.matrix(batch, rows), np.zeros(rows), survival_questions.weights_of(step, batch)
 
 
 class _CellMatrix:
@@ -146,6 +148,35 @@ class _SumMatrix:
         return np.asarray((batch[column] == level) | (level == PRESENCE), np.float64)
 
 
+class _SetMatrix:
+    """All rows of a silo, with a column of 0 and 1 for each set of rows in some `moments.RowSets`."""
+
+    stratum = 0
+
+    def __init__(self, ctx: QuestionContext, sets: Sequence[Sequence[Any]]) -> None:
+        self._ctx, self._parts = ctx, []
+        for index, column, by in sets:
+            analysis, _ = step_of(ctx, index, Describe, Glm, Survival)
+            if (index, column, tuple(by)) not in row_sets(analysis, index):
+                raise Refusal("NotApproved", "the step has no sums over these rows")
+            self._parts.append(((index, column), [(name, len(analysis.columns[name].categories)) for name in by]))
+        self._cells = {(index, column): _CellMatrix(ctx, [index], column) for index, column in dict(self._parts)}
+        self.width = sum(self._cells[key].width * math.prod(size for _, size in by) for key, by in self._parts)
+
+    def __iter__(self) -> Iterator[Floats]:
+        batches = table_of(self._ctx).batches({name for _, by in self._parts for name, _ in by})
+        for batch, *indicators in zip(batches, *self._cells.values(), strict=True):
+            cells = dict(zip(self._cells, indicators, strict=True))
+            for start in range(0, indicators[0].shape[1], BLOCK_ROWS):
+                rows, block = slice(start, start + BLOCK_ROWS), []
+                for key, by in self._parts:
+                    lines = cells[key][:, rows]
+                    for name, size in by:
+                        lines = np.vstack([lines * (batch[name][rows] == level) for level in range(size)])
+                    block.append(lines)
+                yield np.vstack(block)
+
+
 def _basis(values: object, width: int) -> Floats:
     """Raises Refusal."""
     lines = len(values) if isinstance(values, np.ndarray) and values.ndim else 0
@@ -153,7 +184,10 @@ def _basis(values: object, width: int) -> Floats:
 
 
 def _leverages(
-    ctx: QuestionContext, matrix: _ModelMatrix | _CellMatrix | _SumMatrix, basis: Floats, measures: Sequence[Floats]
+    ctx: QuestionContext,
+    matrix: _ModelMatrix | _CellMatrix | _SumMatrix | _SetMatrix,
+    basis: Floats,
+    measures: Sequence[Floats],
 ) -> dict[str, Any]:
     bases = [_basis(given, matrix.width) for given in (basis, *measures)]
     # The hub lacks the file, so it cannot know the weights. They differ for each question, and not between runs.
@@ -207,13 +241,24 @@ class DisclosureQuestions:
         return _leverages(ctx, _SumMatrix(ctx, vectors, centers), basis, measures)
 
     @question
+    def set_products(self, ctx: QuestionContext, *, sets: list[list[Any]], basis: Floats) -> dict[str, Any]:
+        matrix = _SetMatrix(ctx, sets)
+        return span.products(matrix, _basis(basis, matrix.width))
+
+    @question
+    def set_leverages(
+        self, ctx: QuestionContext, *, sets: list[list[Any]], basis: Floats, measures: list[Floats]
+    ) -> dict[str, Any]:
+        return _leverages(ctx, _SetMatrix(ctx, sets), basis, measures)
+
+    @question
     def filtered_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         """Counts the rows that pass a step's filter, also in a silo that sits the step out.
 
         A silo with fewer than `minExamples` of them says only that, unless the analysis counts small silos.
         """
         analysis, own = step_of(ctx, step, Describe, Glm, Survival, Trees)
-        first = next(iter(analysis.columns))
+        first = next(iter(table_of(ctx).columns))
         rows = sum(len(batch[first]) for batch in selected(ctx, analysis, own, [first]))
         counted = rows >= ctx.min_examples or counts_small_silos(ctx)
         return {"rows": rows * counted, "uncounted": not counted and ctx.min_examples > 1}

@@ -38,11 +38,13 @@ class Design:
         self.columns = [factor.column for factor in formula.factors]
         self.levels = {name: analysis.columns[name].categories for name in self.columns}
         self.parameters: list[tuple[FactorPart, ...]] = []
+        self.terms: list[Term] = []  # of each parameter
         spanned = {frozenset[Factor]()} if intercept else set()
         for term in formula.terms:
             for coding in self._codings(term, spanned):
                 parts = [self._parts(factor, coding[factor]) for factor in term if factor in coding]
                 self.parameters += [product[::-1] for product in itertools.product(*parts[::-1])]
+            self.terms += [term] * (len(self.parameters) - len(self.terms))
         singles = [(name,) for name in self.columns if self.levels[name]]
         self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self._categorical, formula.terms))]))
         self.names = [":".join(map(self._name, parts)) for parts in self.parameters]

@@ -24,6 +24,8 @@ class Family(Protocol):
 
     def link(self, mean: float) -> float: ...
 
+    def mean(self, predictor: Floats) -> Floats: ...
+
     def intercept(self, pieces: Pieces, mean: float, weight: float) -> float:
         """Returns the best intercept. ``mean``: the weighted mean of the responses. ``weight``: the sum of weights."""
 
@@ -37,6 +39,9 @@ class Gaussian:
 
     def link(self, mean: float) -> float:
         return mean
+
+    def mean(self, predictor: Floats) -> Floats:
+        return predictor
 
     def intercept(self, pieces: Pieces, mean: float, weight: float) -> float:
         return mean - math.fsum(weights @ predictor for predictor, weights in pieces) / weight
@@ -52,6 +57,9 @@ class Binomial:
 
     def link(self, mean: float) -> float:
         return float(logit(mean))
+
+    def mean(self, predictor: Floats) -> Floats:
+        return np.asarray(expit(predictor))
 
     def intercept(self, pieces: Pieces, mean: float, weight: float) -> float:
         def excess(intercept: float) -> float:
@@ -72,6 +80,9 @@ class Poisson:
 
     def link(self, mean: float) -> float:
         return math.log(mean)
+
+    def mean(self, predictor: Floats) -> Floats:
+        return np.exp(predictor)
 
     def intercept(self, pieces: Pieces, mean: float, weight: float) -> float:
         top = max(float(predictor.max()) for predictor, _ in pieces)

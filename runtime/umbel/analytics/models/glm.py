@@ -13,9 +13,11 @@ from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.models.conditioning import first_iterate
 from umbel.analytics.models.families import FAMILIES
+from umbel.analytics.models.fit import fit_of
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.models.newton import INTERCEPT, Iterate, coefficient_table, inverse, maximum
+from umbel.analytics.models.newton import INTERCEPT, Iterate, inverse, maximum
 from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
+from umbel.analytics.models.terms import estimated
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
 from umbel.manifest.fields.analysis import Analysis, Glm
@@ -57,7 +59,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         check.outcome(str(model.response))
     bread = uncentre @ inverse(best.information)
     covariance = dispersion * bread @ uncentre.T if best.scores is None else bread @ best.scores @ bread.T
-    return result | {
+    result |= {
         "formula": step.formula,
         "family": model.family,
         "response": model.response.column,
@@ -67,10 +69,12 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         "robust": step.robust,
         "adjustForSilo": step.adjust_for_silo,
         "references": parameters.references,
-        "coefficients": coefficient_table(names, uncentre @ best.coefficients, covariance),
+        **estimated(model.design, parameters, names, uncentre @ best.coefficients, covariance),
         "deviance": best.deviance,
         "dispersion": dispersion,
     }
+    center = mean - float(found["offset"] / found["weight"])
+    return result | fit_of(silos, index, model, result, center, ctx.min_examples)
 
 
 def _check_response(model: GlmSpec, found: Mapping[str, Any], least: int) -> None:

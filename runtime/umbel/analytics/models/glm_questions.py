@@ -91,7 +91,7 @@ class GlmQuestions:
         if adjusted:
             centres = own["total"] / own["rows"]
             slopes = coefficients[1:] if basis is None else coefficients[1:] @ basis
-            coefficients[0] = _own_intercept(ctx, model, own, slopes, centres)
+            coefficients[0] = own_intercept(ctx, model, own, slopes, centres)
         deviance, gradient = 0.0, np.zeros(width)
         information, scores = np.zeros((width, width)), np.zeros((width, width))
         for batch, rows, _ in model.batches(ctx) if own["silos"] else ():
@@ -118,7 +118,7 @@ def _gram(matrix: Floats) -> Floats:
     return matrix @ matrix.T
 
 
-def _own_intercept(ctx: QuestionContext, model: GlmSpec, own: dict[str, Any], slopes: Floats, centres: Floats) -> float:
+def own_intercept(ctx: QuestionContext, model: GlmSpec, own: dict[str, Any], slopes: Floats, centres: Floats) -> float:
     pieces = []
     for batch, rows, _dropped in model.batches(ctx):
         if rows:

@@ -84,7 +84,7 @@ def maximum(
         while asked < MAX_QUESTIONS:
             trial, asked = ask(point.coefficients + step), asked + 1
             better = trial.deviance <= point.deviance + 1e-9 * (abs(point.deviance) + 1)
-            if quadratic or (better and _definite(trial.information)):
+            if quadratic or (better and definite(trial.information)):
                 point = trial
                 break
             if better:
@@ -95,7 +95,7 @@ def maximum(
     raise ProgramError(f"the fit has not converged after {MAX_QUESTIONS} steps; look for outliers, or use fewer terms")
 
 
-def _definite(matrix: Floats) -> bool:
+def definite(matrix: Floats) -> bool:
     diagonal = np.diag(matrix)
     return bool((diagonal > 0).all() and np.linalg.eigvalsh(matrix / np.sqrt(np.outer(diagonal, diagonal)))[0] > 1e-14)
 

@@ -14,9 +14,10 @@ from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.conditioning import first_iterate
 from umbel.analytics.models.curves import TimeGrid, at_risk_of, curves_of
-from umbel.analytics.models.newton import Iterate, coefficient_table, inverse, maximum
+from umbel.analytics.models.newton import Iterate, inverse, maximum
 from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, MAX_PAGES, design_of
+from umbel.analytics.models.terms import estimated
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
@@ -130,15 +131,19 @@ def _cox(
     first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
     best = maximum(partial(ask, chosen=parameters), first, parameters.names)
     to_terms = parameters.combinations.T
-    estimates, covariance = to_terms @ best.coefficients, to_terms @ inverse(best.information) @ to_terms.T
+    estimates, bread = to_terms @ best.coefficients, to_terms @ inverse(best.information)
+    covariance = bread @ to_terms.T if best.scores is None else bread @ best.scores @ bread.T
     with checking(result):
-        ModelCheck(silos, index, parameters, ctx.min_examples).terms()
+        ModelCheck(silos, index, parameters, ctx.min_examples).terms(weighted=bool(step.weights))
     own = np.array([result["rows"] - events, events])
     telling = small(own, ctx.min_examples) | small(abs(totals - own), ctx.min_examples)
     return result | {
         "formula": step.formula,
         "events": None if telling.any() else events,
         "references": parameters.references,
-        "coefficients": coefficient_table(parameters.names, estimates, covariance),
+        "weights": step.weights,
+        "robust": step.has_robust_errors,
+        **estimated(design, parameters, parameters.names, estimates, covariance),
         "logLikelihood": -best.deviance / 2,
+        **({} if step.weights else {"aic": best.deviance + 2 * len(estimates)}),
     }

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from umbel.analytics.grid import snapped
+from umbel.analytics.models import efron
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
@@ -18,7 +19,6 @@ from umbel.sdk.questions import QuestionContext, Refusal, question
 
 MAX_INTERVALS = 4096
 MAX_PAGES = 16  # answers of that many intervals, for a step with `resolution`
-LEAST_RISK, OVERSHOT = 1e-280, 1e30  # where risks underflow, this deviance makes the server halve its step
 
 
 def design_of(analysis: Analysis, step: Survival) -> Design:
@@ -29,9 +29,12 @@ def design_of(analysis: Analysis, step: Survival) -> Design:
 
 
 def batches_of(
-    ctx: QuestionContext, analysis: Analysis, step: Survival, further: Sequence[str]
+    ctx: QuestionContext, analysis: Analysis, step: Survival, further: Sequence[str], weights: str | None = None
 ) -> Iterator[tuple[Batch, int, int]]:
-    for batch, rows, dropped in complete(selected(ctx, analysis, step, [step.time, step.event, *further])):
+    names = [step.time, step.event, *further, *filter(None, [weights])]
+    for batch, rows, dropped in complete(selected(ctx, analysis, step, names), weights):
+        if weights and (batch[weights] < 0).any():
+            raise Refusal("NegativeWeight", f"{weights} must not be below 0")
         if (batch[step.time] < 0).any():
             raise Refusal("NegativeTime", f"{step.time} must not be below 0")
         if not np.isin(batch[step.event], (0, 1)).all():
@@ -40,12 +43,20 @@ def batches_of(
         yield batch, rows, dropped
 
 
+def cox_batches(ctx: QuestionContext, analysis: Analysis, step: Survival) -> Iterator[tuple[Batch, int, int]]:
+    return batches_of(ctx, analysis, step, design_of(analysis, step).columns, step.weights)
+
+
+def weights_of(step: Survival, batch: Batch) -> Floats:
+    return batch[step.weights] if step.weights else np.ones_like(batch[step.time])
+
+
 def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
     analysis, step = step_of(ctx, index, Survival)
     if ("cox", index) not in ctx.cache:
         design = design_of(analysis, step)
         survey = ModelSums(design, ("events",))
-        for batch, rows, dropped in batches_of(ctx, analysis, step, design.columns):
+        for batch, rows, dropped in cox_batches(ctx, analysis, step):
             survey.add(batch, rows, dropped, events=batch[step.event].sum())
         ctx.cache["cox", index] = survey.answer(ctx, intercept=False, within_silos=True)
     return dict(ctx.cache["cox", index])
@@ -102,41 +113,14 @@ class SurvivalQuestions:
         width = len(design.parameters)
         coefficients = checked(coefficients, (width,))
         if not survey["events"]:
-            return _constant(width, 0.0)
-        batches = batches_of(ctx, analysis, own, design.columns)
+            return efron.constant(width, 0.0, robust=own.has_robust_errors)
         table = np.hstack(
-            [np.vstack([batch[own.time], batch[own.event], design.matrix(batch, rows)]) for batch, rows, _ in batches]
+            [
+                np.vstack([batch[own.time], batch[own.event], weights_of(own, batch), design.matrix(batch, rows)])
+                for batch, rows, _ in cox_batches(ctx, analysis, own)
+            ]
         )
         table = table[:, np.argsort(table[0], kind="stable")]
-        table[2:] -= (survey["total"] / survey["rows"])[:, None]
-        matrix = table[2:] if basis is None else checked(basis, (width, width)) @ table[2:]
-        return _efron(table[0], table[1], matrix, coefficients)
-
-
-def _constant(width: int, deviance: float) -> dict[str, Any]:
-    return {"deviance": deviance, "gradient": np.zeros(width), "information": np.zeros((width, width)), "weight": 0.0}
-
-
-def _efron(times: Floats, events: Floats, matrix: Floats, coefficients: Floats) -> dict[str, Any]:
-    """Returns the partial likelihood with Efron's treatment of ties, and its derivatives. ``times``: sorted."""
-    predictor = coefficients @ matrix
-    predictor -= predictor.max()
-    risk = np.exp(predictor)
-    _, starts, moment = np.unique(times, return_index=True, return_inverse=True)
-    weighted = np.vstack([risk, matrix * risk])
-    at_risk = np.cumsum(np.add.reduceat(weighted, starts, axis=1)[:, ::-1], axis=1)[:, ::-1]
-    tied = np.add.reduceat(weighted * events, starts, axis=1)
-    when = moment[events == 1]
-    gone = (np.arange(len(when)) - np.searchsorted(when, when)) / np.bincount(when)[when]  # of the tied events
-    sets = at_risk[:, when] - gone * tied[:, when]
-    if sets[0].min() < LEAST_RISK:
-        return _constant(len(matrix), OVERSHOT)
-    means = sets[1:] / sets[0]
-    hazard, spared = (np.bincount(when, share / sets[0], len(starts)) for share in (1, gone))
-    expected = risk * (np.cumsum(hazard)[moment] - events * spared[moment])
-    return {
-        "deviance": 2 * (np.log(sets[0]).sum() - events @ predictor),
-        "gradient": matrix @ (events - expected),
-        "information": (matrix * expected) @ matrix.T - means @ means.T,
-        "weight": float(len(when)),
-    }
+        table[3:] -= (survey["total"] / survey["rows"])[:, None]
+        matrix = table[3:] if basis is None else checked(basis, (width, width)) @ table[3:]
+        return efron.derivatives(table[0], table[1], table[2], matrix, coefficients, robust=own.has_robust_errors)

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from umbel.analytics.tables.columns import Label
 from umbel.analytics.tables.dates import FIRST_DAY, LAST_DAY, day_number
 from umbel.errors import UmbelError
-from umbel.manifest.expressions.grammar import ColumnName, Constant, Expression, Operation
+from umbel.manifest.expressions.grammar import ColumnName, Constant, Expression, Operation, StepResult
 
 Values = NDArray[np.float64]
 Mask = NDArray[np.bool_]
@@ -41,27 +41,40 @@ class UndefinedValue(UmbelError):
         self.cause, self.position = cause, position
 
 
-def evaluate(expression: Expression, batch: Mapping[str, Values], levels: Mapping[str, Sequence[Label]]) -> Values:
+def evaluate(
+    expression: Expression,
+    batch: Mapping[str, Values],
+    levels: Mapping[str, Sequence[Label]],
+    results: Mapping[StepResult, Values] | None = None,
+) -> Values:
     """Returns the value in each row. Raises UndefinedValue.
 
     ``levels`` has the levels of each categorical column, whose values in ``batch`` are positions in that list.
     """
     rows = len(next(iter(batch.values())))
     with np.errstate(all="ignore"):
-        return _Evaluator(batch, levels, rows).values(expression, np.ones(rows, np.bool_))
+        return _Evaluator(batch, levels, results or {}, rows).values(expression, np.ones(rows, np.bool_))
 
 
 class _Evaluator:
     """The evaluation of one batch. In each method, ``needed`` marks the rows whose result is used: `if` and `coalesce`
     may choose another operand in the others, so an undefined value is no error there."""
 
-    def __init__(self, batch: Mapping[str, Values], levels: Mapping[str, Sequence[Label]], rows: int) -> None:
-        self._batch, self._levels, self._rows = batch, levels, rows
+    def __init__(
+        self,
+        batch: Mapping[str, Values],
+        levels: Mapping[str, Sequence[Label]],
+        results: Mapping[StepResult, Values],
+        rows: int,
+    ) -> None:
+        self._batch, self._levels, self._results, self._rows = batch, levels, results, rows
 
     def values(self, expression: Expression, needed: Mask) -> Values:
         match expression:
             case ColumnName(name):
                 return self._batch[name]
+            case StepResult():
+                return self._results[expression]
             case Constant(value):
                 return np.full(self._rows, day_number(value) if isinstance(value, datetime.date) else float(value))
             case Operation(operator, operands):

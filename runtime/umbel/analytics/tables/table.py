@@ -22,6 +22,7 @@ from umbel.analytics.tables.archives import is_archive
 from umbel.analytics.tables.columns import DeclaredColumn, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
 from umbel.analytics.tables.expressions import UndefinedValue, evaluate
+from umbel.analytics.tables.later_columns import LaterColumns
 from umbel.analytics.tables.notation import Notation, has_decimal_comma
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import TableFile
@@ -45,21 +46,22 @@ class Table:
     """A silo's table, checked and converted to the declared columns.
 
     ``digest`` is a hash of the file's bytes, and ``facts`` says how the file was read. Every method can raise
-    `TableError`.
+    `TableError`. ``columns`` lacks those that use a step's result, which are in ``later``.
     """
 
     def __init__(
         self, path: Path, columns: Mapping[str, DeclaredColumn], settings: TableSettings, digest: str | None
     ) -> None:
         settings.check_offered(columns.values())
-        self.columns, self.settings = columns, settings
+        self.later = LaterColumns(columns)
+        self.columns, self.settings = self.later.stored, settings
         with reading(path):
             self.path = file_at(path)
         with reading(self.path):
             self._stamp, self.digest = stamp(self.path), _digest_of(self.path)
             if digest not in (None, self.digest):
                 raise TableError("TableChanged", CHANGED)
-        self._store = Store(list(columns))
+        self._store = Store(list(self.columns))
         self.close = weakref.finalize(self, self._store.close)
         try:
             with reading(self.path):
@@ -86,7 +88,7 @@ class Table:
     def batches(self, names: Iterable[str] | None = None) -> Iterator[Batch]:
         """Yields new arrays of the columns ``names``, or of all. NaN is missing, and a level is its index."""
         self.check_unchanged()
-        return self._store.batches(list(self.columns if names is None else names))
+        return self.later.batches(self._store, list(self.columns if names is None else names))
 
     def check_unchanged(self) -> None:
         """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""

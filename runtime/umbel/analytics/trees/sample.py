@@ -28,7 +28,8 @@ class TreeRows:
         self.levels = {name: len(column.categories) for name, column in analysis.columns.items()}
         rows, dropped, hashes = 0, 0, [np.zeros(0, np.uint64)]
         present = np.zeros(len(self.features), np.int64)
-        for batch, without in self._with_target(sorted(analysis.columns) if step.early_stopping else self.features):
+        hashed = {*self.features, *(name for name in analysis.columns if not analysis.results(name))}
+        for batch, without in self._with_target(sorted(hashed) if step.early_stopping else self.features):
             rows, dropped = rows + len(batch[step.target]), dropped + without
             present += [np.count_nonzero(~np.isnan(batch[name])) for name in self.features]
             hashes += [_hashes(batch, ctx.seed)] if step.early_stopping else []

@@ -1,0 +1,65 @@
+"""The partial likelihood of one stratum of a Cox model, with weights and with Efron's treatment of ties.
+
+If d events are tied, there are d risk sets, from which the tied rows are removed in equal steps. Each of these sets
+counts with the mean weight of the tied rows, as in R and lifelines.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.rows import Floats
+
+LEAST_RISK, OVERSHOT = 1e-280, 1e30  # where risks underflow, this deviance makes the server halve its step
+
+
+def constant(width: int, deviance: float, *, robust: bool) -> dict[str, Any]:
+    """Returns a deviance whose derivatives are 0."""
+    square = np.zeros((width, width))
+    answer = {"deviance": deviance, "gradient": np.zeros(width), "information": square, "weight": 0.0}
+    return answer | ({"scores": square} if robust else {})
+
+
+def derivatives(
+    times: Floats, events: Floats, weights: Floats, matrix: Floats, coefficients: Floats, *, robust: bool
+) -> dict[str, Any]:
+    """Returns the deviance and the log-likelihood's derivatives. ``times`` are sorted.
+
+    With ``robust``, it adds the products of the weighted score residuals, for the sandwich of Lin and Wei (1989).
+    """
+    predictor = coefficients @ matrix
+    predictor -= predictor.max()
+    risk, observed = weights * np.exp(predictor), weights * events
+    _, starts, moment = np.unique(times, return_index=True, return_inverse=True)
+    weighted = np.vstack([risk, matrix * risk])
+    at_risk = np.cumsum(np.add.reduceat(weighted, starts, axis=1)[:, ::-1], axis=1)[:, ::-1]
+    tied = np.add.reduceat(weighted * events, starts, axis=1)
+    when = moment[events == 1]
+    ties = np.bincount(when)[when]
+    gone = (np.arange(len(when)) - np.searchsorted(when, when)) / ties  # of the tied events
+    sets = at_risk[:, when] - gone * tied[:, when]
+    if sets[0].min() < LEAST_RISK:
+        return constant(len(matrix), OVERSHOT, robust=robust)
+    means, set_weights = sets[1:] / sets[0], np.add.reduceat(observed, starts)[when] / ties
+
+    def accumulated(factors: Floats | float) -> Floats:
+        """Returns each row's expected events, with a factor for each risk set."""
+        hazards = factors * set_weights / sets[0]
+        whole, spared = (np.bincount(when, share * hazards, len(starts)) for share in (1, gone))
+        return np.asarray(risk * (np.cumsum(whole)[moment] - events * spared[moment]))
+
+    expected = accumulated(1)
+    answer = {
+        "deviance": 2 * (set_weights @ np.log(sets[0]) - observed @ predictor),
+        "gradient": matrix @ (observed - expected),
+        "information": (matrix * expected) @ matrix.T - (means * set_weights) @ means.T,
+        "weight": float(observed.sum()),
+    }
+    if robust:
+        residuals = matrix * (observed - expected)
+        for line, mean in zip(residuals, means, strict=True):
+            line += accumulated(mean) - observed * np.bincount(when, mean / ties, len(starts))[moment]
+        answer["scores"] = residuals @ residuals.T
+    return answer

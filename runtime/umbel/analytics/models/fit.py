@@ -1,0 +1,97 @@
+"""How well a `glm` fits its rows: the log-likelihood, AIC, R² and AUC. It has the server's side and the silo's."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import numpy as np
+from scipy.special import gammaln, xlogy
+
+from umbel.analytics.earlier.prediction import fitted_model, prediction
+from umbel.analytics.models.glm_questions import GlmSpec, surveyed
+from umbel.analytics.rows import Floats, checked, step_of
+from umbel.analytics.suppression import Counts
+from umbel.manifest.fields.analysis import Glm
+from umbel.sdk.questions import QuestionContext, Refusal, Silos, SilosRefused, question
+
+FIRST_BINS, PARTS, REFINEMENTS = 64, 8, 6
+NARROWEST = 1 / FIRST_BINS / PARTS**REFINEMENTS  # probabilities that are closer count as equal
+NEGLIGIBLE = 1e-6  # a share of all pairs; at most 1,000 bins can have more
+MAX_EDGES = FIRST_BINS + 1000 * PARTS * REFINEMENTS
+DECIMALS = 3  # an exact AUC is a fraction that would give the number of events
+
+
+def fit_of(
+    silos: Silos, index: int, model: GlmSpec, result: Mapping[str, Any], mean: float, least: int
+) -> dict[str, Any]:
+    """Returns the measures that apply to the model. ``mean``: of the response less the offset.
+
+    A model with weights gets no likelihood, because it has none if they are sampling or propensity weights.
+    """
+    fit: dict[str, Any] = {}
+    deviance, rows, likelihood = result["deviance"], result["rows"], None
+    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know these questions
+        if model.family == "Gaussian":
+            likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance > 0 else None
+            if (squares := silos.sum("glm_constants", step=index, mean=mean)["total"]) > 0:
+                fit["rSquared"] = 1 - deviance / squares
+        elif model.family == "Poisson" and not model.step.weights:
+            likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
+        elif not model.step.weights:
+            likelihood, fitted = -deviance / 2, fitted_model(model.analysis, model.step, result)
+            fit |= _auc(lambda edges: silos.sum("glm_ranks", step=index, fitted=fitted, edges=edges)["counts"], least)
+    if likelihood is not None and not model.step.weights:
+        parameters = len(result["coefficients"]) + result["silos"] * model.step.adjust_for_silo
+        fit |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
+    return fit
+
+
+def _auc(ask: Callable[[Floats], Counts], least: int) -> dict[str, float]:
+    """Returns the AUC from counts in bins of the predicted probability, and a bound on its error.
+
+    The pairs within a bin count as ties. As for percentiles, a bin is split only if it has ``least`` rows.
+    """
+    edges = np.linspace(0, 1, FIRST_BINS + 1)
+    while True:
+        counts = ask(edges)
+        others, events = counts / counts.sum(axis=1, keepdims=True)
+        unordered = others * events * (np.diff(edges) > NARROWEST)
+        wide = np.flatnonzero((unordered > NEGLIGIBLE) & (counts.sum(axis=0) >= least))
+        if not len(wide) or unordered.sum() < 10**-DECIMALS:
+            break
+        edges = np.union1d(edges, np.linspace(edges[wide], edges[wide + 1], PARTS + 1))
+    area = float(events @ (others.cumsum() - others / 2))
+    error = math.ceil((unordered.sum() * 10**DECIMALS + 1) / 2) / 10**DECIMALS
+    return {"auc": round(area, DECIMALS), "aucMaxError": error}
+
+
+class FitQuestions:
+    """The questions that a silo answers about a fitted `glm`."""
+
+    @question
+    def glm_constants(self, ctx: QuestionContext, *, step: int, mean: float) -> dict[str, Any]:
+        """The log-likelihood of a saturated Poisson model, or else the sum of squares around ``mean``."""
+        model, total = GlmSpec(*step_of(ctx, step, Glm)), 0.0
+        for batch, _, _ in model.batches(ctx) if surveyed(ctx, step, model)["silos"] else ():
+            response, weights, offset = model.outcomes(batch)
+            if model.family == "Poisson":
+                total += float(weights @ (xlogy(response, response) - response - gammaln(response + 1)))
+            else:
+                total += float(weights @ (response - offset - float(mean)) ** 2)
+        return {"total": total}
+
+    @question
+    def glm_ranks(self, ctx: QuestionContext, *, step: int, fitted: Mapping[str, Any], edges: Floats) -> dict[str, Any]:
+        """Rows by outcome, and by bin of the predicted probability."""
+        model = GlmSpec(*step_of(ctx, step, Glm))
+        if model.family != "Binomial" or model.step.weights:
+            raise Refusal("NotApproved", "the step has no AUC")
+        inner = checked(edges, (min(len(edges), MAX_EDGES),))[1:-1]
+        counts, predicted = np.zeros((2, len(inner) + 1), np.int64), prediction(ctx, step, fitted).values
+        for batch, rows, _ in model.batches(ctx) if surveyed(ctx, step, model)["silos"] else ():
+            bins = np.searchsorted(inner, predicted(batch, rows))
+            np.add.at(counts, (model.outcomes(batch)[0].astype(np.intp), bins), 1)
+        return {"counts": counts}
