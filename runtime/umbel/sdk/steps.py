@@ -63,6 +63,7 @@ class Progress:
     cut: bool = False  # steps were left out because of the deadline
     doubtful: bool = False  # the loop was seen to depart from the plan
     delegated: bool = False  # a framework's trainer counts and stops, so loaders do neither
+    recounted: bool = False  # an adapter has counted the optimizer's steps
     interruptible: bool = False  # an adapter catches TimeUp and sends the work
     miscounted: bool = False  # the last epoch had fewer batches or examples than the user's code was told
     sites: set[Site] = field(default_factory=set)  # the loops that read the batches
@@ -211,6 +212,7 @@ class Progress:
     def recount(self, steps: int) -> None:
         """Settles the counts in an optimizer's ``steps``, of which a batch may give several or a part of one."""
         self.close()
+        self.recounted = True
         if self.done and not self.reported:
             planned = max(steps + self.cut, round(self.planned * steps / self.done))
             self.done, self.planned = steps, self.planned and planned

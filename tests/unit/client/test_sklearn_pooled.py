@@ -267,7 +267,7 @@ def test_a_silo_may_lack_a_class(model, count, tmp_path):
     found, test = loaded(model, arrays, tmp_path, classes=classes), labeled(count)
     pooled = clone(found).fit(*map(np.concatenate, zip(*silos, strict=True)))
     assert found.score(*test) > pooled.score(*test) - 0.02
-    assert not notices
+    assert all("ignores the global model" in notice for notice in notices)
 
 
 def test_softmax_rows_are_those_of_the_smaller_model_and_the_missing_one_is_kept():

@@ -19,6 +19,7 @@ from umbel.sdk.api import Client, Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, passes_of
+from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
 from umbel.sdk.reported_metrics import Remark, with_declared_names
 from umbel.sdk.steps import TimeUp
 
@@ -146,10 +147,17 @@ class Adapter(Client):
             update = self._fit(parameters, ctx)
         self._state = {}
         ctx._progress.close()
+        if is_normalized(ctx) and self._counts_only_calls(ctx):
+            ctx._progress.remarks += (UNSEEN_STEPS,)
         if ctx._progress.miscounted and update.metrics:
             ctx._progress.remarks += (MISCOUNTED,)
             return replace(update, metrics={})
         return update
+
+    def _counts_only_calls(self, ctx: Context) -> bool:
+        """Whether a finished training has no more known steps than calls of `train`."""
+        progress = ctx._progress
+        return not (progress.recounted or progress.reported or progress.cut) and progress.done <= self._length(ctx)[0]
 
     def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
         ctx = self._same_context(ctx)

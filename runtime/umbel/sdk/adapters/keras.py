@@ -17,14 +17,23 @@ from umbel.sdk.adapters.lasting import keras_schedules
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.api import Buffer, Client, Frozen, Update
 from umbel.sdk.context import Context
+from umbel.sdk.local_solver import SolverCheck, SolverSettings, is_normalized
 from umbel.sdk.model_file import ModelFile
+from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.seeding import seed_globals
+from umbel.tensors.layout import matches
 
 Loaded = TypeVar("Loaded", bound=keras.Model)
 
 REMEDY = (
     "make the model with the job's own factory; if its layers have no names of their own, call "
     "keras.utils.clear_session() first, so that Keras numbers them as in the job"
+)
+ADAPTED = Remark(
+    "adapted",
+    "`train` adapts a Normalization layer to this silo's data, so the model gets the mean of the silos' variances, "
+    "which can be far below the pooled data's; write Normalization(mean=…, variance=…) with the same values in all "
+    "silos, or name the layer in spec.model.localParameters",
 )
 
 
@@ -191,21 +200,27 @@ class KerasClient(Adapter):
         self._reset(ctx)
         with keras_schedules.carried(model, self._made.optimizer, self._state, ctx, self._knows_round):
             metrics = self._train_epochs(model, ctx)
+        if _has_adapted(model, parameters, ctx):
+            ctx._progress.remarks += (ADAPTED,)
         return Update({name: _value(v) for name, v in _weights(model).items() if name in parameters}, metrics)
 
     def _train_epochs(self, model: Any, ctx: Context) -> dict[str, float]:
         metrics: dict[str, float] = {}
+        steps, solver = 0, SolverCheck(ctx)
         for epoch in self._epochs(ctx):
             epoch.at_stop = lambda: setattr(model, "stop_training", True)  # `fit` checks this after each step
             model.reset_metrics()
-            returned = None
+            returned, before = None, _step_counts(model) if is_normalized(ctx) else None
             with until_deadline(ctx):
                 returned = self._train(model, epoch, ctx)
+            steps += 0 if before is None else _steps_since(before, model, solver)
             trained, metrics = split(_by_name(returned, model), lambda part: _is_model(part, model))
             if isinstance(trained, list):
                 model.set_weights(trained)
             elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
                 model.set_weights(trained.get_weights())
+        if steps:
+            ctx._progress.recount(steps)
         return metrics
 
     def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
@@ -244,13 +259,50 @@ class KerasClient(Adapter):
         return model
 
 
+def _step_counts(model: Any) -> dict[Any, int]:
+    """Returns the model's optimizer, if it has one, with the number of its steps. Mixed precision wraps it."""
+    outer = getattr(model, "optimizer", None)
+    optimizer = getattr(outer, "inner_optimizer", outer)
+    return {} if optimizer is None else {optimizer: int(keras.ops.convert_to_numpy(optimizer.iterations))}
+
+
+def _steps_since(before: Mapping[Any, int], model: Any, solver: SolverCheck) -> int:
+    """Returns the steps of one call of `train`, which may have compiled another optimizer, and checks its settings."""
+    for optimizer, count in _step_counts(model).items():
+        if count > (first := before.get(optimizer, 0)):
+            solver.observe(_settings(optimizer, at_rest=not first))
+            return count - first
+    return 0
+
+
+def _settings(optimizer: Any, at_rest: bool) -> SolverSettings:
+    if not isinstance(optimizer, keras.optimizers.SGD):
+        return SolverSettings(type(optimizer).__name__)
+    rate = float(keras.ops.convert_to_numpy(optimizer.learning_rate))
+    return SolverSettings("SGD", rate, optimizer.momentum, optimizer.nesterov, at_rest)
+
+
+def _normalizations(model: Any) -> list[Any]:
+    return [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+
+
+def _has_adapted(model: Any, received: Mapping[str, Any], ctx: Context) -> bool:
+    """Whether the training has changed statistics of a Normalization layer that the server will average."""
+    statistics = {id(variable) for layer in _normalizations(model) for variable in layer.weights}
+    return bool(statistics) and any(
+        not np.array_equal(_value(variable), received[name])
+        for name, variable in _weights(model).items()
+        if id(variable) in statistics and not matches(name, ctx._local_parameters)
+    )
+
+
 def _assign(model: Any, arrays: Mapping[str, Any]) -> None:
     """Sets weights by their names.
 
     A Normalization layer computes with constants that it has derived from its weights, and compiled functions hold
     these constants too. So both are made again if its weights change.
     """
-    layers = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+    layers = _normalizations(model)
     before = [_value(variable) for layer in layers for variable in layer.weights]
     for name, variable in _weights(model).items():
         if name in arrays:

@@ -72,7 +72,11 @@ def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) 
 
     def with_callback() -> list[Any]:
         own = configure() or []
-        return [*(own if isinstance(own, Sequence) else [own]), callback]
+        own = own if isinstance(own, Sequence) else [own]
+        if continued:  # here, because no callback has been set up yet
+            for follower in _within_a_round([*module.trainer.callbacks, *own], module):
+                callback.undo.callback(vars(follower).update, dict(vars(follower)))
+        return [*own, callback]
 
     module.configure_callbacks = with_callback
     try:
@@ -213,9 +217,18 @@ def _not_continued(trainer: Any, module: Any) -> Iterator[Remark]:
     for config in trainer.lr_scheduler_configs:
         if not is_replayed(config, module):
             yield trainers.begins_again(config.scheduler) if config.reduce_on_plateau else OWN_SCHEDULE
+    yield from map(trainers.begins_again, _within_a_round(trainer.callbacks, module))
+
+
+def _within_a_round(callbacks: Sequence[Any], module: Any) -> list[Any]:
+    """Returns the callbacks whose state ends with the round.
+
+    If a script makes one only once, it has to be reset. Its best score would otherwise stop the training of the next
+    round or silo, and its averaged weights would be evaluated in place of the global model.
+    """
     shipped = package_of(module).callbacks
     kinds = tuple(getattr(shipped, name) for name in WITHIN_A_ROUND if hasattr(shipped, name))
-    yield from (trainers.begins_again(callback) for callback in trainer.callbacks if isinstance(callback, kinds))
+    return [callback for callback in callbacks if isinstance(callback, kinds)]
 
 
 def _rewind(trainer: Any) -> None:

@@ -14,7 +14,7 @@ from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_pr
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.scikit import missing_classes, scalers
-from umbel.sdk.adapters.scikit.estimators import Estimators
+from umbel.sdk.adapters.scikit.estimators import Estimators, starts_cold
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
 from umbel.sdk.model_file import ModelFile, ModelFileError
@@ -24,6 +24,12 @@ ONE_CLASS = Remark(
     "one class",
     "`fit` got labels of a single class, from which it can learn nothing, so it kept the weights; "
     "SGDClassifier learns from them by `partial_fit` with `classes`",
+)
+COLD_START = Remark(
+    "cold start",
+    "this estimator's `fit` ignores the global model, so each round only averages the silos' separate fits; to learn "
+    "from round to round, use SGDClassifier, SGDRegressor, or LogisticRegression with solver='lbfgs' and a low "
+    "max_iter",
 )
 
 
@@ -207,6 +213,8 @@ class SklearnClient(Adapter):
             self._check_classes(model)
         if missing_classes.had_one_class(last):
             ctx._progress.remarks += (ONE_CLASS,)
+        if starts_cold(last):
+            ctx._progress.remarks += (COLD_START,)
         arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
         arrays |= self._statistics(model, parameters, ctx)
         return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)

@@ -246,7 +246,7 @@ class TorchClient(Adapter):
         optimizers, rehearse = self._optimizers(ctx), partial(self._rehearse, parameters, ctx)
         with (
             optimizers.carried(self._state, ctx, rehearse, shared=self._guest is not None),
-            OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step) as steps,
+            OptimizerSteps(module, mu, anchor, correction, terms.plain_rate, after_step, ctx) as steps,
         ):
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
             for number, epoch in enumerate(epochs):

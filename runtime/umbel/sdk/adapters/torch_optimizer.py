@@ -15,6 +15,8 @@ import torch
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
+from umbel.sdk.local_solver import SolverCheck, SolverSettings
 
 
 def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
@@ -32,6 +34,14 @@ def _require_plain_sgd(optimizer: torch.optim.Optimizer, rate: float) -> None:
         f"the strategy assumes plain SGD with the learning rate of spec.strategy.parameters, but the training uses "
         f"{found}; write torch.optim.SGD(…, lr={rate:g}) without a schedule, or change the strategy"
     )
+
+
+def _settings(optimizer: torch.optim.Optimizer, group: Mapping[str, Any]) -> SolverSettings:
+    if not isinstance(optimizer, torch.optim.SGD):
+        return SolverSettings(type(optimizer).__name__)
+    at_rest = all(optimizer.state.get(p, {}).get("momentum_buffer") is None for p in group["params"])
+    momentum = float(group["momentum"])
+    return SolverSettings("SGD", float(group["lr"]), momentum, group["nesterov"], at_rest)
 
 
 def _is_inside_a_step() -> bool:
@@ -71,6 +81,7 @@ class OptimizerSteps:
         plain_rate: The learning rate, if the strategy assumes plain SGD.
         after_step: A function that is called after each step on the module, and is told whether it may set the weights.
             It is called with False at the end if something else has changed the weights since the last step.
+        ctx: The context that gets a notice if the optimizer is not the one that FedNova assumes.
 
     Attributes:
         foreign: The parameters that an optimizer has stepped but that do not belong to the module.
@@ -84,7 +95,9 @@ class OptimizerSteps:
         correction: Mapping[torch.Tensor, torch.Tensor] | None = None,
         plain_rate: float | None = None,
         after_step: Callable[[bool], None] | None = None,
+        ctx: Context | None = None,
     ) -> None:
+        self._solver = None if ctx is None else SolverCheck(ctx)
         self._after_step = after_step
         self._plain_rate = plain_rate
         self.done = 0
@@ -142,6 +155,10 @@ class OptimizerSteps:
         self._by_first.update(map(id, stepped[:1]))
         if stepped and self._plain_rate is not None:
             _require_plain_sgd(optimizer, self._plain_rate)
+        if self._solver is not None and self._solver.active:
+            for group in optimizer.param_groups:
+                if trained := [p for p in group["params"] if p.requires_grad and p in self._parameters]:
+                    self._solver.observe(_settings(optimizer, group), id(trained[0]))
         if not (self._received or self._correction):
             return None
         changed = [p for p in stepped if p in self._received or p in self._correction]

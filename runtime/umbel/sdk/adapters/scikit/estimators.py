@@ -14,6 +14,13 @@ from umbel.sdk.adapters.arguments import build
 from umbel.sdk.context import Context
 
 
+def starts_cold(estimator: Any) -> bool:
+    """Whether this is an estimator of scikit-learn's own that cannot continue from given weights."""
+    if not type(estimator).__module__.startswith("sklearn.") or hasattr(estimator, "partial_fit"):
+        return False
+    return not getattr(estimator, "warm_start", False) or getattr(estimator, "solver", None) == "liblinear"
+
+
 class Estimators:
     """A factory of the job's estimator. The arguments are those of `umbel.sklearn.federate`."""
 
@@ -35,7 +42,8 @@ class Estimators:
         *before, (_, last) = state.parts(model)
         state.check_kind(last)
         state.indicate_all_features(model)
-        if not before and hasattr(last, "partial_fit") and not getattr(last, "early_stopping", False):
+        needs_fit = getattr(last, "early_stopping", False) or getattr(last, "class_weight", None) == "balanced"
+        if not before and hasattr(last, "partial_fit") and not needs_fit:
             self._begin(model)
         else:
             self._fit_noise(model)
