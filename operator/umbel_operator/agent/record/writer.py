@@ -26,6 +26,7 @@ class AuditRecord:
         self._store = store
         self._parts: dict[int, str] | None = None  # as they were last read or written
         self._chain = Chain()
+        self._intact: list[Entry] = []  # the entries when the record was last found intact
         self._stored: dict[entries.Subject, Entry] = {}  # the content of the last entry about each subject
         self._noted: dict[entries.Subject, Entry] = {}
         self._waiting: list[tuple[str, Entry]] = []  # each with its time
@@ -82,7 +83,24 @@ class AuditRecord:
             self._stored = {entries.subject_of(entry): chain.content_of(entry) for entry in self._chain.entries}
         self._parts = parts
         require_intact(self._chain, self._store)
+        if self._intact is not self._chain.entries:
+            self._waiting[:0] = [(entry["time"], chain.content_of(entry)) for entry in self._lost()]
+            self._intact = self._chain.entries
         return parts
+
+    def _lost(self) -> list[Entry]:
+        """Returns the entries that the record no longer has, as after it was restored from an older backup. One is left
+        out if the record has a later entry about its subject, which has to stay the last."""
+        last = {entries.subject_of(entry): entry for entry in self._chain.entries}
+        lost: list[Entry] = []
+        known = set()  # the subjects whose last stored entry has been reached
+        for entry in reversed(self._intact):
+            stored = last.get(subject := entries.subject_of(entry))
+            if stored is not None and (stored["time"] > entry["time"] or _same(stored, entry)):
+                known.add(subject)
+            if subject not in known and entry["audit"] != chain.RESUMED:
+                lost.append(entry)
+        return lost[::-1]
 
     async def _append(self, parts: dict[int, str], time: str, content: Entry) -> bool:
         """Stores an entry, unless it says nothing new. Returns False if somebody else was faster."""
@@ -99,6 +117,11 @@ class AuditRecord:
         parts[part], self._stored[subject] = text, content
         self._chain.entries.append(entry)
         return True
+
+
+def _same(one: Entry, other: Entry) -> bool:
+    """Whether two entries differ only in their place in the chain."""
+    return one["time"] == other["time"] and chain.content_of(one) == chain.content_of(other)
 
 
 def require_intact(found: Chain, store: RecordStore) -> None:

@@ -35,6 +35,7 @@ from umbel_operator.agent.backends.local.directory import StateDirectory
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.lifecycle import rounds_sent
 from umbel_operator.agent.policy import Decision
+from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.record import chain, entries, writer
 from umbel_operator.agent.record.store import RecordFolder
 from umbel_operator.agent.record.writer import AuditRecord
@@ -265,6 +266,32 @@ def test_a_ledger_from_an_older_backup_gets_its_debits_back(silo: Silo) -> None:
     spent = silo.spent()
     (silo.state / "privacy/ledgers.json").write_text(backup)
     assert (silo.spent(), silo.run("again", noisy(6))) == (spent, "BudgetSpent")
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+async def test_running_agents_store_again_what_a_restored_record_lacks(tmp_path: Path, damaged: bool) -> None:
+    record, other = (AuditRecord(RecordFolder(tmp_path)) for _ in range(2))
+
+    async def debit(by: AuditRecord, *jobs: str) -> bool:
+        ledger = Ledger(order=2, debits={job: Debit(job=job, cost=1, time=0) for job in jobs})
+        by.note(*entries.of_ledgers(Grants(ledgers={"ward": ledger})))
+        return await by.saved()
+
+    await debit(record, "a")
+    shutil.copytree(tmp_path / "audit", tmp_path / "backup")
+    record.note({"audit": "allowed", "name": "b"}, {"audit": "gone", "name": "b"})
+    await debit(record, "a", "b")
+    await other.save()
+    before = stored(tmp_path)
+    if damaged:
+        (tmp_path / "audit/000002.jsonl").write_text("damaged")
+        assert not await debit(record, "a", "b", "c")
+    shutil.rmtree(tmp_path / "audit")
+    (tmp_path / "backup").rename(tmp_path / "audit")
+    for agent in (record, other):
+        assert await debit(agent, "a", "b", "c")
+    assert list(entries.recorded_ledgers(stored(tmp_path))["ward"].debits) == ["a", "b", "c"]
+    assert stored(tmp_path)[:-1] == before
 
 
 @pytest.mark.parametrize(
