@@ -11,6 +11,11 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.summary.parts import Statement
 
 HUB_READS = "The hub gets this silo's updates without noise or masks, and may be able to reconstruct rows from them."
+WITH_UPDATE = (
+    "Statistics of the data that the model stores, such as a column's mean; the number of training steps; and what the "
+    "job's algorithm asks for, such as a loss or a gradient."
+)
+POOLED = "Some come with counts, such as the rows of each class, or for an AUC, nearly each row's score and label."
 # For each unit: what is protected, and what the two neighboring datasets differ in.
 UNITS = {
     "Example": ("One row of the dataset. A person with several rows is protected less.", "one row"),
@@ -37,6 +42,11 @@ def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int
     else:
         noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
         yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{seen}")
+        if noise is None:
+            yield Statement("With each update", f"{WITH_UPDATE} {seen}")
+        if terms is not None and masks and terms.min_cohort < terms.threshold:
+            fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
+            seen += f" If other silos do not report a metric, it can be {fewest}."
         yield _metrics(terms, f"{noised}{seen}")
         yield Statement(
             "The model",
@@ -65,13 +75,17 @@ def _smallest_part(terms: JobTerms) -> str:
 
 def _metrics(terms: JobTerms | None, seen: str) -> Statement:
     if terms is None:
-        return Statement("Metrics", f"The loss, and any other number that the job's code reports. {seen}")
+        return Statement("Metrics", f"The loss, and any other number that the job's code reports. {POOLED} {seen}")
     if terms.noise is None or terms.noise.unit == "Member":
-        return Statement("Metrics", f"Numbers that say how good the model is. {seen}", ", ".join(terms.metrics))
+        return Statement(
+            "Metrics", f"Numbers that say how good the model is. {POOLED} {seen}", ", ".join(terms.metrics)
+        )
     bounded = [name for name, (low, high) in terms.ranges.items() if math.isfinite(high - low)]
     if not bounded or not terms.noise.evaluations:
         return Statement("Metrics", "None leave this silo.")
-    return Statement("Metrics", f"Only these measures of the model's quality. {seen}", ", ".join(bounded))
+    return Statement(
+        "Metrics", f"Only the counts behind these measures of the model's quality. {seen}", ", ".join(bounded)
+    )
 
 
 def guarantee(terms: JobTerms | None, spending: str) -> Iterator[Statement]:
@@ -142,6 +156,8 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
             words += " This silo has not pinned the others' keys, so the hub could pose as them."
         if site.policy.privacy.allow_old_encoding:
             words += " This silo also accepts the masks of Umbel 0.2, which show the hub more than the sum."
+        if noise is None:
+            words += " Where few values are possible, as for a count or an accuracy, a sum can show this silo's own."
         yield Statement("Masks", words)
         if terms.weights is not None and site.silo in terms.silos:
             yield _weights(terms, terms.weights, site.silo)

@@ -82,6 +82,12 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
             ["Warning", "if the hub really adds", "right almost always", "own values"],
             ["noise before they leave"],
         ),
+        ({}, ["each row's score and label", "a column's mean"], []),
+        (
+            {"privacy": {"secureAggregation": "Everyone", "minCohort": 1, "allowSmallCohort": True}},
+            ["do not report a metric, it can be this silo's own value"],
+            [],
+        ),
         *(
             (
                 {
