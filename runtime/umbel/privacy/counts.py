@@ -57,6 +57,12 @@ def value_of(metric: str, shares: Floats) -> float:
     return float(positives @ (np.cumsum(negatives) - negatives / 2) / (positives.sum() * negatives.sum()))
 
 
+def is_only_noise(metric: str, shares: Floats, noise: float) -> bool:
+    """Whether the sum of a ratio's counts is within three standard deviations of zero, as it is if no silo has counted
+    anything. ``noise``: the standard deviation of each share."""
+    return metric != ACCURACY and bool(shares.sum() < 3 * noise * math.sqrt(len(shares)))
+
+
 def deviation_of(metric: str, shares: Floats, noise: float) -> float:
     """Returns the standard deviation of a metric if each share has that of ``noise``, by the delta method."""
     if metric == ACCURACY:

@@ -127,6 +127,8 @@ class NoisedReleaser(Releaser):
                 value, deviations[name] = (float(reducer.totals[name]) + drawn) / sum_.members, width / sum_.members
             else:
                 of_share = width * math.sqrt(sum_.members) / sum_.examples
+                if counts.is_only_noise(name, shares[name], of_share):
+                    continue
                 value, deviations[name] = released.values[name], counts.deviation_of(name, shares[name], of_share)
             values[name] = min(max(value, low), high)
         withheld = {

@@ -81,6 +81,14 @@ def test_a_ratio_without_a_positive_denominator_or_with_a_count_missing_is_not_r
     assert releaser.release("evaluate", 1, reducer).values == {}
 
 
+def test_a_ratio_of_nothing_but_noise_is_not_released() -> None:
+    releaser = NoisedReleaser(RANGES, Floors(1, 1), NOISE)
+    zeros = {name: BoundedCounts.from_shares(name, np.zeros(counts.SIZES[name])) for name in RANGES}
+    for version in range(20):
+        (reducer := releaser.reducer()).add(100, silo_privacy.noised(NOISE, RANGES, 100, zeros, version))
+        assert releaser.release("evaluate", version, reducer).values == {}
+
+
 def test_a_manifest_may_bound_exactly_the_counted_metrics() -> None:
     assert list(counts.SIZES) == COUNTED
 

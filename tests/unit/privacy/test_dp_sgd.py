@@ -17,6 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
+from umbel.privacy import randomness
 from umbel.privacy.budget import ORDERS, Allowance, _conversion
 from umbel.sdk.adapters.torch_dp import noise, probe
 
@@ -313,7 +314,7 @@ def test_an_audit_stays_below_the_claim_unless_the_protection_is_broken(fault, m
     """The planted example's gradient is 1,000 times the clip, and the others' are zero (Jagielski et al. 2020)."""
     monkeypatch.setattr(probe.Probe, "run", lambda *_: False)  # the loss is a sum; 300 trials would only take time
     if fault == "no noise":
-        monkeypatch.setattr(noise.randomness, "normal", np.zeros)
+        monkeypatch.setattr(randomness, "normal", np.zeros)
     elif fault == "no clipping":
         monkeypatch.setattr(torch.Tensor, "clamp", lambda factors, max: torch.ones_like(factors))
     limits, found = [Allowance.of(1, 1e-5)], []

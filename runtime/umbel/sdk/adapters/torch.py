@@ -129,6 +129,7 @@ class TorchClient(Adapter):
     how_buffers = "declared by register_buffer"
     _continues = False  # whether a trainer's schedule goes on over the rounds
     _asked_for_loss = False  # `evaluate` is called for a strategy, so a scheduler's step in it does not count
+    _has_own_loop = True  # `train` is called for each epoch, and prepares the module each time
     _persons: Callable[[Any], Any] | None = None  # see `federate_loss`
 
     def __init__(
@@ -206,8 +207,8 @@ class TorchClient(Adapter):
             raise refusals.refusal(refusals.TRAINER)
         self._check_terms(ctx)
         self._require_opacus_and_one_rank(ctx)
-        from umbel.sdk.adapters.torch_dp.noise import RandomSource
         from umbel.sdk.adapters.torch_dp.probe import Probe
+        from umbel.sdk.adapters.torch_dp.random_source import RandomSource
         from umbel.sdk.adapters.torch_dp.training import PrivateTraining
 
         loader, made = self._examples.train(ctx), self._module(ctx)
@@ -250,7 +251,7 @@ class TorchClient(Adapter):
         ):
             epochs = self._epochs(ctx) if private is None else self._epochs_of(private.batches, ctx)
             for number, epoch in enumerate(epochs):
-                if number:  # the epoch before may have changed more than the weights
+                if number and self._has_own_loop:  # the epoch before may have changed more than the weights
                     made.restored(self._guest)
                 with optimizers.accumulating(self._state, ctx) if private is None else private.epoch(module):
                     metrics = self._train_epoch(module, epoch, steps, ctx)

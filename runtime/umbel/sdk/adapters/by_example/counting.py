@@ -29,11 +29,21 @@ from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float
 _LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 COPIES = 2
-SAME_ACCURACY = 0.01  # allows for a mean of batches, of which the last is smaller
+SAME_VALUE = 0.01  # allows for a mean of batches, of which the last is smaller
 ONE_AT_A_TIME = (
     "under differential privacy `evaluate` gets one held-out example at a time, so all its labels are the same; leave "
     "out metrics that need several classes, and give Keras its held-out data as arrays"
 )
+NOT_COUNTED = (
+    "no held-out example has counts for {name}, so this silo sends only noise for it; return `umbel.metrics.{name}` of "
+    "one class, even if all labels are the same"
+)
+REMEDIES = {
+    ACCURACY: "return the share of right answers, and in place of a balanced accuracy `umbel.metrics.recall` of one "
+    "class",
+    **dict.fromkeys((counts.PRECISION, counts.RECALL), "use a threshold that does not depend on the other examples"),
+    counts.AUC: f"give it probabilities that spread over its {counts.BINS} bins, and do not depend on other examples",
+}
 
 Evaluate = Callable[[Loader], Any]
 
@@ -52,48 +62,54 @@ def by_example(
     """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
     of the last example, and are there only to tell the silo's people that they are not released.
 
-    ``wanted``: the metrics that the job releases. Raises Unsupported.
+    ``wanted``: the metrics that the job releases. Those with several counts are there even if no example adds to them.
+    Otherwise an `evaluate` that returns a recall only for positives would show whether the silo has one. Raises
+    Unsupported.
     """
-    totals: dict[str, Any] = {}
-    units, checked, returned = 0, False, {}
-    rows, right = 0, 0.0
+    totals: dict[str, Any] = {name: np.zeros(counts.SIZES[name]) for name in wanted if name != ACCURACY}
+    by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row
+    units, rows, checked, returned = 0, 0, False, {}
     for unit in _units_of(held_out, persons):
-        units += 1
+        units, rows = units + 1, rows + len(unit)
         for example in unit:
             returned = _metrics(evaluate, example(COPIES))
             for name, own in _counts(returned, wanted):
+                if name != ACCURACY and name not in by_row:
+                    _check_counts(evaluate, example, name)
                 totals[name] = totals.get(name, 0) + own / len(unit)
-            rows, right = rows + 1, right + (_accuracy(returned) or 0)
+                by_row[name] = by_row.get(name, 0) + own
             if not checked and 0 < (share := _accuracy(returned) or 0) < 1 - ROUNDING:
                 checked = True
                 _check_share(evaluate, example, share)
+    if not units:
+        return {}
     found = {
         name: total / units if name == ACCURACY else BoundedCounts.from_shares(name, total / units)
         for name, total in totals.items()
     }
-    if not found:
-        return returned
-    means = CountedMetrics({**returned, **found}, units)
-    if ACCURACY in found and ACCURACY in wanted:
-        means.remarks = _other_accuracy(evaluate, held_out, right / rows)
+    means = CountedMetrics({**returned, **found} if isinstance(returned, Mapping) else found, units)
+    values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
+    uncounted = (Remark(f"{name} not counted", NOT_COUNTED.format(name=name)) for name in totals if name not in by_row)
+    means.remarks = (*uncounted, *_differences(evaluate, held_out, values))
     return means
 
 
-def _other_accuracy(evaluate: Evaluate, held_out: Loader, mean: float) -> tuple[Remark, ...]:
-    """Returns a remark if the accuracy of all held-out data is not the ``mean`` of its examples' accuracies. The counts
+def _differences(evaluate: Evaluate, held_out: Loader, counted: Mapping[str, float]) -> Iterator[Remark]:
+    """Yields a remark for each metric whose value on all held-out data is not the one that was ``counted``. The counts
     are complete by now, and this call cannot fail, so what the silo sends does not depend on it."""
     try:
-        whole = as_float(_metrics(evaluate, held_out)[ACCURACY])
+        returned = _metrics(evaluate, held_out) if counted else {}
+        whole = {name: as_float(returned[name]) for name in counted}
     except Exception:
-        return ()
-    if math.isnan(whole) or abs(whole - mean) <= SAME_ACCURACY:
-        return ()
-    text = (
-        f"accuracy is {whole:.3g} on all held-out data, but {mean:.3g} as a mean over single examples, which is what "
-        "differential privacy releases; return the share of right answers, and in place of a balanced accuracy "
-        "`umbel.metrics.recall` of one class"
-    )
-    return (Remark("accuracy is no mean", text),)
+        return
+    for name, value in counted.items():
+        if abs(whole[name] - value) > SAME_VALUE:
+            how = "as a mean over" if name == ACCURACY else "by the counts of"
+            text = (
+                f"{name} is {whole[name]:.3g} on all held-out data, but {value:.3g} {how} single examples, which is "
+                f"what differential privacy releases; {REMEDIES[name]}"
+            )
+            yield Remark(f"{name} is no mean", text)
 
 
 def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
@@ -138,6 +154,16 @@ def _accuracy(metrics: Any) -> float | None:
     except NotANumber:
         return None
     return 0.0 if math.isnan(value) else min(max(value, 0.0), 1.0)
+
+
+def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
+    """Fewer copies have to give a metric fewer labels. They do not if the script reads data of its own, or collects
+    labels from call to call. One row would then be in the counts of all examples."""
+    many, few = (_metrics(evaluate, example(count)).get(name) for count in (2 * COPIES, COPIES))
+    if isinstance(many, Pooled) and isinstance(few, Pooled):
+        labels = sum(few.cells.values())
+        if labels > COPIES and labels >= sum(many.cells.values()):
+            raise refusal(refusals.NO_COUNTS, name)
 
 
 def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:

@@ -12,7 +12,9 @@ from numpy.typing import NDArray
 from torch.utils import data
 
 from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp.random_source import RandomSource
 from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.adapters.torch_dp.repeated_rows import refuse_repeated_rows
 from umbel.sdk.loaders import length_of
 
 FEWEST_ROWS = 2  # scripts fail on an empty batch, and many on one row, which `squeeze` removes
@@ -56,11 +58,13 @@ class PoissonBatches(StandIn):
     chance, independently of all else.
     """
 
-    def __init__(self, loader: Any, uniform: Callable[[int], NDArray[np.float64]]) -> None:
+    def __init__(self, loader: Any, draws: RandomSource) -> None:
         super().__init__(loader)
-        self._uniform = uniform
+        refuse_repeated_rows(loader.dataset, self._indices)
+        self._draws = draws
 
     def __iter__(self) -> Iterator[Any]:
+        self._draws.seed_user_code(self._loader)
         waiting: deque[DrawnBatch] = deque()  # workers load ahead
         settings = {name: getattr(self._loader, name) for name in LOADING}
         for batch in data.DataLoader(self.dataset, batch_sampler=self._draw(waiting), **settings):
@@ -69,7 +73,7 @@ class PoissonBatches(StandIn):
 
     def _draw(self, waiting: deque[DrawnBatch]) -> Iterator[list[Any]]:
         for _ in range(len(self)):
-            chosen = np.flatnonzero(self._uniform(len(self._indices)) < self.rate).tolist()
+            chosen = np.flatnonzero(self._draws.uniform(len(self._indices)) < self.rate).tolist()
             rows = chosen if len(chosen) >= FEWEST_ROWS else (chosen or [0]) * FEWEST_ROWS
             waiting.append(DrawnBatch(len(chosen), len(rows)))
             yield [self._indices[row] for row in rows]

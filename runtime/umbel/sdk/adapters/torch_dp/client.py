@@ -81,6 +81,8 @@ def federate_loss(
 class LossClient(TorchClient):
     """The client of `federate_loss`. Its ``_train`` is the loss."""
 
+    _has_own_loop = False  # so what `optimizer` does to the module lasts for the round
+
     def __init__(
         self,
         module: Source,
@@ -156,6 +158,7 @@ class LossClient(TorchClient):
         assert self._training is not None
         if self._optimizer is None:
             self._optimizer = build(partial(self._make_optimizer, module), ctx)
-        if not isinstance(self._optimizer, torch.optim.Optimizer):
-            raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
+            if not isinstance(self._optimizer, torch.optim.Optimizer):
+                raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
+            self._training.restrict_to(self._optimizer)
         self._training.train(self._optimizer, batches)

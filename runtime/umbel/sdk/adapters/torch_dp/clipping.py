@@ -101,12 +101,15 @@ class ClippedGradients:
         """Returns None if vmap cannot compute these gradients, or would gain nothing."""
         if not (self.vectorized and stack.stacked and len(stack.places[some]) > 1):
             return None
+        if any(parameter._backward_hooks for parameter in self.parameters):  # vmap would not call them
+            return None
 
         def loss(values: dict[str, Tensor], batch: Any) -> Tensor:
             return _one_number(torch.func.functional_call(self._with_loss, values, (batch,)))
 
         values = {name: parameter.detach() for name, parameter in self._named.items()}
-        batches = torch.utils._pytree.tree_map(lambda tensor: tensor[some], stack.batches)
+        # A copy, since the loss may change its batch in place before vmap fails.
+        batches = torch.utils._pytree.tree_map(lambda tensor: tensor[some].clone(), stack.batches)
         mapped = torch.func.vmap(torch.func.grad_and_value(loss), (None, 0), randomness="different")
         try:
             with warnings.catch_warnings():

@@ -10,10 +10,13 @@ from typing import Any
 import torch
 from torch import nn
 
+from umbel.sdk.adapters.torch_dp import refusals
+from umbel.sdk.adapters.torch_dp.batches import indices_of
 from umbel.sdk.adapters.torch_dp.clipping import ClippedGradients, Loss, part_size
 from umbel.sdk.adapters.torch_dp.comparison import compare
 from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
-from umbel.sdk.adapters.torch_dp.noise import RandomSource
+from umbel.sdk.adapters.torch_dp.random_source import RandomSource
+from umbel.sdk.adapters.torch_dp.repeated_rows import refuse_repeated_rows
 from umbel.sdk.adapters.torch_dp.training import RoundNoise
 from umbel.sdk.adapters.torch_dp.units import Persons, UnitBatches, UnitGroup
 from umbel.sdk.context import Context
@@ -37,9 +40,12 @@ class DeclaredTraining:
     ) -> None:
         terms = ctx._dp_sgd
         draws = RandomSource.of(ctx, terms is not None and terms.secret)
-        self.batches = UnitBatches(loader, persons, draws.uniform, part_size(module))
+        self.batches = UnitBatches(loader, persons, draws, part_size(module))
+        if terms is not None and persons is None:
+            refuse_repeated_rows(loader.dataset, indices_of(loader))
         self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
-        self._gradients = ClippedGradients(module, loss, math.inf if terms is None else terms.clip)
+        self._clip = math.inf if terms is None else terms.clip
+        self._gradients = ClippedGradients(module, loss, self._clip)
         self._module, self._loss, self._loader = module, loss, loader
 
     def compare_with_batches(self, ctx: Context) -> list[Remark]:
@@ -55,6 +61,20 @@ class DeclaredTraining:
         """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""
         with self._guarded():
             self._gradients.add(self.batches.first(), self._gradients.zeros())
+
+    def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
+        """Leaves out the parameters that the round's optimizer does not train, since their gradients would use up the
+        clip. Raises Unsupported."""
+        trainable = set(self._gradients.parameters)
+        for name, parameter in self._module.named_parameters():
+            if parameter.requires_grad and parameter not in trainable:
+                raise refusals.refusal(refusals.THAWED, repr(name))
+        held = {p for group in optimizer.param_groups for p in group["params"] if p.requires_grad}
+        if not held & trainable:
+            raise refusals.refusal(refusals.NOTHING_TRAINED)
+        for parameter in trainable - held:
+            parameter.requires_grad_(False)
+        self._gradients = ClippedGradients(self._module, self._loss, self._clip)
 
     def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[UnitGroup]]) -> None:
         """Takes one step for each batch, also for an empty one. Raises Unsupported."""

@@ -11,6 +11,7 @@ from torch.utils import data
 from umbel.sdk.adapters.by_example.copies import Example, copies_of, examples_of
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.refusals import refusal
+from umbel.sdk.adapters.torch_dp.repeated_rows import refuse_repeated_rows
 from umbel.sdk.adapters.torch_dp.units import Persons, units_of
 
 
@@ -29,9 +30,12 @@ def _examples_of(held_out: Any) -> Iterator[Example]:
     if isinstance(held_out, data.DataLoader) and held_out.batch_sampler is not None:
         dataset = held_out.dataset
         streams = isinstance(dataset, data.IterableDataset)
-        for item in dataset if streams else (dataset[index] for index in _indices(held_out)):
+        indices = [] if streams else _indices(held_out)
+        refuse_repeated_rows(dataset, indices)
+        for item in dataset if streams else (dataset[index] for index in indices):
             yield partial(_loader_of, held_out, item)
     elif isinstance(held_out, data.Dataset) and not isinstance(held_out, data.IterableDataset):
+        refuse_repeated_rows(held_out, range(len(held_out)))
         for index in range(len(held_out)):
             yield partial(_dataset_of, held_out, index)
     else:

@@ -1,38 +1,17 @@
-"""How much noise the steps of a round need, and where noise and batches come from."""
+"""How much noise the steps of a round need."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
-from dataclasses import dataclass
 from functools import lru_cache
 
-import numpy as np
-from numpy.typing import NDArray
 from opacus.accountants.analysis.rdp import compute_rdp
 
-from umbel.privacy import randomness
 from umbel.privacy.budget import Allowance
 from umbel.privacy.dp_sgd import DpSgd
-from umbel.sdk.context import Context
 
 PRECISION = 1e-4  # of the noise multiplier, which is rounded up
 HIGHEST_ORDER = 1000  # above it, the binomial coefficients in Opacus's accountant overflow
-
-
-@dataclass(frozen=True, slots=True)
-class RandomSource:
-    """The random numbers for batches and noise: secret in a real silo, and seeded in a simulation."""
-
-    uniform: Callable[[int], NDArray[np.float64]]
-    normal: Callable[[int], NDArray[np.float64]]
-
-    @classmethod
-    def of(cls, ctx: Context, secret: bool) -> RandomSource:
-        if secret:
-            return cls(randomness.uniform, randomness.normal)
-        (seeded,) = ctx.generator.spawn(1)
-        return cls(seeded.random, seeded.standard_normal)
 
 
 def needed_noise(rate: float, steps: int, terms: DpSgd) -> float:

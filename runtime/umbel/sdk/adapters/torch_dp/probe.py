@@ -18,7 +18,7 @@ from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import FixedBatches, StandIn
 from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
 from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
-from umbel.sdk.adapters.torch_dp.noise import RandomSource
+from umbel.sdk.adapters.torch_dp.random_source import RandomSource
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.adapters.torch_dp.repeatable import HALVES, RepeatableMode
 

@@ -12,6 +12,10 @@ LOADER = (
     "return `DataLoader(dataset, batch_size=…)`, with `TensorDataset(x, y)` for tensors"
 )
 SAMPLER = "each example must have the same chance to be in a batch, which a {found} does not give; remove the sampler"
+REPEATED_ROWS = (
+    "a Subset or ConcatDataset has the same row {found} times, and ε holds only for a row that is there once; use each "
+    "row once, and in place of oversampling, weight the classes in the loss"
+)
 BATCH_NORM = (
     "{found} mixes the examples of a batch; use GroupNorm or LayerNorm, or keep pretrained statistics by calling "
     "`.eval()` on that part in the factory, and no `.train()` later"
@@ -46,7 +50,7 @@ FEWER_STEPS = (
 )
 CHANGED = "{found} changed outside an optimizer's step; change the module only by `optimizer.step()` of torch.optim"
 FOREIGN = "`train` trains parameters outside the module, which get no noise; make them part of the module"
-THAWED = "`train` trains {found}, which was frozen and gets no noise; set `requires_grad` where the module is made"
+THAWED = "the script trains {found}, which was frozen and gets no noise; set `requires_grad` where the module is made"
 LINE_SEARCH = "LBFGS reads the loss, which has no noise; use SGD or Adam"
 PLATEAU = "ReduceLROnPlateau reads a metric that has no noise; use a fixed schedule, such as StepLR"
 SCALER = "a GradScaler changes the gradients before they are clipped; remove it, and use bfloat16 with autocast"
@@ -54,6 +58,9 @@ TRAINER = "a Trainer owns the batches and the steps; use `umbel.torch.federate` 
 RANKS = "it runs in one process, and this silo has {found} ranks; start one"
 NO_NUMBER = "`loss` returned {found}; return the example's loss as a tensor with one element"
 NO_OPTIMIZER = "`optimizer` returned a {found}; return one optimizer of torch.optim"
+NOTHING_TRAINED = (
+    "the optimizer has no trainable parameter of the module; make it from the module that `optimizer` gets"
+)
 COMPLEX = "its noise is for real parameters; store a complex one as a pair of real ones"
 PERSONS = "`persons` returned {found}; return an integer or a text for each row of the dataset that it gets"
 NO_ATTRIBUTE = "`persons` failed on {found}; return the person of each row of the dataset that it gets"
@@ -74,6 +81,10 @@ HELD_OUT = (
 NO_SHARE = (
     "it calls `evaluate` on one example at a time, but the accuracy {found}; count the right answers and the examples "
     "in the batches that `evaluate` gets"
+)
+NO_COUNTS = (
+    "it calls `evaluate` on one example at a time, but {found} does not come from that example alone; compute it from "
+    "the batches that `evaluate` gets, and keep no labels or scores from call to call"
 )
 ACROSS = (
     "an example's gradient depends on the rest of its batch; compute one loss for each example, and end with "

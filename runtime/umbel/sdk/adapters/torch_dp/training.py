@@ -15,7 +15,8 @@ from umbel.sdk.adapters.torch_dp.batches import PoissonBatches
 from umbel.sdk.adapters.torch_dp.gradient_counts import GradientCounts
 from umbel.sdk.adapters.torch_dp.gradients import BackwardPass, ByExample
 from umbel.sdk.adapters.torch_dp.guard import ModuleGuard
-from umbel.sdk.adapters.torch_dp.noise import RandomSource, needed_noise
+from umbel.sdk.adapters.torch_dp.noise import needed_noise
+from umbel.sdk.adapters.torch_dp.random_source import RandomSource
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, passes_of
@@ -77,7 +78,7 @@ class PrivateTraining:
         self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
     ) -> None:
         self._clip, self._is_mean, draws = terms.clip, is_mean, RandomSource.of(ctx, terms.secret)
-        self.batches = PoissonBatches(loader, draws.uniform)
+        self.batches = PoissonBatches(loader, draws)
         self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
         self._parameters: list[Tensor] = []
         self._counts, self._round, self._progress = GradientCounts(), ctx.round, ctx._progress

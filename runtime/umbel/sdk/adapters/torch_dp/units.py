@@ -5,20 +5,20 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import Tensor
 from torch.utils import data
 from torch.utils._pytree import tree_flatten, tree_map, tree_unflatten
 
 from umbel.sdk.adapters.torch_dp import refusals
 from umbel.sdk.adapters.torch_dp.batches import LOADING, indices_of
+from umbel.sdk.adapters.torch_dp.random_source import RandomSource
 from umbel.sdk.adapters.torch_dp.refusals import refusal
 
 Persons = Callable[[Any], Any]  # gets a dataset, and returns the person of each of its rows
@@ -29,12 +29,13 @@ def units_of(dataset: Any, indices: Sequence[Any], persons: Persons | None) -> S
     if persons is None:
         return _Singles(indices)
     names = _persons_of(dataset, persons)
-    rows: dict[Any, list[Any]] = {}
+    rows: dict[str, list[Any]] = {}  # by text, since pandas can read one column partly as 17 and partly as "17"
     for index in indices:
         name = names[index].item() if hasattr(names[index], "item") else names[index]  # a tensor hashes by identity
         if not isinstance(name, int | str | bytes) or name in ("", b""):
             raise refusal(refusals.PERSONS, f"an empty value or a {type(name).__name__}")
-        rows.setdefault(name, []).append(index)
+        text = name.decode(errors="surrogateescape") if isinstance(name, bytes) else str(name)
+        rows.setdefault(text, []).append(index)
     return list(rows.values())
 
 
@@ -47,6 +48,8 @@ def _persons_of(dataset: Any, persons: Persons) -> list[Any]:
             raise refusal(refusals.NO_ATTRIBUTE, f"a {type(dataset).__name__} ({error})") from error
         of_all = _persons_of(dataset.dataset, persons)
         given = [of_all[index] for index in dataset.indices]
+    if isinstance(given, Mapping):  # its keys would make each row a person
+        raise refusal(refusals.PERSONS, f"a {type(given).__name__} in place of a list")
     names: list[Any] = given.tolist() if hasattr(given, "tolist") else list(given)
     if len(names) != len(dataset):
         raise refusal(refusals.PERSONS, f"{len(names)} values for {len(dataset)} rows")
@@ -99,11 +102,9 @@ class UnitBatches:
 
     sampler = "Poisson"  # a round need not resume where the previous one stopped
 
-    def __init__(
-        self, loader: Any, persons: Persons | None, uniform: Callable[[int], NDArray[np.float64]], part_size: int
-    ) -> None:
+    def __init__(self, loader: Any, persons: Persons | None, draws: RandomSource, part_size: int) -> None:
         indices = indices_of(loader)
-        self._loader, self._uniform, self._part_size = loader, uniform, part_size
+        self._loader, self._draws, self._part_size = loader, draws, part_size
         self._units = units_of(loader.dataset, indices, persons)
         self.expected_size: int = min(loader.batch_sampler.batch_size, len(self._units))
         self.rate = self.expected_size / len(self._units)
@@ -113,6 +114,7 @@ class UnitBatches:
         return self._length
 
     def __iter__(self) -> Iterator[Iterator[UnitGroup]]:
+        self._draws.seed_user_code(self._loader)
         waiting: deque[int] = deque()  # each batch's number of parts; workers load ahead
         settings = {name: getattr(self._loader, name) for name in LOADING} | {"collate_fn": _unchanged}
         loaded = iter(data.DataLoader(self._parts(), batch_size=None, sampler=self._draw(waiting), **settings))
@@ -121,7 +123,7 @@ class UnitBatches:
 
     def _draw(self, waiting: deque[int]) -> Iterator[list[int]]:
         for _ in range(len(self)):
-            chosen = np.flatnonzero(self._uniform(len(self._units)) < self.rate).tolist()
+            chosen = np.flatnonzero(self._draws.uniform(len(self._units)) < self.rate).tolist()
             starts = range(0, max(1, len(chosen)), self._part_size)  # an empty batch has one empty part
             waiting.append(len(starts))
             yield from (chosen[start : start + self._part_size] for start in starts)

@@ -1,0 +1,55 @@
+"""The random numbers of DP-SGD: those for batches and noise, and those that the user's code draws."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+
+from umbel.privacy import randomness
+from umbel.sdk.context import Context
+from umbel.sdk.seeding import seed_each
+from umbel.sdk.transforms import seed_transforms
+
+TWISTER = slice(3, 3 + 624)  # where the state of torch's CPU generator, as 64-bit words, has its Mersenne Twister
+
+
+@dataclass(frozen=True, slots=True)
+class RandomSource:
+    """The random numbers for batches and noise: ``secret`` in a real silo, and seeded in a simulation."""
+
+    uniform: Callable[[int], NDArray[np.float64]]
+    normal: Callable[[int], NDArray[np.float64]]
+    secret: bool
+
+    @classmethod
+    def of(cls, ctx: Context, secret: bool) -> RandomSource:
+        if secret:
+            return cls(randomness.uniform, randomness.normal, secret)
+        (seeded,) = ctx.generator.spawn(1)
+        return cls(seeded.random, seeded.standard_normal, secret)
+
+    def seed_user_code(self, loader: Any) -> None:
+        """Makes dropout and the loader's augmentation secret too, in a real silo.
+
+        Examples take their numbers from one stream, so each example of a batch shifts those of all later ones. If the
+        stream were known, their gradients would show whether it was in the batch, however small the clip.
+        """
+        if not self.secret:
+            return
+        seed_each(secrets.randbits(128), secrets.randbits(32), secrets.randbits(63))
+        seed_transforms(loader, secrets.randbits(128), 0, "", {})
+        # NumPy and torch take only 32 bits from a number, which are few enough to try them all.
+        np.random.seed(_secret_words(4))
+        state = torch.get_rng_state()
+        state.numpy().view(np.uint64)[TWISTER] = _secret_words(TWISTER.stop - TWISTER.start)
+        torch.set_rng_state(state)
+
+
+def _secret_words(count: int) -> NDArray[np.uint32]:
+    return np.frombuffer(secrets.token_bytes(4 * count), np.uint32)
