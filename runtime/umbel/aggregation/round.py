@@ -25,6 +25,7 @@ from umbel.aggregation.accumulator import Accumulator
 from umbel.aggregation.departures import BUFFER_CLIP, ROUNDING
 from umbel.aggregation.next_model import MeanSource, next_model
 from umbel.aggregation.single_updates import SingleUpdates, SingleUpdateStrategy
+from umbel.aggregation.spooled_sum import SpooledSum, SpooledUpdate
 from umbel.aggregation.strategy import Admission, Aggregate, Floats, RoundStart, Strategy, StrategyError, UpdateFacts
 from umbel.common.values import value
 from umbel.tensors.layout import Layout
@@ -40,7 +41,8 @@ class RoundResult:
 
     ``finite``: whether the new model is finite. ``members``, ``examples``: how many are behind the sum.
     ``update_norm``: 2-norm of the mean update's trained part. ``changed``: whether the updates asked for any change.
-    ``departures``: counts by the kinds in `umbel.aggregation.departures`.
+    ``departures``: counts by the kinds in `umbel.aggregation.departures`. ``readable``: False if the spool has lost an
+    update; then ``finite`` is False too.
     """
 
     finite: bool
@@ -49,6 +51,7 @@ class RoundResult:
     update_norm: float
     changed: bool = True
     departures: Mapping[str, int] = field(default_factory=dict)
+    readable: bool = True
 
 
 @value
@@ -76,7 +79,7 @@ class RoundAggregation:
 
     It uses the same memory for all rounds, and is not thread-safe. ``largest_rescale``: the largest factor for partial
     updates, at least 1. ``may_refine``: the sum may use finer steps than the cohort alone calls for. Under secure
-    aggregation the protocol fixes the steps.
+    aggregation the protocol fixes the steps. ``sums``: an accumulator to use in place of the usual one.
     """
 
     def __init__(
@@ -89,6 +92,7 @@ class RoundAggregation:
         largest_rescale: float = 1.0,
         noise: SumNoise | None = None,
         may_refine: bool = False,
+        sums: Accumulator | None = None,
     ) -> None:
         self._may_refine = may_refine
         self._departures: Counter[str] = Counter()
@@ -99,7 +103,7 @@ class RoundAggregation:
         self._down = down
         self._bound = max_abs * largest_rescale
         self._largest_rescale = largest_rescale
-        self.accumulator: Accumulator | SingleUpdates = (
+        self.accumulator: Accumulator | SingleUpdates = sums or (
             SingleUpdates(up, strategy) if isinstance(strategy, SingleUpdateStrategy) else Accumulator(up)
         )
         self._sums: dict[str, Fraction] = defaultdict(Fraction)  # without rounding: the same in any order
@@ -139,6 +143,19 @@ class RoundAggregation:
             update[...] = 0
             raise
         self.accumulator.fold(update, admission.weight, admission.scale * admitted.rescale, wipe=True)
+        self._examples += admitted.examples
+        self._count(admission)
+
+    def keep(self, update: SpooledUpdate, admitted: AdmittedUpdate) -> None:
+        """Like `fold`, for an update that stays in the spool until the round closes."""
+        assert isinstance(self.accumulator, SpooledSum), "only a server with a spool has such updates"
+        admission = admitted.admission
+        try:
+            self._check_weight(admission.weight)
+        except StrategyError:
+            update.erase()
+            raise
+        self.accumulator.keep(update, admission.weight, admission.scale * admitted.rescale)
         self._examples += admitted.examples
         self._count(admission)
 

@@ -221,4 +221,4 @@ class Algorithm(FedAvg):
         if self._prefilled is None:
             self._prefilled = bool(self.kept)
         if state or not self._prefilled:
-            self.kept = {name: np.array(array) for name, array in state.items() if name != EMPTIED}
+            self.kept = {name: np.require(array, None, "W") for name, array in state.items() if name != EMPTIED}

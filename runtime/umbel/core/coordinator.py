@@ -226,7 +226,7 @@ class Coordinator:
         if result.members != action.outcomes.full + action.outcomes.partial:
             raise AssertionError("the sum holds other updates than the round")
         if not result.finite:
-            return await self._undo(action, reasons.NOT_FINITE)
+            return await self._undo(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
         self.recorder.commit(record, result)
         state = self.state(engine) | {"receipts": self.receipts.after(action.round, self._receipts)}
         if not await self._storage.checkpoint(action.round, state):

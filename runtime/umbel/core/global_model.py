@@ -17,6 +17,7 @@ from umbel.aggregation.next_model import trained_mean
 from umbel.aggregation.query import Bytes, Query, trained, vector_of
 from umbel.aggregation.round import AdmittedUpdate, RoundAggregation, RoundResult
 from umbel.aggregation.single_updates import RebasingStrategy
+from umbel.aggregation.spooled_sum import SpooledUpdate, examine_spooled
 from umbel.aggregation.strategy import RoundStart, UpdateFacts
 from umbel.algorithms import query_of, strategy_of
 from umbel.algorithms.algorithm import SCALAR, Algorithm, Total
@@ -36,13 +37,21 @@ MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights
 class Arrival:
     """A reply that has passed the checks. ``buffer_values``: its floating-point buffers are values; older clients send
     differences. ``errors``: what `codecs.decode` has returned. ``batch``: the array of which ``reply`` is a row, if
-    there is one; its rows arrive in their order."""
+    there is one; its rows arrive in their order. ``spooled``: the reply if it is in the spool; then ``reply`` is
+    empty."""
 
     event: UpdateArrived
     reply: Bytes
     buffer_values: bool = True
     errors: float = 0.0
     batch: Bytes | None = None
+    spooled: SpooledUpdate | None = None
+
+    def erase(self) -> None:
+        """Destroys a reply that does not count."""
+        self.reply[:] = 0
+        if self.spooled is not None:
+            self.spooled.erase()
 
 
 Accepted = tuple[Arrival, AdmittedUpdate]
@@ -88,6 +97,7 @@ class GlobalModel:
             largest_rescale=rescale,
             noise=sum_noise(job, self.noise),
             may_refine=may_refine,
+            sums=self._new_sum(),
         )
         self._algorithm = self.strategy if isinstance(self.strategy, Algorithm) else None
         self.reply_bound = self._algorithm.reply_bound(self._max_abs) if self._algorithm else 0.0
@@ -104,6 +114,10 @@ class GlobalModel:
         self._round = 0
         self.restore(model, arrays or {})
 
+    def _new_sum(self) -> Accumulator | None:
+        """Returns the accumulator of a subclass; None for the usual one."""
+        return None
+
     # ---- checkpoints
 
     def arrays(self) -> dict[str, Array]:
@@ -118,15 +132,20 @@ class GlobalModel:
         return ""
 
     def restore(self, model: Bytes, arrays: Mapping[str, Array]) -> None:
+        """Takes ``arrays`` over without a copy, so that a restart needs no more memory than the first start."""
         if not np.may_share_memory(model, self.model):
             self.model[:] = model
         self.strategy.restore({name: array for name, array in arrays.items() if not name.startswith(MASTER)})
         self._masters = {
-            region.dtype: arrays.get(MASTER + region.dtype, region.of(model)).astype(np.float32)
+            region.dtype: self._master(region.dtype, arrays.get(MASTER + region.dtype, region.of(model)))
             for region in trained(self.query.down)
             if region.dtype in HALVES
         }
         self._fill_broadcast()
+
+    def _master(self, dtype: str, values: Array) -> NDArray[np.float32]:
+        """Returns the float32 master of the weights of this dtype, with these values."""
+        return np.require(values, np.float32, "W")
 
     def _fill_broadcast(self) -> bool:
         """Returns whether the algorithm's vectors are finite."""
@@ -153,6 +172,12 @@ class GlobalModel:
             return found
         vectors = checks.examine_rows(replies, self._replies.layout, self.reply_bound)
         return [other if other.fault and not own.fault else own for own, other in zip(found, vectors, strict=True)]
+
+    def examine_arrived(self, reply: Bytes | SpooledUpdate) -> checks.ValueCheck:
+        """Checks the values of one reply, in memory or in the spool. Any thread may call it. Raises SpoolError."""
+        if isinstance(reply, np.ndarray):
+            return self.examine(reply[np.newaxis])[0]
+        return examine_spooled(reply, self.query.up, self._max_abs)
 
     def open(self, start: RoundStart) -> None:
         self._round = start.round
@@ -206,7 +231,7 @@ class GlobalModel:
             received = self._earlier[event.round - 1][index] if staleness else newest
             if not segment.trained and is_float(values.dtype):
                 if not arrival.buffer_values:
-                    _add_finitely(values, received)
+                    add_finitely(values, received)
             elif staleness and not segment.trained:
                 values += received.astype(np.int64) - newest.astype(np.int64)
             elif staleness and isinstance(self.strategy, RebasingStrategy):
@@ -243,7 +268,7 @@ class GlobalModel:
         return Total(model, update, replies, sums.members, population, self._round, dict(query.places), scalars)
 
 
-def _add_finitely(differences: NDArray[Any], received: NDArray[Any]) -> None:
+def add_finitely(differences: NDArray[Any], received: NDArray[Any]) -> None:
     """No honest silo sends a difference whose sum overflows. Such a component counts as unchanged."""
     with np.errstate(over="ignore"):
         differences += received

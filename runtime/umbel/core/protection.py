@@ -1,4 +1,5 @@
-"""What secure aggregation and differential privacy need of a model and a strategy, which the manifest cannot know."""
+"""What secure aggregation, differential privacy and the spool need of a model and a strategy, which the manifest cannot
+know."""
 
 from __future__ import annotations
 
@@ -20,6 +21,10 @@ WEIGHING = ("admit", "weight_of", "weight_bound", "scale_bound")
 def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
     """Raises StrategyError."""
     name, privacy = job.spec.strategy.name, job.spec.privacy
+    if job.spec.server.spool and isinstance(strategy, SingleUpdateStrategy | Algorithm):
+        trait = "has client-side logic" if isinstance(strategy, Algorithm) else "looks at single updates"
+        fault = f"Encrypted is incompatible with strategy {name}, which {trait} and needs whole vectors in memory"
+        raise StrategyError(f"spec.server.spool: {fault}; leave it out, or use another strategy")
     weighs = name not in BUILT_IN and (
         isinstance(strategy, SingleUpdateStrategy)
         or any(getattr(type(strategy), method) is not getattr(FedAvg, method) for method in WEIGHING)

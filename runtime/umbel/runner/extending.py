@@ -39,7 +39,7 @@ def extend(run: RunDirectory, total: int) -> None:
 
 def _reopen(store: CheckpointStore, job: FederatedJob) -> None:
     """Remove the job's end from its checkpoint."""
-    if (loaded := store.load()) is None:
+    if (loaded := store.load(mapped=True)) is None:
         return
     check_compatible(job, loaded)
     saved, total = SavedState.from_json(loaded.state["engine"]), job.spec.rounds.total

@@ -150,7 +150,7 @@ class EngineDriver:
         self.coordinator.flush()
         self._after_event()
         if refusal is not None:
-            arrival.reply[:] = 0
+            arrival.erase()
         elif self._submitted is not None:
             await to_the_end(asyncio.wrap_future(self._submitted))
         return _ack(refusal)

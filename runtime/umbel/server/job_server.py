@@ -7,6 +7,7 @@ import contextlib
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Any
 from umbel.algorithms import with_forces
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import GlobalModel
+from umbel.core.spooled_model import SpooledModel
 from umbel.job import FederatedJob
 from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
@@ -30,6 +32,7 @@ from umbel.server.handlers.uploads import Uploads
 from umbel.server.options import Options
 from umbel.server.ports import Ports
 from umbel.server.served_model import ServedModel
+from umbel.server.spool.receiving import SpooledUploads
 from umbel.server.starting import follow_starting
 from umbel.server.starting_state import StartingState, starting_state
 from umbel.server.storage import model_uri
@@ -58,10 +61,9 @@ class JobServer:
         self._options = options
         self._job = job
         self._log = log
-        self._start = start
+        self._start = replace(start, strategy_state={})  # the model owns these arrays, or copies of them
         state: dict[str, Any] = start.state
-        aggregation = aggregation_of(job)
-        model = aggregation.model(start.down, start.model, start.strategy_state)
+        model = _global_model(job, start)
         best = BestModel(options.state / "best")
         released = best.located(state.get("board", {}))
         rounds = released.get("rounds", [])
@@ -90,12 +92,7 @@ class JobServer:
         self._sessions = Sessions()
         if start.info is not None:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
-        codec = codecs.named(job.spec.compression.model)
-        self._model = ServedModel(model.query.broadcast, model.broadcast, start.round, self._members, codec)
-        self._model.needs_sha256 = aggregation.needs_sha256
-        self._uploads = Uploads(
-            model.query.reply, self._members, forgets=job.spec.pool is not None, memory=job.spec.server.upload_bytes
-        )
+        self._model, self._uploads = self._served_model(model), self._new_uploads(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
         self._settings = job.spec.settings()
@@ -112,11 +109,26 @@ class JobServer:
             join_limit=JoinLimit() if self._job.spec.pool else None,
         )
 
+    def _served_model(self, model: GlobalModel) -> ServedModel:
+        start, codec = self._start, codecs.named(self._job.spec.compression.model)
+        allocate = start.spool.mapped if start.spool else None
+        served = ServedModel(model.query.broadcast, model.broadcast, start.round, self._members, codec, allocate)
+        served.needs_sha256 = aggregation_of(self._job).needs_sha256
+        return served
+
+    def _new_uploads(self, model: GlobalModel) -> Uploads:
+        spec, spool = self._job.spec, self._start.spool
+        if spool is not None:
+            return SpooledUploads(model.query.reply, self._members, spool)
+        return Uploads(model.query.reply, self._members, forgets=spec.pool is not None, memory=spec.server.upload_bytes)
+
     def _engine_driver(self, model: GlobalModel, best: BestModel, epoch: int) -> EngineDriver:
         job, start, publication, uploads = self._job, self._start, self._publication, self._uploads
         self._saver = StateSaver(
             start.store, model, self._model, best, publication, self._traffic, lambda: uploads.bytes_held, self._worker
         )
+        if start.spool is not None:
+            start.spool.failed = partial(asyncio.get_running_loop().call_soon_threadsafe, self._saver.disk_failed)
         members = _membership(job, listed=not self._options.operator)
         return EngineDriver(
             job,
@@ -249,6 +261,12 @@ class JobServer:
 
     def _exposition(self, expires: float | None) -> bytes:
         return self._publication.exposition(self._driver.view(), self._sessions.earliest_expiry(), expires)
+
+
+def _global_model(job: FederatedJob, start: StartingState) -> GlobalModel:
+    if start.spool is None:
+        return aggregation_of(job).model(start.down, start.model, start.strategy_state)
+    return SpooledModel(job, start.down, start.model, start.strategy_state, start.spool.mapped)
 
 
 def _membership(job: FederatedJob, *, listed: bool) -> Membership | None:

@@ -15,12 +15,13 @@ import hashlib
 import weakref
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
 
 from umbel.tensors import codecs
-from umbel.tensors.layout import Layout
+from umbel.tensors.layout import Allocate, Layout
 from umbel.wire import frames
 from umbel.wire.transport import Broadcast
 
@@ -31,10 +32,20 @@ class ServedModel:
     """The model that silos can download.
 
     ``version``: the number of the round that made the published model; 0 for the initial model. ``earlier_in_use``:
-    returns the earlier versions that silos may still need.
+    returns the earlier versions that silos may still need. ``allocate``: provides the memory for every copy, if the
+    server has a spool; then all frames are made on demand.
     """
 
-    def __init__(self, layout: Layout, buffer: NDArray[np.uint8], version: int, members: int, codec: str = "") -> None:
+    def __init__(
+        self,
+        layout: Layout,
+        buffer: NDArray[np.uint8],
+        version: int,
+        members: int,
+        codec: str = "",
+        allocate: Allocate | None = None,
+    ) -> None:
+        self._allocate = allocate
         self.codec = codec
         self._codecs = frozenset({codec})  # and those of older clients, once one has come
         self.layout = layout
@@ -74,12 +85,15 @@ class ServedModel:
     def before_change(self) -> Callable[[], None] | None:
         """Stops serving from the buffer. Returns work that has to be done before the buffer changes, if a running
         download or a silo that goes on training still needs this version."""
-        if not self._broadcasts or self.buffer.nbytes < LARGE_BYTES:
+        if not self._broadcasts or not self._on_demand(""):
             return None
         served = weakref.ref(self._broadcasts[""].frames)
         self._drop_unused()
         needed = served()
-        return needed.detach if isinstance(needed, frames.FramesOnDemand) else None
+        return partial(needed.detach, self._allocate) if isinstance(needed, frames.FramesOnDemand) else None
+
+    def _on_demand(self, codec: str) -> bool:
+        return self._allocate is not None or (not codec and self.buffer.nbytes >= LARGE_BYTES)
 
     def _drop_unused(self) -> None:
         if self._broadcasts:
@@ -99,9 +113,8 @@ class ServedModel:
     def _make(self, version: int) -> dict[str, Broadcast]:
         made = {}
         for codec in self._codecs | {""}:
-            data = codecs.encoded(codec, self.layout, self.buffer) if codec else self.buffer
-            on_demand = not codec and data.nbytes >= LARGE_BYTES
-            made[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=on_demand)
+            data = codecs.encoded(codec, self.layout, self.buffer, self._allocate) if codec else self.buffer
+            made[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=self._on_demand(codec))
             if self.needs_sha256:
                 made[codec] = replace(made[codec], sha256=hashlib.sha256(data.data).digest())
         return made

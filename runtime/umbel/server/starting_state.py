@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.job import FederatedJob
 from umbel.server.initial_model import InitialModelError, initial_model
+from umbel.server.spool.folder import SpoolFolder
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
@@ -24,7 +25,8 @@ class StartingState:
 
     ``down``, ``up``: the layouts of the model and of an update. ``model``: in layout ``down``. ``round``: the round
     that made it. ``info``: the checkpoint that it comes from; None for a new job. ``state``: the saved state of round
-    engine and publication. ``skipped``: names of newer checkpoints that are damaged.
+    engine and publication. ``skipped``: names of newer checkpoints that are damaged. ``spool``: set if the job has
+    one; then ``model`` is a mapped file in it.
     """
 
     store: CheckpointStore
@@ -36,6 +38,7 @@ class StartingState:
     strategy_state: Mapping[str, Array] = field(default_factory=dict)
     state: dict[str, Any] = field(default_factory=dict)
     skipped: tuple[str, ...] = ()
+    spool: SpoolFolder | None = None
 
 
 async def starting_state(
@@ -45,39 +48,45 @@ async def starting_state(
 
     Raises InitialModelError, LayoutError, CheckpointError or ModelUriError, each with one line for the user.
     """
-    loaded = store.load()
+    spool = SpoolFolder(store.directory.parent / "spool") if job.spec.server.spool else None
+    loaded = store.load(mapped=spool is not None)
     skipped = loaded.skipped if loaded else ()
     if loaded is None and job.spec.continue_from is not None:
         earlier = earlier_job.last_checkpoint(job)
-        earlier_job.take_over(job, (await _initial_state(job, store, paths, folders)).down, *earlier, store)
+        earlier_job.take_over(job, (await _initial_state(job, store, paths, folders, spool)).down, *earlier, store)
         skipped = earlier[0].skipped
-        del earlier  # so that the model is not in memory twice
-        loaded = store.load()
+        del earlier  # which unmaps its files
+        loaded = store.load(mapped=spool is not None)
     if loaded is not None:
         check_compatible(job, loaded)
+        model = loaded.model
+        if spool is not None:
+            model = spool.mapped(len(model))
+            model[:] = loaded.model
         return StartingState(
             store,
             loaded.layout,
             loaded.layout.update_layout(),
-            loaded.model,
+            model,
             loaded.info.round,
             loaded.info,
             loaded.strategy_state,
             loaded.state,
             skipped,
+            spool,
         )
-    return await _initial_state(job, store, paths, folders)
+    return await _initial_state(job, store, paths, folders, spool)
 
 
 async def _initial_state(
-    job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path]
+    job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path], spool: SpoolFolder | None
 ) -> StartingState:
     initial = await initial_model(job, paths, folders)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
     down = Layout.of(arrays, [name for name in initial.buffers if name in arrays]).with_frozen(initial.frozen)
-    model = down.empty()
+    model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
-    return StartingState(store, down, down.update_layout(), model)
+    return StartingState(store, down, down.update_layout(), model, spool=spool)
 
 
 def _without_local(arrays: Mapping[str, Array], local: Iterable[str]) -> dict[str, Array]:

@@ -42,5 +42,6 @@ async def to_the_end(work: asyncio.Future[T]) -> T:
         except asyncio.CancelledError:
             cancelled = True
     if cancelled:
+        work.exception()  # or asyncio would log that nobody has seen it
         raise asyncio.CancelledError
     return work.result()

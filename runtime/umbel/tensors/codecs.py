@@ -21,14 +21,14 @@ magnitudes differ widely and which have few bytes to save. Plain int8 remains fo
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 import numpy as np
 import xxhash
 from numpy.typing import NDArray
 
-from umbel.tensors.layout import FRAME_BYTES, HALVES, Layout, Region
+from umbel.tensors.layout import FRAME_BYTES, HALVES, Allocate, Layout, Region
 
 BFLOAT16, INT8, TOPK = "bfloat16", "int8", "topk"
 INT8_TENSORS = "int8-tensors"  # also the feature in Hello of clients that know it
@@ -111,10 +111,42 @@ def decode(codec: str, layout: Layout, buffer: Flat) -> float:
     return squares
 
 
-def encoded(codec: str, layout: Layout, buffer: Flat) -> Flat:
-    """Returns a whole update or model in encoded form."""
+def decode_stream(
+    codec: str, layout: Layout, read_into: Callable[[Flat], None], write: Callable[[memoryview], None]
+) -> float:
+    """Decodes an update like `decode`, with about a million values in memory at a time.
+
+    ``read_into``: fills its argument with the next encoded bytes. ``write``: takes the next decoded bytes.
+    """
+    squares = 0.0
+    for region in _regions(codec, layout):
+        # Each piece has whole blocks, so it is encoded like a region of its own.
+        of_piece = (INT8 if codec == INT8_TENSORS else codec) if _encoded(codec, region) else ""
+        left = region.count
+        while left:
+            count = left if left < BLOCK * BLOCK + FEWEST else BLOCK * BLOCK
+            piece = Layout.build([("piece", region.dtype, (count,), region.buffer)])
+            buffer = piece.empty()
+            try:
+                read_into(buffer[-encoded_length(of_piece, piece) :])
+                squares += decode(of_piece, piece, buffer) if of_piece else 0.0
+                write(buffer.data)
+            finally:
+                buffer.fill(0)
+            left -= count
+    return squares
+
+
+def encoded(codec: str, layout: Layout, buffer: Flat, allocate: Allocate | None = None) -> Flat:
+    """Returns a whole update or model in encoded form. ``allocate``: provides the result's memory."""
     pieces = (buffer.data[start : start + FRAME_BYTES] for start in range(0, len(buffer), FRAME_BYTES))
-    return np.frombuffer(b"".join(encode(codec, layout, pieces)), np.uint8)
+    if allocate is None:
+        return np.frombuffer(b"".join(encode(codec, layout, pieces)), np.uint8)
+    whole, start = allocate(encoded_length(codec, layout)), 0
+    for piece in encode(codec, layout, pieces):
+        whole[start : start + len(piece)] = np.frombuffer(piece, np.uint8)
+        start += len(piece)
+    return whole
 
 
 def as_sent(codec: str, layout: Layout, buffer: Flat) -> float:

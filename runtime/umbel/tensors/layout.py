@@ -10,7 +10,7 @@ from __future__ import annotations
 import fnmatch
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -34,6 +34,7 @@ WRAPPERS = re.compile(r"(?<![^.])(_orig_mod|module)\.")  # parts that torch's wr
 SMALL = 16 * 1024  # up to this many bytes, copying is faster than checking whether a copy is needed
 
 Array = NDArray[np.generic]
+Allocate = Callable[[int], NDArray[np.uint8]]  # returns so many zero bytes, aligned to 8
 
 
 class LayoutError(UmbelError, ValueError):

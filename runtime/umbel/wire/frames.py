@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from umbel.errors import UmbelError
 from umbel.tensors.layout import FRAME_BYTES as FRAME_BYTES
+from umbel.tensors.layout import Allocate
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast, Bytes
 
@@ -150,9 +151,25 @@ class FramesOnDemand(Sequence[bytes]):
         found = self._pieces[index]
         return tuple(map(data_frame, found)) if isinstance(index, slice) else data_frame(found)
 
-    def detach(self) -> None:
-        """Copies the data, so that the model may change."""
-        self._pieces = [bytes(piece) for piece in self._pieces]
+    def detach(self, allocate: Allocate | None = None) -> None:
+        """Copies the data, so that the model may change. ``allocate``: provides the copy's memory.
+
+        If that fails, the rest of a running download is zeros, which the client refuses by the digest. It must not get
+        a model that is not committed.
+        """
+        lengths = [len(piece) for piece in self._pieces]
+        try:
+            rest = allocate(sum(lengths)) if allocate else np.empty(sum(lengths), np.uint8)
+        except OSError:
+            zeros = memoryview(bytes(max(lengths)))
+            self._pieces = [zeros[:length] for length in lengths]
+            return
+        copies = []
+        for piece in self._pieces:
+            copy, rest = rest[: len(piece)], rest[len(piece) :]
+            copy[:] = np.frombuffer(piece, np.uint8)
+            copies.append(copy.data)
+        self._pieces = copies
 
 
 def broadcast(

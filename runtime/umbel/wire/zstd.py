@@ -6,7 +6,9 @@ layout. So the server knows how much may come out before it inflates a byte.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from typing import IO, cast
 
 import numpy as np
 import zstandard
@@ -22,6 +24,9 @@ COMPRESSIBLE = (codecs.INT8, codecs.INT8_TENSORS)
 INSIDE = {codec + SUFFIX: codec for codec in COMPRESSIBLE}
 LEVEL = 1  # the gain comes from how often each byte occurs, so a longer search for repetitions finds little
 MAX_WINDOW_BYTES = 8 * 1024 * 1024  # what RFC 8878 asks every decoder to support
+OTHER_LENGTH = "the content of a zstd frame does not have the length that it states"
+
+ReadInto = Callable[[codecs.Flat], None]  # fills its argument with the next bytes
 
 
 def compress(pieces: Iterable[memoryview], length: int) -> Iterator[bytes]:
@@ -52,12 +57,57 @@ def decode(layout: Layout, buffer: codecs.Flat, length: int, codec: str = codecs
 
 def _inflate(frame: memoryview, into: memoryview) -> None:
     """Fills ``into``. A frame that states a wrong length of its content gets no more room than that either."""
-    stated = zstandard.get_frame_parameters(frame)
-    if stated.content_size != len(into):
-        raise FrameError("a zstd frame has to state the length of the int8 update")
-    if stated.window_size > MAX_WINDOW_BYTES:
-        raise FrameError("the window of a zstd frame may have 8 MiB at most")
+    _check_header(frame, len(into))
     # The decompressor is not used again, because it keeps some bytes of the update until it is freed.
     with zstandard.ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES).stream_reader(frame) as reader:
         if reader.readinto(into) != len(into) or reader.read(1):
-            raise FrameError("the content of a zstd frame does not have the length that it states")
+            raise FrameError(OTHER_LENGTH)
+
+
+def _check_header(frame: memoryview, content: int) -> None:
+    stated = zstandard.get_frame_parameters(frame)
+    if stated.content_size != content:
+        raise FrameError("a zstd frame has to state the length of the int8 update")
+    if stated.window_size > MAX_WINDOW_BYTES:
+        raise FrameError("the window of a zstd frame may have 8 MiB at most")
+
+
+@contextlib.contextmanager
+def inflating(read_into: ReadInto, length: int, content: int) -> Iterator[ReadInto]:
+    """Yields a function that reads the ``content`` bytes in a frame that is not in memory. Raises FrameError.
+
+    ``read_into``: reads the frame, which has ``length`` bytes.
+    """
+    source = _FrameSource(read_into, length, content)
+
+    def read_content(into: codecs.Flat) -> None:
+        if reader.readinto(into.data) != len(into):
+            raise FrameError(OTHER_LENGTH)
+
+    try:
+        decompressor = zstandard.ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES)
+        with decompressor.stream_reader(cast(IO[bytes], source), closefd=False) as reader:
+            yield read_content
+            if reader.read(1):
+                raise FrameError(OTHER_LENGTH)
+    except zstandard.ZstdError:
+        raise FrameError("the bytes are not a zstd frame") from None
+    finally:
+        source.piece.fill(0)
+
+
+class _FrameSource:
+    """The file-like object from which zstd reads a frame. It checks the frame's header."""
+
+    def __init__(self, read_into: ReadInto, length: int, content: int) -> None:
+        self._read_into, self._length, self._content = read_into, length, content
+        self._position = 0
+        self.piece = np.empty(zstandard.DECOMPRESSION_RECOMMENDED_INPUT_SIZE, np.uint8)
+
+    def read(self, size: int) -> memoryview:
+        piece = self.piece[: min(size, self._length - self._position)]
+        self._read_into(piece)
+        if not self._position:
+            _check_header(piece.data, self._content)
+        self._position += len(piece)
+        return piece.data

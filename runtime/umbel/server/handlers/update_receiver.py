@@ -10,15 +10,14 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
 
-import numpy as np
-
+from umbel.aggregation.spooled_sum import SpoolError
 from umbel.core.global_model import Arrival
 from umbel.masking.training import MASKED
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
-from umbel.server.handlers.upload_memory import Buffer
 from umbel.server.handlers.uploads import TRY_AGAIN, IncomingUpdate, NothingHeld, Upload, Uploads
+from umbel.server.spool.receiving import IncomingFile
 from umbel.server.telemetry.traffic import Traffic
 from umbel.server.worker import SMALL_BYTES, to_the_end
 from umbel.tensors import codecs
@@ -100,7 +99,7 @@ class UpdateReceiver:
                     return self._refuse(upload, header, fault)
                 self._uploads.completed(upload.silo, update)
                 return await self._count(upload, header, update)
-        except NothingHeld:
+        except (NothingHeld, SpoolError):  # in both cases the silo begins again at the first byte
             return TRY_AGAIN
 
     async def _fill(
@@ -116,7 +115,7 @@ class UpdateReceiver:
         while isinstance(frame, bytes | bytearray | memoryview):
             if update.received + len(frame) > length:
                 return "WRONG_LENGTH"
-            update.add(frame, self._clock())
+            await update.receive(frame, self._clock())
             self._traffic.up += len(frame)
             frame = await anext(frames, None)
         if frame is None:
@@ -130,19 +129,20 @@ class UpdateReceiver:
         if header.codec == MASKED:
             return await self._count_masked(upload, header, update)
         await self._uploads.make_whole(upload.silo, update)
-        buffer = update.buffer
         loop = asyncio.get_running_loop()
         plain = codecs.encoded_length(zstd.INSIDE.get(header.codec, header.codec), self._layout)
         self._traffic.up += plain - header.length  # see `Traffic.compressed`
-        errors: float | None = 0.0
-        if header.codec:
-            update.decoded()
-            errors = await to_the_end(loop.run_in_executor(self._executor, self._decode, header, buffer))
-        if errors is None:
+        errors = 0.0
+        try:
+            if header.codec:
+                decoding = loop.run_in_executor(self._executor, update.decode, header.codec, self._layout)
+                errors = await to_the_end(decoding)
+        except FrameError:
             return self._refuse(upload, header, "MALFORMED")
-        examine, rows = self._driver.coordinator.model.examine, buffer[np.newaxis]
-        small = len(buffer) <= SMALL_BYTES
-        (examined,) = examine(rows) if small else await loop.run_in_executor(self._executor, examine, rows)
+        spooled = update.file if isinstance(update, IncomingFile) else None
+        examine, reply = self._driver.coordinator.model.examine_arrived, spooled or update.buffer
+        small = self._layout.nbytes <= SMALL_BYTES
+        examined = examine(reply) if small else await to_the_end(loop.run_in_executor(self._executor, examine, reply))
         if examined.fault is not None:
             return self._refuse(upload, header, examined.fault)
 
@@ -151,7 +151,9 @@ class UpdateReceiver:
             self._traffic.compressed += plain - header.length
             self._traffic.residences.append(self._clock() - update.since)
 
-        arrival = Arrival(_arrived(upload.silo, header, examined.norm), buffer, header.buffer_values, errors)
+        arrival = Arrival(
+            _arrived(upload.silo, header, examined.norm), update.buffer, header.buffer_values, errors, spooled=spooled
+        )
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
@@ -166,15 +168,6 @@ class UpdateReceiver:
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)
-
-    def _decode(self, header: pb.UpdateHeader, buffer: Buffer) -> float | None:
-        """Returns the same as `codecs.decode`; None if the bytes cannot be decoded."""
-        if header.codec not in zstd.INSIDE:
-            return codecs.decode(header.codec, self._layout, buffer)
-        try:
-            return zstd.decode(self._layout, buffer, header.length, zstd.INSIDE[header.codec])
-        except FrameError:
-            return None
 
     def _refuse(self, upload: Upload, header: pb.UpdateHeader, fault: str) -> pb.Ack:
         """Set the answer before the engine learns of the fault.

@@ -20,8 +20,10 @@ import xxhash
 from umbel.errors import UmbelError
 from umbel.server.handlers.slow_uploads import RunningUpload, upload_to_end
 from umbel.server.handlers.upload_memory import Buffer, UploadMemory, UploadPriority
+from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
+from umbel.wire import zstd
 
 CHECK_SECONDS = 0.5
 
@@ -69,7 +71,7 @@ class IncomingUpdate:
     start: int
     since: float
     last_byte: float
-    memory: UploadMemory
+    memory: UploadMemory | None  # which has lent the buffer
     received: int = 0
     digest: Any = field(default_factory=xxhash.xxh3_128)
     upload: Upload | None = None
@@ -82,14 +84,22 @@ class IncomingUpdate:
         self.digest.update(data)
         self.received, self.last_byte = self.received + len(data), now
 
+    async def receive(self, data: bytes | bytearray | memoryview, now: float) -> None:
+        """Calls `add` without blocking the event loop for long."""
+        self.add(data, now)
+
     @property
     def length(self) -> int:
         """The length of the whole update, as it is sent."""
         return len(self.buffer) - self.start
 
-    def decoded(self) -> None:
-        """Note that the update now fills the whole buffer."""
-        self.start, self.received = 0, len(self.buffer)
+    def decode(self, codec: str, layout: Layout) -> float:
+        """Decodes the complete update, which then fills the whole buffer. Returns the same as `codecs.decode`. Raises
+        FrameError."""
+        length, self.start, self.received = self.length, 0, len(self.buffer)
+        if codec in zstd.INSIDE:
+            return zstd.decode(layout, self.buffer, length, zstd.INSIDE[codec])
+        return codecs.decode(codec, layout, self.buffer)
 
     def overwrite(self) -> None:
         self.buffer[self.start : self.start + self.received] = 0
@@ -194,14 +204,15 @@ class Uploads:
             self._drop(upload.silo, update)
             update = None
         if update is None:
-            turn = UploadPriority.ENDED_BEFORE if upload.silo in self._ended else UploadPriority.NEW
-            memory = self._memory
-            buffer = await memory.acquire(upload.silo, upload.length, turn)
-            now = self._clock()
-            update = self._incoming[upload.silo] = IncomingUpdate(
-                upload.token, buffer, len(buffer) - upload.length, now, now, memory
-            )
+            update = self._incoming[upload.silo] = await self._new_update(upload)
         return update
+
+    async def _new_update(self, upload: Upload) -> IncomingUpdate:
+        turn = UploadPriority.ENDED_BEFORE if upload.silo in self._ended else UploadPriority.NEW
+        memory = self._memory
+        buffer = await memory.acquire(upload.silo, upload.length, turn)
+        now = self._clock()
+        return IncomingUpdate(upload.token, buffer, len(buffer) - upload.length, now, now, memory)
 
     async def make_whole(self, silo: str, update: IncomingUpdate) -> None:
         """Moves a complete update to the end of a buffer in which it can be decoded, unless it is in one."""
@@ -219,7 +230,8 @@ class Uploads:
             del self._incoming[silo]
             if not overwritten:
                 update.overwrite()
-            update.memory.release(update.buffer)
+            if update.memory is not None:
+                update.memory.release(update.buffer)
 
     def completed(self, silo: str, update: IncomingUpdate) -> None:
         """Note how long a complete update took."""

@@ -26,7 +26,6 @@ from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
-from safetensors.numpy import load_file
 
 from umbel.common import files
 from umbel.core.global_model import MASTER
@@ -191,14 +190,16 @@ class CheckpointStore:
 
     # ---- reading
 
-    def load(self) -> LoadedCheckpoint | None:
+    def load(self, *, mapped: bool = False) -> LoadedCheckpoint | None:
         """Returns the newest checkpoint that is not damaged; None if there is none at all.
+
+        ``mapped``: its arrays are read-only views of its files, which take no memory.
 
         Raises CheckpointError if all are damaged, because a job must not begin again unnoticed.
         """
         skipped: list[str] = []
         for path in reversed(self._found()):
-            if (loaded := self._read(path, tuple(skipped))) is not None:
+            if (loaded := self._read(path, tuple(skipped), mapped)) is not None:
                 self._current = path
                 return loaded
             skipped.append(path.name)
@@ -210,7 +211,7 @@ class CheckpointStore:
             )
         return None
 
-    def _read(self, path: Path, skipped: tuple[str, ...]) -> LoadedCheckpoint | None:
+    def _read(self, path: Path, skipped: tuple[str, ...], mapped: bool) -> LoadedCheckpoint | None:
         """Returns None if the checkpoint is damaged. Raises CheckpointError if it must not be used."""
         try:
             if (body := _body_of(path)) is None:
@@ -219,9 +220,12 @@ class CheckpointStore:
             digests = {name: tensors.digest_of(path / name) for name in body["sha256"]}
             if digests != body["sha256"]:
                 return None
-            layout, model = tensors.read_model(path / MODEL)
+            layout, model = tensors.read_model(path / MODEL, mapped=mapped)
             arrays = {
-                n: a for file in (STRATEGY, MASTERS) if file in digests for n, a in load_file(path / file).items()
+                n: a
+                for file in (STRATEGY, MASTERS)
+                if file in digests
+                for n, a in tensors.read_arrays(path / file, mapped=mapped).items()
             }
             written = (path / STATE).stat().st_mtime
         except OSError as error:

@@ -26,7 +26,8 @@ def last_checkpoint(job: FederatedJob) -> tuple[LoadedCheckpoint, Path]:
     if (earlier := EarlierJob.from_environment()) is None:
         raise _refusal("works only on a cluster; here, use `umbel run --resume DIR --rounds N`")
     folder = earlier.state / "checkpoints"
-    loaded = CheckpointStore(folder, earlier.uid, sys.maxsize, read_only=True).load() if folder.is_dir() else None
+    store = CheckpointStore(folder, earlier.uid, sys.maxsize, read_only=True)
+    loaded = store.load(mapped=True) if folder.is_dir() else None
     if loaded is None:
         raise _refusal(f"job {job.spec.continue_from} has left no checkpoint; start a new job without it")
     if job.spec.rounds.total <= loaded.info.round:

@@ -7,11 +7,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from umbel.core.global_model import GlobalModel
 from umbel.core.host import SavedState
 from umbel.core.round_record import RoundRecord
+from umbel.core.spooled_model import SpooledModel
 from umbel.server.served_model import ServedModel
 from umbel.server.storage.best_model import BestModel
 from umbel.server.storage.checkpoint import FULL, CheckpointError, CheckpointStore
@@ -58,9 +60,9 @@ class StateSaver:
         return stored
 
     async def restore(self) -> None:
-        loaded = await self.worker.run(self.store.load)
+        loaded = await self.worker.run(partial(self.store.load, mapped=isinstance(self.model, SpooledModel)))
         assert loaded is not None, "the initial model is on disk before the first round"
-        self.model.restore(loaded.model, loaded.strategy_state)
+        await self.worker.run(self.model.restore, loaded.model, loaded.strategy_state)
         if self.served.version != loaded.info.round or not self.served.digest:
             await self.served.publish(loaded.info.round)
 
@@ -85,9 +87,13 @@ class StateSaver:
         try:
             path = await self.worker.run(self.best.keep, record.round, self.publication.model_path)
         except OSError as error:
-            self.publication.checkpoint_failed("disk_full" if error.errno in FULL else "io_error")
+            self.disk_failed(error)
         else:
             self.publication.note_best(record, path, value)
+
+    def disk_failed(self, error: OSError) -> None:
+        """Logs and counts an error of the state directory's disk."""
+        self.publication.checkpoint_failed("disk_full" if error.errno in FULL else "io_error")
 
     def round_ended(self) -> None:
         """Traffic from here on belongs to the next round."""

@@ -59,18 +59,46 @@ def write_arrays(path: Path, arrays: Mapping[str, Array]) -> str:
     return _write(path, specs, (_bytes_of(a) for _, a in ordered), {})
 
 
-def read_model(path: Path) -> tuple[Layout, NDArray[np.uint8]]:
-    """Read a file of `write_model`. Raises OSError, or ValueError or KeyError for another file."""
+def read_model(path: Path, *, mapped: bool = False) -> tuple[Layout, NDArray[np.uint8]]:
+    """Read a file of `write_model`. ``mapped``: return a read-only view of the file, which takes no memory.
+
+    Raises OSError, or ValueError or KeyError for another file.
+    """
+    header, start = _read_header(path)
+    metadata = header.pop("__metadata__")
+    buffers, frozen = frozenset(json.loads(metadata["buffers"])), json.loads(metadata.get("frozen", "{}"))
+    layout = Layout.build((n, NAMES[t["dtype"]], tuple(t["shape"]), n in buffers) for n, t in header.items())
+    model = _map(path)[start:][: layout.nbytes] if mapped else np.fromfile(path, np.uint8, layout.nbytes, offset=start)
+    if len(model) != layout.nbytes:
+        raise ValueError(f"{path} is shorter than its header says")
+    return layout.with_frozen(frozen), model
+
+
+def read_arrays(path: Path, *, mapped: bool = False) -> dict[str, Array]:
+    """Read a valid safetensors file whose types are in `CODES`. The tensors keep the order of their data.
+
+    ``mapped``: see `read_model`. Raises OSError.
+    """
+    header, start = _read_header(path)
+    header.pop("__metadata__", None)
+    whole = _map(path)[start:] if mapped else None
+    arrays = {}
+    for name, tensor in sorted(header.items(), key=lambda item: item[1]["data_offsets"]):
+        begin, end = tensor["data_offsets"]
+        data = np.fromfile(path, np.uint8, end - begin, offset=start + begin) if whole is None else whole[begin:end]
+        arrays[name] = data.view(NAMES[tensor["dtype"]]).reshape(tensor["shape"])
+    return arrays
+
+
+def _read_header(path: Path) -> tuple[dict[str, Any], int]:
+    """Also returns the offset at which the data begins."""
     with path.open("rb") as file:
         (length,) = struct.unpack("<Q", file.read(8))
-        header = json.loads(file.read(length))
-        metadata = header.pop("__metadata__")
-        buffers, frozen = frozenset(json.loads(metadata["buffers"])), json.loads(metadata.get("frozen", "{}"))
-        layout = Layout.build((n, NAMES[t["dtype"]], tuple(t["shape"]), n in buffers) for n, t in header.items())
-        model = layout.empty()
-        if file.readinto(model.data) != layout.nbytes:
-            raise ValueError(f"{path} is shorter than its header says")
-    return layout.with_frozen(frozen), model
+        return json.loads(file.read(length)), 8 + length
+
+
+def _map(path: Path) -> NDArray[np.uint8]:
+    return np.asarray(np.memmap(path, np.uint8, "r"))
 
 
 def digest_of(path: Path) -> str:
