@@ -27,6 +27,7 @@ COLUMNS = {
     "private parameters": compatibility.PRIVATE_PARAMETERS,
     "custom weights": compatibility.WEIGHTS,
     "device pool": compatibility.POOL,
+    "spool": compatibility.SPOOL,
     "no individual release": compatibility.SUMS_ONLY,
 }
 # The settings that hold in a job with each kind of protection.
@@ -105,6 +106,7 @@ RESTRICTIONS = """\
 | | `compression.updates` is not available. | Masked values cannot be compressed. |
 | | `silos` must list {fewest} to {most} silos. | Each silo agrees on a mask with every other one. |
 | | `siloSelector` is not available. | Every silo approves its peers. |
+| | `server.spool` is not available. | The sum is unmasked in memory. |
 | | `pool` is not available. | The devices of a pool share one key. |
 | | `rounds.quorum` and `rounds.updates` must be at least {fewest}, and more than half of the silos. | A sum needs that many updates. |
 | the level `Everyone`, in addition | `rounds.quorum` and `rounds.updates` must equal the number of silos. | Every sum needs every silo. |

@@ -18,6 +18,7 @@ SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
 RULE = {"strategy__name": "FedAvgM"}
 SINGLE = {"privacy__allowIndividualRelease": True}
 WEIGHTED = {"silos": silo_entries("abc", "d"), "strategy__weights": {"a": 1, "b": 2, "c": 3}}
+SPOOL = {"server__spool": "Encrypted"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 
 COLUMNS = {
@@ -117,6 +118,13 @@ AT_APPLY: list[dict[str, Any]] = [
     {**WEIGHTED, "privacy__secureAggregation": "Everyone"},
     {**WEIGHTED, "privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
     {**WEIGHTED, "analysis": ANALYSIS},
+    # the spool
+    {**SPOOL, **SINGLE, "strategy__name": "Median"},
+    {**SPOOL, "strategy": SCAFFOLD},
+    {**SPOOL, "privacy__secureAggregation": "Quorum"},
+    {**SPOOL, "rounds__mode": "Buffered"},
+    {**SPOOL, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
+    {**SPOOL, "analysis": ANALYSIS},
     # duplicates
     {"silos": silo_entries("abcb", "d")},
     {"metrics": [{"name": "x"}, {"name": "y"}, {"name": "x", "min": 0}]},

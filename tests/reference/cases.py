@@ -50,6 +50,7 @@ AXES: dict[str, tuple[Any, ...]] = {
     "noise": ("", "Member", "Example"),
     "continued": (False, True),
     "weights": (False, True),
+    "spool": (False, True),
 }
 # The pairs that the manual rules out, with what the refusal has to name beside the algorithm, the masks or the noise.
 REFUSED = {
@@ -85,6 +86,14 @@ REFUSED = {
             ("noise", "Member"),
         )
     },
+    **{
+        (setting, ("spool", True)): "spec.server.spool"
+        for setting in (
+            *(("algorithm", name) for name in (*SINGLE_UPDATES, "SCAFFOLD", "Ditto", "APFL", "FedDyn")),
+            ("mode", "Buffered"),
+            *(("masks", level) for level in ("Quorum", "Everyone")),
+        )
+    },
 }
 
 
@@ -106,6 +115,7 @@ class Case:
     noise: str = ""
     continued: bool = False
     weights: bool = False
+    spool: bool = False
 
     mixed = False  # the model has several tensors, of two dtypes
     rescale_cap = 4.0
@@ -160,6 +170,8 @@ class Case:
             budget = {"epsilon": problem.EPSILON, "delta": problem.DELTA, "clip": problem.CLIP}
             spec["privacy"]["differentialPrivacy"] = {"unit": self.noise, **budget}
             spec["metrics"] = [{"name": "accuracy", "min": 0, "max": 1, "better": "Higher"}]
+        if self.spool:
+            spec["server"] = {"spool": "Encrypted"}
         if self.continued:
             spec["continueFrom"] = "earlier"
         if self.weights:

@@ -31,6 +31,7 @@ from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival
 from umbel.core.host import complete
+from umbel.core.spooled_model import SpooledModel
 from umbel.job import parse, resolve
 from umbel.masking.server_side import aggregation_of
 from umbel.privacy.noise import Noise
@@ -40,6 +41,8 @@ from umbel.rounds import events as ev
 from umbel.sdk.context import Dataset
 from umbel.server import messages as says
 from umbel.server.released_rounds import ReleasedRounds
+from umbel.server.spool.folder import SpoolFolder
+from umbel.server.spool.receiving import IncomingFile
 from umbel.server.storage import earlier_job
 from umbel.server.storage.best_model import BestModel
 from umbel.server.storage.checkpoint import CheckpointStore
@@ -111,6 +114,7 @@ class Deployment:
             try:
                 self.proceed()
             except Crash:
+                self.model.discard()  # the kernel would close the spool's files
                 self.start_server()
         for name, silo in self.silos.items():
             silo.buffers.broadcast[:] = self.model.broadcast
@@ -146,10 +150,13 @@ class Deployment:
     def start_server(self) -> None:
         self.epoch += 1
         self.store = CheckpointStore(self.folder / "server/checkpoints", self.uid, self.epoch)
-        loaded, seeded = self.store.load(), self.case.noise == "Member"
-        self.model = aggregation_of(self.job).model(
-            loaded.layout, loaded.model, loaded.strategy_state, simulated=seeded
-        )
+        loaded, seeded = self.store.load(mapped=self.case.spool), self.case.noise == "Member"
+        start = (loaded.layout, loaded.model.copy(), loaded.strategy_state)
+        if self.case.spool:
+            self.spool = SpoolFolder(self.folder / "server/spool")
+            self.model = SpooledModel(self.job, *start, self.spool.mapped, simulated=seeded)
+        else:
+            self.model = aggregation_of(self.job).model(*start, simulated=seeded)
         self.broadcasts[loaded.info.round] = self.model.broadcast.copy()
         self.board = ReleasedRounds.from_json(loaded.state.get("board", {}))
         self.steps, self.tasks, self.accepted = deque(), {}, []
@@ -223,14 +230,27 @@ class Deployment:
         if transfer.codec:
             codecs.decode(transfer.codec, query.reply, reply)
         answer.arrived = problem.vector(query.up.views(query.update_in(reply)))
-        (examined,) = self.model.examine(reply[np.newaxis])
+        spooled = self.spooled(data, transfer.codec) if self.case.spool else None
+        examined = self.model.examine_arrived(spooled or reply)
         if examined.fault:
+            if spooled:
+                spooled.erase()
             return self.core.handle(ev.UpdateSpoiled(answer.silo, task.round, task.attempt, examined.fault))
         facts = (result.steps_done, result.steps_planned, result.gradients, examined.norm, result.scalars)
         event = ev.UpdateArrived(answer.silo, task.epoch, task.round, task.attempt, *facts)
-        if self.core.take_update(Arrival(event, reply), result.receipt) is None:
+        arrival = Arrival(event, reply[:0] if spooled else reply, spooled=spooled)
+        if self.core.take_update(arrival, result.receipt) is None:
             self.accepted.append(answer)
+        else:
+            arrival.erase()
         self.core.flush()
+
+    def spooled(self, data: bytes, codec: str):
+        incoming = IncomingFile((0, 0, 0), len(data), self.spool, self.now)
+        incoming.add(data, self.now)
+        if codec:
+            incoming.decode(codec, self.model.query.reply)
+        return incoming.file
 
     def evaluate(self, action: do.SendTask, task: pb.Task) -> None:
         result, answer = self.perform(action, task)
@@ -288,7 +308,7 @@ class Deployment:
         return True
 
     async def restore(self) -> None:
-        loaded = self.store.load()
+        loaded = self.store.load(mapped=self.case.spool)
         self.model.restore(loaded.model, loaded.strategy_state)
 
     async def save(self, state) -> None:

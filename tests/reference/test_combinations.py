@@ -98,12 +98,25 @@ def test_a_job_gives_the_result_of_the_reference(case: Case, tmp_path: Path) -> 
     check(case, tmp_path)
 
 
+@pytest.mark.parametrize("case", [it for it in CASES if it.spool][::2], ids=str)
+def test_the_spool_changes_no_bit(case: Case, tmp_path: Path) -> None:
+    checkpoints = []
+    for spool in (True, False):
+        played = Deployment(replace(case, spool=spool), tmp_path / str(spool))
+        played.run()
+        checkpoints.append(
+            {it.name: it.read_bytes() for it in played.store.load().info.path.parent.glob("*.safetensors")}
+        )
+    assert checkpoints[0] == checkpoints[1] != {}
+
+
 @pytest.mark.parametrize("pair", REFUSED, ids=str)
 def test_a_refusal_names_both_settings(pair, tmp_path: Path) -> None:
     case = Case(**dict(pair))
     with pytest.raises((JobError, StrategyError)) as refusal:
         Deployment(case, tmp_path)
     other = "differentialPrivacy" if case.noise else "secureAggregation" if case.masks else case.algorithm
+    other = "Buffered" if case.spool and case.mode == "Buffered" else other
     assert any(REFUSED[pair] in line and other in line for line in str(refusal.value).splitlines())
 
 
@@ -154,6 +167,7 @@ def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
         Case("FedDyn", dtype="float64", private=True, gradients=True, keep=True, masks="Everyone"),
         Case("q-FedAvg", model_codec="Int8", buffers=True, masks="Quorum"),
         Case("FedNova", buffers=True, masks="Quorum", weights=True),
+        Case("FedAdam", codec="Int8", model_codec="Int8", dtype="bfloat16", buffers=True, keep=True, spool=True),
     ],
     ids=str,
 )

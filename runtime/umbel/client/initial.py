@@ -160,6 +160,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--path", action="append", default=[])
     parser.add_argument("--local-parameters", type=json.loads, default=[])
     parser.add_argument("--optional", action="store_true", help="write nothing if the client has no `initial`")
+    parser.add_argument("--names-only", action="store_true", help="write every tensor as an empty one")
     parser.add_argument("--out", type=Path, required=True)
     return parser.parse_args(arguments)
 
@@ -182,6 +183,8 @@ def main(arguments: list[str] | None = None) -> int:
             "stays": private + made.frozen_bytes,
             "aliases": made.aliases,
         }
+        if given.names_only:
+            arrays = {name: np.empty(0, array.dtype) for name, array in arrays.items()}
         write_tensors(given.out, arrays, {name: json.dumps(value) for name, value in said.items()})
     except (LoadError, InitialError, Unsupported) as error:
         if error.__cause__ is not None and not isinstance(error.__cause__, ImportError | SystemExit):

@@ -15,7 +15,7 @@ from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
-from umbel.privacy.terms import EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 
@@ -127,6 +127,7 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
     noise = asdict(terms.noise) if terms.noise else None
     yield "spec.privacy.differentialPrivacy", json.loads(welcome.noise_json or "null") == noise
     yield "spec.privacy.secureAggregation", (SECURE_AGGREGATION in welcome.features) == bool(terms.secure_aggregation)
+    yield "spec.server.spool", bool(terms.spool) or ENCRYPTED_SPOOL not in welcome.features
     told = messages.ranges(welcome)
     if terms.noise or terms.secure_aggregation:
         bounded = {

@@ -71,6 +71,7 @@ _DROPS_VALUES = (
 
 SYNCHRONOUS = equals("rounds.mode", "Synchronous")
 TOPK = equals("compression.updates", "TopK")
+SPOOL = equals("server.spool", "Encrypted")
 POOL = Setting("pool", lambda spec: spec.pool is not None, "has(self.pool)")
 PRIVATE_PARAMETERS = Setting(
     "model.localParameters", lambda spec: bool(spec.model.local_parameters), "size(self.model.localParameters) > 0"
@@ -153,6 +154,16 @@ CONFLICTS = (
         "strategy.weights",
         "is incompatible with strategy %s, in which all silos have the same weight",
         "leave it out, or use another strategy",
+    ),
+    *(
+        Conflict(
+            rules.having(trait),
+            SPOOL,
+            "server.spool",
+            f"Encrypted is incompatible with strategy %s, which {trait.value} and needs whole vectors in memory",
+            "leave it out, or use another strategy",
+        )
+        for trait in (Trait.SINGLE_UPDATES, Trait.SILO_STATE)
     ),
     *_forced(),
 )

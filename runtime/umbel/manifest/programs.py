@@ -77,6 +77,7 @@ _OF_TRAINING = {
     "model.localParameters": PRIVATE_PARAMETERS,
     "model.keep": _given("model.keep"),
     "continueFrom": _given("continueFrom"),
+    "server.spool": _given("server.spool"),
     "tracking": _given("tracking"),
 }
 

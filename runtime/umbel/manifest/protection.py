@@ -1,4 +1,4 @@
-"""The table of settings that are incompatible with secure aggregation or differential privacy.
+"""The table of settings that are incompatible with secure aggregation, differential privacy or the spool.
 
 As with `compatibility`, the manifest's refusals and the CRD's rules come from this one table.
 """
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from umbel.manifest import rules
-from umbel.manifest.compatibility import POOL, WEIGHTS, Setting, equals
+from umbel.manifest.compatibility import POOL, SPOOL, WEIGHTS, Setting, equals
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.rules import LEAST_THRESHOLD
@@ -21,7 +21,7 @@ MOST_MASKED = 128  # silos; each has a key and a mask for every other one
 
 @dataclass(frozen=True, slots=True)
 class Exclusion:
-    """A setting that is incompatible with secure aggregation or differential privacy.
+    """A setting that is incompatible with secure aggregation, differential privacy or the spool.
 
     ``field``: the path below spec that is blamed. ``why``: continues a sentence that names the protection.
     """
@@ -218,6 +218,11 @@ EXCLUSIONS = (
     Exclusion(NOISE, _STOPS, "rounds.stopWhen.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _KEEPS, "model.keep.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _CONTINUED, "continueFrom", "whose budget is planned for one job", "start a new job"),
+    Exclusion(MASKS, SPOOL, "server.spool", "whose sum is unmasked in memory", "leave one of the two out"),
+    Exclusion(
+        SPOOL, equals("rounds.mode", "Buffered"), "rounds.mode", "which keeps no earlier models", "use Synchronous"
+    ),
+    Exclusion(SPOOL, POOL, "pool", "which devices cannot approve", _LIST),
 )
 
 

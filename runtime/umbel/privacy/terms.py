@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 # Features in Hello, which a client has only if its terms demand them. The first is in Welcome too.
 SECURE_AGGREGATION, EXAMPLE_PRIVACY = "secure-aggregation", "example-privacy"
 CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
+ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
     "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "
@@ -96,7 +97,7 @@ class JobTerms:
     ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program,
     those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
     metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where each silo applies
-    its own.
+    its own. ``spool``: spec.server.spool, if the server may keep updates on its disk.
     """
 
     image: str
@@ -121,6 +122,7 @@ class JobTerms:
     analysis: Mapping[str, Any] | None = None
     program: str = ""
     weights: Mapping[str, int] | None = None
+    spool: str | None = None
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -149,6 +151,7 @@ class JobTerms:
             analysis=spec.analysis_json(),
             program=spec.app.program or "",
             weights=dict(spec.strategy.weights) if masks and spec.strategy.weights else None,
+            spool=spec.server.spool,
         )
 
     @classmethod
@@ -177,8 +180,10 @@ class JobTerms:
 
     @property
     def text(self) -> str:
-        """Has ``weights`` only if there are some, so that other terms keep the digest of earlier releases."""
-        fields = {name: value for name, value in asdict(self).items() if name != "weights" or value is not None}
+        """Has ``weights`` and ``spool`` only if they are set, so that other terms keep their released digests."""
+        fields = {
+            name: value for name, value in asdict(self).items() if name not in ("weights", "spool") or value is not None
+        }
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
     @cached_property
@@ -189,7 +194,9 @@ class JobTerms:
 def needs_terms(job: FederatedJob) -> bool:
     """Whether the job's clients need a `PrivacyFile`."""
     privacy = job.spec.privacy
-    return bool(privacy.secure_aggregation or privacy.differential_privacy or job.spec.app.program)
+    return bool(
+        privacy.secure_aggregation or privacy.differential_privacy or job.spec.app.program or job.spec.server.spool
+    )
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:

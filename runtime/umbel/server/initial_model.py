@@ -10,7 +10,6 @@ import contextlib
 import io
 import json
 import os
-import shutil
 import sys
 import tempfile
 from collections.abc import Iterable, Mapping
@@ -19,14 +18,15 @@ from pathlib import Path
 
 import numpy as np
 from safetensors import SafetensorError, safe_open
-from safetensors.numpy import load_file
 
+from umbel.aggregation.accumulator import BLOCK
+from umbel.aggregation.checks import is_finite
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
-from umbel.server.storage import model_uri
-from umbel.server.storage.tensors import CODES
+from umbel.server.storage import model_uri, shards
+from umbel.server.storage.tensors import CODES, read_arrays
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, Array, is_float
 from umbel.wire import forks
@@ -56,22 +56,24 @@ class LoadedModel:
     aliases: Mapping[str, str] = field(default_factory=dict)
 
 
-async def initial_model(job: FederatedJob, paths: list[str], folders: Iterable[Path] = ()) -> LoadedModel:
+async def initial_model(
+    job: FederatedJob, paths: list[str], folders: Iterable[Path] = (), temporary: Path | None = None
+) -> LoadedModel:
     """Returns the model that ``spec.model.initial`` names.
 
     ``paths``: folders from which the app is imported. ``folders``: where a relative path to a model file is looked up.
-    Raises InitialModelError or ModelUriError.
+    ``temporary``: the folder for temporary files, if not the system's. Raises InitialModelError or ModelUriError.
     """
     initial = job.spec.model.initial
     if initial.from_ != "Checkpoint":
-        made = await from_app(job, paths)
+        made = await from_app(job, paths, temporary)
         assert made is not None, "it is not optional"
         return made
-    found = from_file(str(initial.uri), folders)
+    found = from_file(str(initial.uri), folders, temporary)
     if not needs_app(found, job):
         return found
     try:
-        return fitted(found, await from_app(job, paths, optional=True))
+        return fitted(found, await from_app(job, paths, temporary, names_only=True))
     except InitialModelError as error:
         print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
         return found
@@ -126,25 +128,32 @@ def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mappi
     return arrays
 
 
-def from_file(uri: str, folders: Iterable[Path] = ()) -> LoadedModel:
-    """Returns the model in the file at a URI. A relative path is looked up in ``folders`` first.
+def from_file(uri: str, folders: Iterable[Path] = (), temporary: Path | None = None) -> LoadedModel:
+    """Returns the model in the file, the shards or the folder at a URI. The other arguments are those of
+    `initial_model`. Raises ModelUriError or InitialModelError."""
+    with _scratch_in(temporary) as scratch:
+        path = model_uri.fetch(uri, Path(scratch), folders)
+        try:
+            return read_safetensors(path)
+        except ValueError as error:
+            raise InitialModelError(f"{model_uri.INITIAL}: {error}") from None
 
-    Raises ModelUriError or InitialModelError.
+
+def _scratch_in(folder: Path | None) -> tempfile.TemporaryDirectory[str]:
+    """Its files stay mapped after they are deleted. On NFS the folder cannot be removed until then."""
+    return tempfile.TemporaryDirectory(
+        prefix="umbel-initial-", dir=folder and folder.resolve(), ignore_cleanup_errors=True
+    )
+
+
+async def from_app(
+    job: FederatedJob, paths: list[str], temporary: Path | None = None, *, names_only: bool = False
+) -> LoadedModel | None:
+    """Run the app's `initial` in a child process. Raises InitialModelError.
+
+    ``names_only``: the values come from a file, so the arrays are empty. Returns None if the app has no `initial`.
     """
-    path = model_uri.fetch(uri, folders)
-    try:
-        return read_safetensors(path)
-    except SafetensorError as error:
-        raise InitialModelError(f"{model_uri.INITIAL}: {model_uri.no_safetensors(path, error)}") from None
-    except ValueError as error:
-        raise InitialModelError(f"{model_uri.INITIAL}: {error}") from None
-    finally:
-        shutil.rmtree(path.parent)
-
-
-async def from_app(job: FederatedJob, paths: list[str], *, optional: bool = False) -> LoadedModel | None:
-    """Run the app's `initial` in a child process. ``optional``: None if it has none. Raises InitialModelError."""
-    with tempfile.TemporaryDirectory(prefix="umbel-initial-") as scratch:
+    with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
         config = Path(scratch) / "config.json"
         config.write_text(json.dumps(dict(job.spec.app.config)), "utf-8")
@@ -155,12 +164,12 @@ async def from_app(job: FederatedJob, paths: list[str], *, optional: bool = Fals
             *("--local-parameters", json.dumps(list(job.spec.model.local_parameters))),
             *(item for path in paths for item in ("--path", path)),
             *("--out", str(out)),
-            *(["--optional"] if optional else []),
+            *(["--optional", "--names-only"] if names_only else []),
         ]
         code, stderr = await _run_initial(arguments)
         if code != 0:
             raise InitialModelError(_fault_of_app(stderr.decode(errors="replace"), code))
-        return None if optional and not out.exists() else read_safetensors(out)
+        return None if names_only and not out.exists() else read_safetensors(out)
 
 
 async def _run_initial(arguments: list[str]) -> tuple[int, bytes]:
@@ -203,19 +212,48 @@ def _fault_of_app(stderr: str, status: int | None) -> str:
 
 
 def read_safetensors(path: Path) -> LoadedModel:
-    """Raises SafetensorError, or ValueError if the tensors cannot be a model."""
-    with safe_open(str(path), framework="numpy") as file:
-        metadata = file.metadata() or {}
-        names = list(file.keys())
-        for name in names:
-            if (code := file.get_slice(name).get_dtype()) not in READABLE:
-                raise ValueError(f"tensor {name!r} is {code}; convert it to F32, or to one of {', '.join(READABLE)}")
-    arrays = load_file(path)
-    for name, array in arrays.items():
-        if is_float(array.dtype) and not np.isfinite(array).all():
-            raise ValueError(f"tensor {name!r} holds a value that is not finite; correct the file")
+    """Reads a file, or an index with its shards. The arrays are read-only views of the files, and take no memory.
+
+    Raises ValueError if they cannot be a model.
+    """
+    arrays, metadata = _read_shards(path) if shards.is_index(path.name) else _read_file(path)
+    with np.errstate(over="ignore", invalid="ignore"):
+        for name, array in arrays.items():
+            blocks = (array.reshape(-1)[start : start + BLOCK] for start in range(0, array.size, BLOCK))
+            if is_float(array.dtype) and not all(map(is_finite, blocks)):
+                raise ValueError(f"tensor {name!r} holds a value that is not finite; correct the file")
     frozen, aliases = (json.loads(metadata.get(key, "{}")) for key in ("frozen", "aliases"))
-    return LoadedModel(arrays, _buffers(metadata.get("buffers", "[]"), names), frozen, "buffers" in metadata, aliases)
+    buffers = _buffers(metadata.get("buffers", "[]"), list(arrays))
+    return LoadedModel(arrays, buffers, frozen, "buffers" in metadata, aliases)
+
+
+def _read_file(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:
+    """Returns the tensors and the metadata."""
+    try:
+        with safe_open(str(path), framework="numpy") as file:
+            metadata = file.metadata() or {}
+            codes = {name: file.get_slice(name).get_dtype() for name in file.keys()}  # noqa: SIM118
+    except SafetensorError as error:
+        raise ValueError(model_uri.no_safetensors(path, error)) from None
+    for name, code in codes.items():
+        if code not in READABLE:
+            raise ValueError(f"tensor {name!r} is {code}; convert it to F32, or to one of {', '.join(READABLE)}")
+    return read_arrays(path, mapped=True), metadata
+
+
+def _read_shards(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:
+    """Returns the tensors of all shards, and the metadata of their index."""
+    index, arrays = shards.read_index(path), dict[str, Array]()
+    for file, names in index.shards.items():
+        try:
+            found, _ = _read_file(path.parent / file)
+        except ValueError as error:
+            raise ValueError(f"the shard {file!r}: {error}") from None
+        if differing := sorted(found.keys() ^ set(names)):
+            fault = f"{path.name} and the shard {file!r} disagree on whether it holds {differing[0]!r}"
+            raise ValueError(f"{fault}; use the index and the shards of one checkpoint")
+        arrays |= found
+    return arrays, index.metadata
 
 
 def _buffers(text: str, names: list[str]) -> list[str]:

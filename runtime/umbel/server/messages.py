@@ -12,7 +12,7 @@ from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.masking.server_side import aggregation_of
-from umbel.privacy.terms import EXAMPLE_PRIVACY, noise_of
+from umbel.privacy.terms import ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
 from umbel.rounds import actions as do
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
@@ -105,7 +105,7 @@ def welcome(
             model_layout=layout(down),
             update_layout=layout(up),
             max_upload_bytes=up.nbytes,
-            features=masking_features(job),
+            features=[*masking_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])],
             noise_json=noise.text if (noise := noise_of(job)) else "",
             max_abs=job.spec.limits.max_abs,
             update_codec=codecs.agreed(codecs.named(job.spec.compression.updates), features, up),

@@ -81,7 +81,7 @@ async def starting_state(
 async def _initial_state(
     job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path], spool: SpoolFolder | None
 ) -> StartingState:
-    initial = await initial_model(job, paths, folders)
+    initial = await initial_model(job, paths, folders, spool.path if spool else None)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
     down = Layout.of(arrays, [name for name in initial.buffers if name in arrays]).with_frozen(initial.frozen)
     model = spool.mapped(down.nbytes) if spool else down.empty()

@@ -13,6 +13,7 @@ from umbel.privacy.terms import JobTerms, needs_terms
 ANALYSIS = {"columns": {"sex": {"levels": ["f", 1]}, "age": {"missing": [0]}}, "steps": [{"describe": {"by": "sex"}}]}
 OWN = {"client": "mine:app", "program": "mine:program"}
 REFUSED: dict[str, dict[str, Any]] = {
+    "server.spool": {"server": {"spool": "Encrypted"}},
     "pool": {"pool": {"name": "phones"}},
     "siloSelector": {"siloSelector": {"matchLabels": {"a": "b"}, "dataset": "d"}},
     "rounds.quorum": {"rounds": {"quorum": 3}},

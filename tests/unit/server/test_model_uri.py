@@ -14,6 +14,7 @@ import fsspec
 import pytest
 
 from umbel.common import files
+from umbel.server import initial_model
 from umbel.server.storage import model_uri, tensors
 from umbel.server.storage.model_uri import ModelUriError
 
@@ -49,7 +50,7 @@ def test_a_local_path_is_taken_as_it_is(tmp_path: Path, model: Path, written: Ca
     model_uri.export(model, written(target))
     assert target.read_bytes() == model.read_bytes()
     assert [path.name for path in target.parent.iterdir()] == [target.name]
-    copy = model_uri.fetch(written(target))
+    copy = model_uri.fetch(written(target), tmp_path)
     assert copy.read_bytes() == model.read_bytes()
 
 
@@ -73,9 +74,9 @@ def test_a_relative_model_lies_beside_the_manifest_or_where_the_command_is_typed
     beside.mkdir()
     monkeypatch.chdir(tmp_path)
     Path("m").write_bytes(b"typed here")
-    assert model_uri.fetch("m", [beside]).read_bytes() == b"typed here"
+    assert model_uri.fetch("m", tmp_path, [beside]).read_bytes() == b"typed here"
     (beside / "m").write_bytes(b"beside")
-    assert model_uri.fetch("m", [beside]).read_bytes() == b"beside"
+    assert model_uri.fetch("m", tmp_path, [beside]).read_bytes() == b"beside"
 
 
 def test_an_older_file_is_replaced(tmp_path: Path, model: Path) -> None:
@@ -131,7 +132,7 @@ def test_a_folder_is_refused_as_the_target(tmp_path: Path, model: Path) -> None:
 
 def test_a_file_that_is_not_there_names_the_field(tmp_path: Path) -> None:
     with pytest.raises(ModelUriError) as raised:
-        model_uri.fetch(str(tmp_path / "none"))
+        model_uri.fetch(str(tmp_path / "none"), tmp_path)
     assert said(raised) == f"spec.model.initial.uri: cannot read {tmp_path / 'none'}: No such file or directory"
 
 
@@ -139,7 +140,7 @@ def test_a_fetch_that_fails_leaves_nothing_behind(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     for uri in ("/does/not/exist", "nonsense://x/y"):
         with pytest.raises(ModelUriError):
-            model_uri.fetch(uri)
+            initial_model.from_file(uri)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -147,7 +148,7 @@ def test_a_fetch_that_fails_leaves_nothing_behind(tmp_path: Path, monkeypatch: p
 
 
 def test_a_scheme_without_a_driver_says_so(model: Path) -> None:
-    for act in (lambda uri: model_uri.export(model, uri), model_uri.fetch):
+    for act in (lambda uri: model_uri.export(model, uri), initial_model.from_file):
         with pytest.raises(ModelUriError) as raised:
             act("nonsense://bucket/model")
         assert "no driver for nonsense://bucket/model" in said(raised)
@@ -228,7 +229,8 @@ def test_the_model_goes_to_s3_and_comes_back(s3: Any, model: Path) -> None:
     model_uri.export(model, "s3://models/trial/model.safetensors")
     stored = s3.get_object(Bucket="models", Key="trial/model.safetensors")["Body"].read()
     assert stored == model.read_bytes()
-    copy = model_uri.fetch("s3://models/trial/model.safetensors")
+    (scratch := model.parent / "scratch").mkdir()
+    copy = model_uri.fetch("s3://models/trial/model.safetensors", scratch)
     layout, loaded = tensors.read_model(copy)
     assert layout == disk.LAYOUT
     assert loaded.tobytes() == disk.model(1).tobytes()
@@ -246,7 +248,7 @@ def test_a_bucket_that_is_not_there_is_not_made(s3: Any, model: Path) -> None:
 @pytest.mark.frameworks
 def test_a_key_that_is_not_there_names_the_field(s3: Any) -> None:
     with pytest.raises(ModelUriError) as raised:
-        model_uri.fetch("s3://models/none")
+        initial_model.from_file("s3://models/none")
     assert said(raised).startswith("spec.model.initial.uri: cannot read s3://models/none: ")
 
 

@@ -33,6 +33,8 @@ def read(text: str) -> JobTerms:
         raise ValueError(f"{'.'.join(map(str, first['loc']))}: {first['msg']}") from None
     if terms.secure_aggregation not in LEVELS:
         raise ValueError("this level of secure aggregation is not known")
+    if terms.spool not in (None, "Encrypted"):
+        raise ValueError("this kind of spool is not known")
     return terms
 
 

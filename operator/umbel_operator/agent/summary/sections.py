@@ -112,6 +112,13 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
         f"The hub keeps {results} for as long as it chooses; this silo cannot have them deleted. Umbel's server holds "
         "a single silo's contribution only until it is processed, but this silo cannot check what the hub runs.",
     )
+    if job.terms is not None and job.terms.spool:
+        yield Statement(
+            "On the hub's disk",
+            "The server writes each of this silo's model updates to its disk, encrypted under a key that exists only "
+            "in the server's memory. It drops the key and the file when the round ends. A copy of the disk does not "
+            "reveal the update, but whoever controls the running server can read it until then.",
+        )
     if not _asks(job):
         yield Statement("In other silos", "Every silo of the job gets the models, and may keep them.")
 
@@ -139,7 +146,8 @@ def _binding(job: JobAtSilo) -> Iterator[Statement]:
         yield Statement("Terms", "Their digest is known once the image is. Name it in spec.app.image.")
     if config := terms.config_of(job.site.silo):
         fixed = terms.secure_aggregation or terms.program
-        words = "The code gets these settings." + ("" if fixed else " The hub can change them; the budget still holds.")
+        changing = " The hub can change them; the budget still holds." if terms.noise else " The hub can change them."
+        words = "The code gets these settings." + ("" if fixed else changing)
         yield Statement("Settings", words, json.dumps(config, ensure_ascii=False))
 
 

@@ -56,7 +56,8 @@ class Initial(Part):
     uri: Uri | None = Field(
         default=None,
         min_length=1,
-        description="A safetensors file, as a path relative to the manifest or any fsspec URI. Only for Checkpoint.",
+        description="A safetensors file, an index of shards, or a Hugging Face model's folder, "
+        "as a path relative to the manifest or any fsspec URI. Only for Checkpoint.",
     )
 
 

@@ -5,9 +5,9 @@ fsspec gives access to object stores. Its drivers read their credentials from th
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shutil
-import tempfile
 import zipfile
 from collections.abc import Iterable
 from pathlib import Path
@@ -16,6 +16,7 @@ from urllib.parse import unquote
 
 from umbel.common import files
 from umbel.errors import UmbelError
+from umbel.server.storage import shards
 
 OUTPUT, INITIAL = "spec.model.output.uri", "spec.model.initial.uri"
 BLOCK_BYTES = 8 * 1024 * 1024
@@ -39,26 +40,52 @@ def export(model: Path, uri: str) -> None:
         raise ModelUriError(f"{OUTPUT}: cannot write {_plain(uri)}: {_why(error)}") from None
 
 
-def fetch(uri: str, folders: Iterable[Path] = ()) -> Path:
-    """Copy a model file into a new temporary folder, which the caller removes. Returns the path of the copy.
+def fetch(uri: str, scratch: Path, folders: Iterable[Path] = ()) -> Path:
+    """Returns the local path of a model's file, or of its index with all shards beside it. Raises ModelUriError.
 
-    A relative path is looked up in ``folders``, and then in the working directory. Raises ModelUriError.
+    ``uri``: names one of these, or their folder. A relative path is looked up in ``folders``, and then in the working
+    directory. ``scratch``: an empty folder for a model that has to be downloaded. A local one is not copied.
     """
-    folder = Path(tempfile.mkdtemp(prefix="umbel-initial-"))
-    copy, local = folder / "model.safetensors", _local(uri)
+    local = _local(uri)
     try:
-        if local is not None:
-            candidates = [place / local for place in folders]
-            shutil.copyfile(next((path for path in candidates if path.exists()), local), copy)
-        else:
-            system, path = _driver(uri, INITIAL)
-            system.get_file(path, str(copy))
-    except Exception as error:
-        shutil.rmtree(folder)
-        if isinstance(error, ModelUriError):
-            raise
-        hint = "; a relative path begins in the manifest's folder" if local and not local.is_absolute() else ""
+        if local is None:
+            return _download(uri, scratch)
+        return _find(next((place / local for place in folders if (place / local).exists()), local))
+    except ModelUriError:
+        raise
+    except Exception as error:  # each driver has its own exceptions
+        relative = local and not local.is_absolute() and isinstance(error, OSError)
+        hint = "; a relative path begins in the manifest's folder" if relative else ""
         raise ModelUriError(f"{INITIAL}: cannot read {_plain(uri)}: {_why(error)}{hint}") from None
+
+
+def _find(named: Path) -> Path:
+    path = named / shards.entry_of_folder(lambda name: (named / name).exists()) if named.is_dir() else named
+    path.open("rb").close()  # raises why it cannot be read
+    if shards.is_index(path.name):
+        shards.check_complete(shards.read_index(path), lambda name: (path.parent / name).is_file())
+    return path
+
+
+def _download(uri: str, scratch: Path) -> Path:
+    """A folder's URI ends with a slash. Asking the store would need the permission to list it."""
+    system, path = _driver(uri, INITIAL)
+    folder, _, entry = path.rpartition("/")
+    if uri.endswith("/"):
+        folder = path.rstrip("/")
+        entry = shards.entry_of_folder(lambda name: system.exists(f"{folder}/{name}"))
+        path = f"{folder}/{entry}"
+    copy = scratch / (entry if shards.is_index(entry) else "model.safetensors")
+    with contextlib.suppress(FileNotFoundError, IsADirectoryError):
+        system.get_file(path, str(copy))
+    if not copy.is_file():
+        raise ValueError("there is no such file; correct the URI, or end it with / if it names a folder")
+    if shards.is_index(entry):
+        index = shards.read_index(copy)
+        shards.check_complete(index, lambda name: system.exists(f"{folder}/{name}"))
+        for name in index.shards:
+            (scratch / name).parent.mkdir(parents=True, exist_ok=True)
+            system.get_file(f"{folder}/{name}", str(scratch / name))
     return copy
 
 

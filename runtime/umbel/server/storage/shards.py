@@ -1,0 +1,64 @@
+"""Reads the index of a sharded safetensors checkpoint, as `save_pretrained` of transformers writes it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+IN_A_FOLDER = ("model.safetensors", "model.safetensors.index.json")  # in the order in which transformers looks for them
+
+
+@dataclass(frozen=True, slots=True)
+class ShardIndex:
+    """The index of a sharded checkpoint.
+
+    ``shards``: the names of the tensors in each file, by its path relative to the index. ``metadata``: as in a
+    safetensors file, where every value is a text.
+    """
+
+    shards: Mapping[str, list[str]]
+    metadata: Mapping[str, str]
+
+
+def is_index(name: str) -> bool:
+    return name.endswith(".json")
+
+
+def entry_of_folder(has: Callable[[str], bool]) -> str:
+    """Returns the name of a folder's model or index. ``has``: whether a file is in it. Raises ValueError."""
+    if found := next(filter(has, IN_A_FOLDER), None):
+        return found
+    remedy = "write it with `save_pretrained`, or name a safetensors file or index in it"
+    raise ValueError(f"this folder has neither {' nor '.join(IN_A_FOLDER)}; {remedy}")
+
+
+def read_index(path: Path) -> ShardIndex:
+    """Raises OSError, or ValueError with fault and remedy.
+
+    A shard's name must stay within the index's folder. The shard itself may be a link, as in Hugging Face's cache.
+    """
+    try:
+        index = json.loads(path.read_bytes())
+        files, metadata = dict(index["weight_map"]), dict(index.get("metadata") or {})
+    except (ValueError, KeyError, TypeError, RecursionError):
+        files, metadata = {}, {}
+    if not files or not all(isinstance(file, str) for file in files.values()):
+        fault = "has no `weight_map` from tensors to files, so it is no index of shards"
+        raise ValueError(f"{path.name} {fault}; name {IN_A_FOLDER[1]}, or its folder")
+    shards: dict[str, list[str]] = {}
+    for tensor, file in files.items():
+        if PurePosixPath(file).is_absolute() or ".." in PurePosixPath(file).parts:
+            remedy = "put the shard beside the index, and name it without a path"
+            raise ValueError(f"{path.name} names the shard {file!r}, which is outside its folder; {remedy}")
+        shards.setdefault(file, []).append(tensor)
+    texts = {key: value if isinstance(value, str) else json.dumps(value) for key, value in metadata.items()}
+    return ShardIndex(dict(sorted(shards.items())), texts)
+
+
+def check_complete(index: ShardIndex, has: Callable[[str], bool]) -> None:
+    """Raises ValueError if a shard is missing. ``has``: whether a file is beside the index."""
+    if missing := [file for file in index.shards if not has(file)]:
+        count = f"{len(missing)} of {len(index.shards)}"
+        raise ValueError(f"the shard {missing[0]!r} is missing ({count}); put every shard beside the index")
