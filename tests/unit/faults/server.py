@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -61,7 +62,7 @@ class SimulatedServer:
         self.clock = self.date = clock
         self._danger = danger
         self._deliver = deliver
-        self.global_model = GlobalModel(setting.job, setting.down, disk.model.copy(), disk.arrays)
+        self.global_model = GlobalModel(setting.job, setting.down, disk.model.copy(), copy.deepcopy(disk.arrays))
         self._model = self.global_model.model
         self._steps: deque[Step] = deque()
         self._endings = 0
@@ -177,7 +178,7 @@ class SimulatedServer:
         return True
 
     async def restore(self) -> None:
-        self.global_model.restore(self._disk.model, self._disk.arrays)
+        self.global_model.restore(self._disk.model, copy.deepcopy(self._disk.arrays))
 
     async def save(self, state: SavedState, released: dict[str, Any] | None = None) -> None:
         self._disk.update(state, released)
