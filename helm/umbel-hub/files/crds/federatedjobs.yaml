@@ -306,6 +306,26 @@ spec:
               fieldPath: .strategy.weights
               optionalOldSelf: true
             - rule: >-
+                !(self.strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync'] &&
+                (has(self.server.spool) && self.server.spool == 'Encrypted')) || oldSelf.hasValue() &&
+                oldSelf.value().strategy.name in ['Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync']
+                && (has(oldSelf.value().server.spool) && oldSelf.value().server.spool == 'Encrypted')
+              messageExpression: >-
+                'Encrypted is incompatible with strategy %s, which looks at single updates and needs whole
+                vectors in memory; leave it out, or use another strategy'.format([self.strategy.name])
+              fieldPath: .server.spool
+              optionalOldSelf: true
+            - rule: >-
+                !(self.strategy.name in ['SCAFFOLD', 'Ditto', 'APFL'] && (has(self.server.spool) && self.server.spool
+                == 'Encrypted')) || oldSelf.hasValue() && oldSelf.value().strategy.name in ['SCAFFOLD',
+                'Ditto', 'APFL'] && (has(oldSelf.value().server.spool) && oldSelf.value().server.spool
+                == 'Encrypted')
+              messageExpression: >-
+                'Encrypted is incompatible with strategy %s, which keeps state in each silo and needs
+                whole vectors in memory; leave it out, or use another strategy'.format([self.strategy.name])
+              fieldPath: .server.spool
+              optionalOldSelf: true
+            - rule: >-
                 !(self.strategy.name in ['FedNova', 'SCAFFOLD'] && (has(self.rounds.partialUpdates) &&
                 self.rounds.partialUpdates == 'Rescale')) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
@@ -499,6 +519,23 @@ spec:
               message: continuing a job is incompatible with spec.privacy.differentialPrivacy, whose budget
                 is planned for one job; start a new job
               fieldPath: .continueFrom
+            - rule: >-
+                !(has(self.privacy.secureAggregation) && (has(self.server.spool) && self.server.spool
+                == 'Encrypted'))
+              message: Encrypted is incompatible with spec.privacy.secureAggregation, whose sum is unmasked
+                in memory; leave one of the two out
+              fieldPath: .server.spool
+            - rule: >-
+                !(has(self.server.spool) && self.server.spool == 'Encrypted' && (has(self.rounds.mode)
+                && self.rounds.mode == 'Buffered'))
+              message: 'Buffered is incompatible with spec.server.spool: Encrypted, which keeps no earlier
+                models; use Synchronous'
+              fieldPath: .rounds.mode
+            - rule: >-
+                !(has(self.server.spool) && self.server.spool == 'Encrypted' && (has(self.pool)))
+              message: 'pool is incompatible with spec.server.spool: Encrypted, which devices cannot approve;
+                list the silos in spec.silos'
+              fieldPath: .pool
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.pool)))'
               message: pool is incompatible with spec.analysis or spec.app.program, whose sums need every
                 silo; list the silos in spec.silos
@@ -618,6 +655,10 @@ spec:
               message: continueFrom is incompatible with spec.analysis or spec.app.program, which has
                 no rounds of training; leave it out
               fieldPath: .continueFrom
+            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.server.spool)))'
+              message: server.spool is incompatible with spec.analysis or spec.app.program, which has
+                no rounds of training; leave it out
+              fieldPath: .server.spool
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.tracking)))'
               message: tracking is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
@@ -1371,8 +1412,8 @@ spec:
                           message: cannot change once the job exists; delete the job and apply it again
                           reason: FieldValueForbidden
                       uri:
-                        description: A safetensors file, as a path relative to the manifest or any fsspec
-                          URI. Only for Checkpoint.
+                        description: A safetensors file, an index of shards, or a Hugging Face model's
+                          folder, as a path relative to the manifest or any fsspec URI. Only for Checkpoint.
                         type: string
                         minLength: 1
                         maxLength: 1024
