@@ -6,6 +6,10 @@ from pathlib import Path
 
 import click
 
+from umbel.errors import CliError
+from umbel.job import load
+from umbel.report.analysis.export import export
+from umbel.runner import program_results
 from umbel.runner.directory import RunDirectory
 from umbel.runner.reporting import write_report
 
@@ -18,12 +22,24 @@ from umbel.runner.reporting import write_report
     help="Assumptions for CO2e; default DIR/energy.yaml.",
 )
 @click.option("--out", type=click.Path(path_type=Path), help="File to write the report to; default DIR/report.html.")
-def report_command(directory: Path, energy: Path | None, out: Path | None) -> int:
+@click.option(
+    "--export",
+    "folder",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="For an analysis: also write each table as CSV and each figure as SVG into this folder.",
+)
+def report_command(directory: Path, energy: Path | None, out: Path | None, folder: Path | None) -> int:
     """Write the report of the run in DIR again.
 
     It is one HTML file that loads nothing else. It shows the learning curve, the time of each phase, how many silos
     sent an update, the bytes sent and received, an estimate of energy and CO2e, and the settings. You can also write it
     while the run goes on.
     """
-    click.echo(write_report(RunDirectory.open(directory), out, energy))
+    run = RunDirectory.open(directory)
+    if folder is not None:
+        if not (program_results.is_analysis(load(run.job)) and run.result.exists()):
+            raise CliError(f"--export: {directory} has no result of an analysis; leave the option out")
+        click.echo("\n".join(map(str, export(program_results.read(run), folder))))
+    click.echo(write_report(run, out, energy))
     return 0

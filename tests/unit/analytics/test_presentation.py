@@ -61,13 +61,15 @@ def test_the_report_shows_odds_ratios_and_keeps_labels_as_text(result):
     assert not re.search(r"\b(nan|inf|None)\b", markup)
 
 
-def test_the_bars_of_a_histogram_with_a_suppressed_bin_are_the_shares_of_the_rows(tmp_path):
+def test_the_open_ends_of_a_histogram_are_shares_of_the_rows_and_have_no_bars(tmp_path):
     result = analyse(tmp_path, lung(), LUNG, {"describe": {"columns": ["ph.ecog"]}})
     assert result["steps"][0]["columns"][0]["all"]["histogram"][-1]["count"] is None
-    bars = figures(page("lung", result))["ph.ecog"].findall("rect")
-    areas = [area for it in bars if (area := float(it.get("width")) * float(it.get("height")))]
+    drawn = figures(page("lung", result))["ph.ecog"]
     expected = lung()["ph.ecog"].fillna(2).clip(0, 2).value_counts(normalize=True).sort_index()
-    assert [it / sum(areas) for it in areas] == pytest.approx(list(expected), abs=0.01)
+    texts = [node.text for node in drawn.findall("text")]
+    assert texts[-1].endswith(f" or more: {expected[2]:.1%} →")
+    areas = [area for it in drawn.findall("rect") if (area := float(it.get("width")) * float(it.get("height")))]
+    assert [it / areas[0] for it in areas] == pytest.approx([1, expected[1] / expected[0]], abs=0.02)
 
 
 def test_frames(result):
@@ -101,7 +103,8 @@ def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):
         assert all(one[0] == other[0] or one[1] == other[1] for one, other in itertools.pairwise(corners))
     texts = [node.text for node in drawn.findall("text")]
     women = lung().query("sex == 2")
-    assert texts[texts.index("sex = 2") + 1 :][:3] == ["90", "*", str((women.time > 360).sum())]
+    deaths = women.query("time <= 200").status.sum()
+    assert texts[texts.index("sex = 2") + 1 :][:3] == ["90", f"≥{90 - deaths - 10}", str((women.time > 360).sum())]
     assert 0 < len(women.query("time <= 200 and status == 0")) < 11
     assert "Survival at fixed times" in text(result)
     for curve in result["steps"][0]["curves"]:  # as Umbel 0.2 wrote it

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
@@ -15,6 +16,7 @@ from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
 from umbel.errors import CliError
+from umbel.report.analysis.export import export
 from umbel.report.page import render
 from umbel_operator import names
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
@@ -76,6 +78,13 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
 @click.argument("job")
 @click.option("--out", type=click.Path(path_type=Path), help="File to write; <job>.html by default.")
 @click.option(
+    "--export",
+    "folder",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="For an analysis: also write each table as CSV and each figure as SVG into this folder.",
+)
+@click.option(
     "--energy",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="File with assumptions for CO2e, like energy.yaml.",
@@ -89,6 +98,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
 def report(
     job: str,
     out: Path | None,
+    folder: Path | None,
     energy: Path | None,
     image: str | None,
     pod_labels: dict[str, str],
@@ -106,7 +116,13 @@ def report(
     async def work(kube: Kube) -> str:
         volume = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
         if job_results.has_results(volume):
-            return job_results.page(job, await job_results.read(kube, volume, image or volume.image))
+            results = await job_results.read(kube, volume, image or volume.image)
+            page = job_results.page(job, results)
+            for path in export(json.loads(results[job_results.RESULT]), folder) if folder else ():
+                click.echo(path)
+            return page
+        if folder is not None:
+            raise CliError(f"--export: {job} has no result of an analysis; leave the option out")
         live = await job_of(kube, volume)
         if live is not None and ("analysis" in live["spec"] or "program" in live["spec"].get("app", {})):
             raise CliError(f"{job}: {volumes.FAULTS['no results']}")

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import html
+from dataclasses import replace
 
 from umbel.report import parts
-from umbel.report.analysis import figures
+from umbel.report.analysis import figures, survival_figure
 from umbel.report.analysis.console import TABLES
+from umbel.report.analysis.drawing import ReportFigure
 from umbel.report.analysis.modelled import HAZARD_RATIO, RATIOS
 from umbel.report.analysis.wording import HIDDEN, Json, ReportTable, Wording
+from umbel.report.charts import WIDTH
 
 STYLE = """<style>
 section + .note { margin-top: 10px; }
@@ -18,7 +21,7 @@ figure .note { margin: 8px 0; }
 tbody th { color: var(--ink); border-top: 1px solid var(--rule); }
 tr.inner > * { border-top: 0; padding-top: 0; } tr.inner th { padding-left: 26px; font-weight: 400; }
 svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: currentColor; }
-.bin { fill-opacity: .35; stroke: currentColor; } .bin.open-ended { fill-opacity: .12; stroke-dasharray: 3 3; }
+.bin { fill-opacity: .35; stroke: currentColor; } .mark { stroke: currentColor; } .axis { stroke: var(--ink); }
 .null { stroke: var(--soft); stroke-dasharray: 4 3; }
 @media print {
   body { background: none; print-color-adjust: exact; } main { padding: 0; }
@@ -44,23 +47,35 @@ def page(name: str, result: Json) -> str:
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(words.heading(number, step), words.basis(step), [])
-    tables, note = [_table(table) for table in TABLES[step["step"]](words, step)], ""
-    if step["step"] == "describe":
-        drawn = list(figures.histograms(words, step))
-        shown = tables + drawn
-        note = bool(drawn) * (
-            f"Bins with fewer than {words.least} rows are merged with their neighbours. A dashed bar has an open end, "
-            f"and its width is arbitrary. If a column has fewer than {words.least} missing values, they count in "
-            f"the last bar. {HIDDEN} marks a suppressed bin."
+    shown, note = exhibits(words, step), ""
+    if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
+        note = (
+            f"Bins with fewer than {words.least} rows are merged with their neighbors. Bins with an open end are given "
+            f"under the axis. If a column has fewer than {words.least} missing values, they count in the last bin. "
+            f"{HIDDEN} marks a suppressed bin."
         )
-    elif step["step"] == "glm":
-        shown = [*tables, *figures.forest(words, step, RATIOS.get(step["family"]))]
-    elif step["step"] == "survival":
-        shown = [tables[0], *figures.curves(words, step), *tables[1:]]
-        shown += figures.forest(words, step["cox"], HAZARD_RATIO) if step["cox"] else ()
-    else:
-        shown = [tables[0], figures.importances(words, step), figures.learning_curve(step)]
-    return parts.section(words.heading(number, step), words.basis(step), shown) + _note(note)
+    markup = [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
+    return parts.section(words.heading(number, step), words.basis(step), markup) + _note(note)
+
+
+def exhibits(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+    """Returns the tables and figures of a step that has not failed, in the report's order."""
+    tables = list(TABLES[step["step"]](words, step))
+    if step["step"] == "describe":
+        return [*tables, *figures.histograms(words, step)]
+    if step["step"] == "glm":
+        return [*tables, *figures.forest(words, step, RATIOS.get(step["family"]))]
+    if step["step"] == "survival":
+        first = replace(tables[0], notes=[*tables[0].notes, *survival_figure.missing_curves(words, step)])
+        forest = figures.forest(words, step["cox"], HAZARD_RATIO) if step["cox"] else ()
+        return [first, *survival_figure.curves(words, step), *tables[1:], *forest]
+    return [tables[0], figures.importances(words, step), figures.learning_curve(step)]
+
+
+def _figure(figure: ReportFigure) -> str:
+    size = f'viewBox="0 0 {figure.width} {figure.height}" style="max-width: {figure.width}px"'
+    svg = f'<svg {size} role="img" aria-label="{html.escape(figure.title)}">{"".join(figure.body)}</svg>'
+    return parts.figure(figure.title, svg + _note(figure.note), figure.legend, wide=figure.width > WIDTH)
 
 
 def _note(text: str) -> str:

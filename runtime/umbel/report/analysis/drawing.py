@@ -1,0 +1,48 @@
+"""What the figures of an analysis are made of. Colors are CSS classes, so that a page can be light or dark."""
+
+from __future__ import annotations
+
+import html
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+COLORS = 7
+LONGEST = 44  # characters of a label
+
+
+@dataclass(frozen=True, slots=True)
+class ReportFigure:
+    """A figure, for the report or for a file of its own.
+
+    ``body`` has its SVG elements, and ``legend`` the name and the CSS class of each series.
+    """
+
+    title: str
+    width: int
+    height: int
+    body: Sequence[str]
+    legend: Sequence[tuple[str, str]] = ()
+    note: str = ""
+
+
+def color(number: int) -> str:
+    return f"c-variant-{number % COLORS + 1}"
+
+
+def text(x: float, y: float, text: str, anchor: str = "middle", css: str = "") -> str:
+    text = text if len(text) <= LONGEST else text[: LONGEST - 1] + "…"
+    return f'<text class="{css}" x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}">{html.escape(text)}</text>'
+
+
+def line(x1: float, y1: float, x2: float, y2: float, css: str = "grid") -> str:
+    return f'<line class="{css}" x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}"/>'
+
+
+def box(x: float, y: float, width: float, height: float, css: str, tip: str) -> str:
+    place = f'x="{x:.1f}" y="{y:.1f}" width="{width:.1f}" height="{height:.1f}"'
+    return f'<rect class="{css}" {place}><title>{html.escape(tip)}</title></rect>'
+
+
+def upright(x: float, y: float, label: str, css: str = "") -> str:
+    """Returns the title of a vertical axis."""
+    return f'<g transform="rotate(-90 {x} {y})">{text(x, y + 3, label, css=css)}</g>'
