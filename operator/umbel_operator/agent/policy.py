@@ -59,7 +59,7 @@ WORDS = {
     SINGLE_TASK_ONLY: "the silo runs a client as one pod; take umbel.dev/tasks and umbel.dev/nodes out of the job",
     TOO_LONG: "the job may last longer than the silo's policy allows (spec.activeDeadlineSeconds)",
     TIME_USED_UP: "the client has had all the time that the silo's policy gives one job",
-    PRIVACY_TOO_WEAK: "the silo's policy asks for stronger spec.privacy",
+    PRIVACY_TOO_WEAK: "the silo's policy asks for stronger spec.privacy, or stricter thresholds in spec.analysis",
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos are not those whose keys the silo's policy has pinned",
     ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees",

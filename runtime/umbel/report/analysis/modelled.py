@@ -150,7 +150,7 @@ def trees(words: Wording, step: Json) -> Iterator[ReportTable]:
     stopped = f", the best of {step['grownTrees']}" if step["grownTrees"] > step["trees"] else ""
     notes = [f"{step['trees']} boosting rounds{stopped}. xgboost loads the model from {step['file']}."]
     if unused := ", ".join(map(words.label, step["unusedFeatures"])):
-        notes.append(f"Not used, since too few silos have {words.least} values or more: {unused}.")
+        notes.append(f"Not used, since too few silos have {words.silo_minimum} values or more: {unused}.")
     if not curve["heldOut"]:
         notes.append("No rows were held out, so these scores are too good; set earlyStopping for an estimate.")
     title = f"{step['kind']} of {words.label(step['target'])}"

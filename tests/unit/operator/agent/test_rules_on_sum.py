@@ -1,0 +1,64 @@
+"""A site has to allow an analysis whose thresholds apply to the sum, and its approval says what that means."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from unit.operator.agent.silo import client, site_file
+from unit.operator.agent.test_privacy import MASKED, PLAIN, policy
+
+from umbel.client.session import RefusedError
+from umbel.privacy.terms import JobTerms, PrivacyFile
+from umbel.programs.answering_member import agreed_context
+from umbel.wire import umbel_pb2 as pb
+from umbel_operator.agent.approvals.details import details
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.policy import decide
+from umbel_operator.agent.summary.protection import leaving
+
+ALLOWED = {"allowRulesOnSum": True}
+
+
+def analysis(terms: JobTerms = MASKED, **settings: Any) -> JobTerms:
+    return replace(terms, program="p:p", analysis={"columns": {"age": {}}, "steps": [{"describe": {}}], **settings})
+
+
+@pytest.mark.parametrize(
+    ("terms", "privacy", "reason"),
+    [
+        (analysis(rulesApplyTo="Sum"), {}, "PrivacyTooWeak"),
+        (analysis(rulesApplyTo="Sum"), ALLOWED | {"minExamples": 11}, "PolicyAllows"),
+        (analysis(PLAIN, rulesApplyTo="Sum"), ALLOWED, "InvalidTerms"),
+        (analysis(rulesApplyTo="Sum"), ALLOWED | {"minSiloRows": 4}, "PrivacyTooWeak"),
+        (analysis(rulesApplyTo="Sum", minSiloRows=4), ALLOWED | {"minSiloRows": 4}, "PolicyAllows"),
+        (analysis(), {"minSiloRows": 11}, "PolicyAllows"),
+        (analysis(), {"minSiloRows": 12}, "PrivacyTooWeak"),
+    ],
+)
+def test_the_site_decides(terms: JobTerms, privacy: dict[str, Any], reason: str) -> None:
+    site = site_file(policy=policy(**privacy), datasets={"named": {"table": {"columns": ["age"]}}})
+    assert decide(client(terms=terms.text), site, {}).reason == reason
+
+
+def test_the_approval_says_that_the_silo_trusts_the_hub() -> None:
+    usual, trusting = (request_of(client(terms=it.text)) for it in (analysis(), analysis(rulesApplyTo="Sum")))
+    assert usual.fingerprint != trusting.fingerprint
+    assert ["trusts the hub" in " ".join(details(it)) for it in (usual, trusting)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("settings", "words"),
+    [({"minSiloRows": 2}, "fewer than 11 usable rows. It then still"), ({"rulesApplyTo": "Sum"}, "a single row")],
+)
+def test_the_summary_names_the_smallest_part(settings: dict[str, Any], words: str) -> None:
+    assert words in str(list(leaving(analysis(**settings), site_file(), {"minCohort": 3, "minExamples": 11})))
+
+
+def test_a_client_without_an_agent_insists_on_secure_aggregation() -> None:
+    terms = analysis(PLAIN, rulesApplyTo="Sum")
+    served = {"analysis_json": json.dumps(terms.analysis), "silos": 3, "min_cohort": 3, "min_examples": 11}
+    with pytest.raises(RefusedError, match="Sum needs secure aggregation"):
+        agreed_context(PrivacyFile(terms), pb.Welcome(protocol_version=1, config_json="{}", program=served))
