@@ -42,6 +42,14 @@ site: {}
   # datasets.NAME.budget.delta: The δ at which that ε holds.
   # datasets.NAME.table.columns: The columns on offer. A job that declares another is refused.
   # datasets.NAME.table.localNames: The name in the file, for each column that jobs know by another name.
+  # datasets.NAME.table.localValues: The file's own codes or unit, for each column in which they differ from the
+  #   study's.
+  # datasets.NAME.table.localValues.NAME.codes: The study's value for each code in the file. Any other code is an
+  #   error.
+  # datasets.NAME.table.localValues.NAME.factor: Converts the unit: the study's value is factor × the file's value +
+  #   offset. Default: 1.0
+  # datasets.NAME.table.localValues.NAME.offset: Added after the factor is applied. Default: 0.0
+  # datasets.NAME.table.localValues.NAME.missing: The file's own codes for a missing value.
   # datasets.NAME.table.names: The names of all columns, in order, for a file without a header.
   # datasets.NAME.table.format: The file's format. By default its content decides.
   # datasets.NAME.table.delimiter: The character between the cells of a text file, or `tab`.

@@ -11,7 +11,7 @@ import pydantic
 import yaml
 
 from umbel.analytics.tables.errors import TableError
-from umbel.analytics.tables.settings import TableSettings
+from umbel.analytics.tables.settings import LocalValues, TableSettings
 from umbel.errors import CliError
 from umbel.manifest.read import load
 
@@ -36,8 +36,8 @@ FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 def table_command(path: Path, job: Path | None, settings: Path | None, rows: int, **options: str | None) -> int:
     """Show how a silo's table is read.
 
-    TABLE is a CSV, TSV, Parquet or xlsx file. The command reads all of it, and shows its format, what each column
-    holds, and the first rows. What is not set is detected. Nothing leaves this machine.
+    TABLE is a CSV, TSV, Parquet, xlsx, SAS, Stata or SPSS file. The command reads all of it, and shows its format,
+    what each column holds, and the first rows. What is not set is detected. Nothing leaves this machine.
     """
     try:
         from umbel.analytics.tables.survey import TableOverview
@@ -78,8 +78,10 @@ def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSett
         return TableSettings.model_validate(fields | given)
     except pydantic.ValidationError as error:
         fault = error.errors()[0]
-        place = f"--{fault['loc'][0]}" if fault["loc"][0] in given else f"{path}: {'.'.join(map(str, fault['loc']))}"
-        known = ", ".join(str(field.alias) for field in TableSettings.model_fields.values())
+        where = [str(part) for part in fault["loc"]]
+        place = f"--{where[0]}" if where and where[0] in given else f"{path}: {'.'.join(where)}".removesuffix(": ")
+        model = LocalValues if len(where) > 1 else TableSettings
+        known = ", ".join(field.alias or name for name, field in model.model_fields.items())
         text = f"is no setting; there are {known}" if fault["type"] == "extra_forbidden" else fault["msg"]
         raise CliError(f"{place}: {text.removeprefix('Value error, ')}") from None
 

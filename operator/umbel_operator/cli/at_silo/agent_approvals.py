@@ -49,7 +49,8 @@ def pending(everything: bool, **where: Any) -> None:
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
     show([[*head, "MINEXAMPLES", "STATUS"], *(_row(request, answers) for request, answers in shown)])
     for request, _ in shown:
-        if lines := [*spending_lines(request, state), *details(request, [other for other, _ in known])]:
+        of_site = [*spending_lines(request, state), *_mapping_lines(request, state)]
+        if lines := [*of_site, *details(request, [other for other, _ in known])]:
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     try:
         ShownRequests(state.folder).show(request for request, _ in shown)
@@ -99,6 +100,12 @@ def spending_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
     except CliError as error:
         line = f"What it takes from the budget of {request.dataset} is not known: {error}"
     return [line] if line else []
+
+
+def _mapping_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
+    if (dataset := state.site.datasets.get(request.dataset)) is None or dataset.table is None:
+        return []
+    return [f"This silo maps the column {line}." for line in dataset.table.mappings()]
 
 
 def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None) -> None:

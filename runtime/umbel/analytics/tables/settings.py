@@ -3,14 +3,62 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterable, Mapping
-from typing import Any, Literal
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import BaseModel, ConfigDict, Field, field_validator
+from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
 from pydantic.alias_generators import to_camel
 
 from umbel.analytics.tables.columns import DeclaredColumn, columns_of, key
 from umbel.analytics.tables.errors import TableError
+from umbel.manifest.fields.analysis import Level
+from umbel.manifest.fields.scalars import Real
+
+Code = Annotated[Level, Field(description="A number or text.")]
+
+
+class LocalValues(BaseModel):
+    """The mapping from a site's own codes or unit in one column to those of the study."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    codes: dict[str, Code] | None = Field(
+        None, min_length=1, description="The study's value for each code in the file. Any other code is an error."
+    )
+    factor: Real = Field(1.0, description="Converts the unit: the study's value is factor × the file's value + offset.")
+    offset: Real = Field(0.0, description="Added after the factor is applied.")
+    missing: list[Code] | None = Field(None, description="The file's own codes for a missing value.")
+
+    @field_validator("codes", mode="before")
+    @classmethod
+    def _codes_as_text(cls, given: Any) -> Any:
+        if not isinstance(given, Mapping):
+            return given
+        if any(code is None or isinstance(code, bool) for code in given):
+            raise ValueError("must have codes like yes, no, true and null in quotes")
+        return {str(code): value for code, value in given.items()}
+
+    @model_validator(mode="after")
+    def _consistent(self) -> Self:
+        if self.codes and self.converts_unit:
+            raise ValueError("must have either codes, or factor and offset")
+        if not self.factor:
+            raise ValueError("must have a factor other than 0")
+        if any(str(code) in (self.codes or ()) for code in self.missing or ()):
+            raise ValueError("must not have the same code in both codes and missing")
+        return self
+
+    @property
+    def converts_unit(self) -> bool:
+        return (self.factor, self.offset) != (1, 0)
+
+    def in_words(self) -> Iterator[str]:
+        yield from (f"{code} becomes {value}" for code, value in (self.codes or {}).items())
+        yield from (f"{code} is missing" for code in self.missing or ())
+        if self.factor != 1:
+            yield f"multiplied by {self.factor:.15g}"
+        if self.offset:
+            yield f"{self.offset:.15g} is added"
 
 
 class TableSettings(BaseModel):
@@ -21,6 +69,9 @@ class TableSettings(BaseModel):
     columns: list[str] | None = Field(None, description="The columns on offer. A job that declares another is refused.")
     local_names: dict[str, str] = Field(
         default_factory=dict, description="The name in the file, for each column that jobs know by another name."
+    )
+    local_values: dict[str, LocalValues] | None = Field(
+        None, description="The file's own codes or unit, for each column in which they differ from the study's."
     )
     names: list[str] | None = Field(
         None, min_length=1, description="The names of all columns, in order, for a file without a header."
@@ -61,9 +112,28 @@ class TableSettings(BaseModel):
             raise ValueError("must be an encoding such as utf-8, cp1250 or shift_jis") from None
         return given
 
+    @model_validator(mode="after")
+    def _values_of_offered_columns(self) -> Self:
+        """A mapping under a wrong name would leave a column in the wrong unit, and nobody would notice."""
+        renamed = {*map(key, self.local_names.values())} - {*map(key, self.local_names)}
+        for name in self.local_values or ():
+            if key(name) in renamed if self.columns is None else key(name) not in map(key, self.columns):
+                raise ValueError(f"localValues has {name}, which is not on offer; use the name by which jobs know it")
+        return self
+
     def local_name(self, column: DeclaredColumn) -> str:
         renamed = {key(offered): local for offered, local in self.local_names.items()}
         return renamed.get(key(column.source), column.source)
+
+    def values_of(self, column: DeclaredColumn) -> LocalValues | None:
+        return {key(name): values for name, values in (self.local_values or {}).items()}.get(key(column.source))
+
+    def mappings(self) -> Iterator[str]:
+        """Yields a line for each column that the site renames, recodes or converts."""
+        for source, column in columns_of(dict.fromkeys([*self.local_names, *(self.local_values or ())])).items():
+            name, values = self.local_name(column), self.values_of(column)
+            if said := [f"read from {name}"] * (name != source) + [*(values.in_words() if values else ())]:
+                yield f"{source}: {'; '.join(said)}"
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
         """A computed column can use only declared columns, so it is enough to check those that are read."""

@@ -12,7 +12,9 @@ import pyarrow as pa
 
 from umbel.analytics.tables.columns import key, tidy
 from umbel.analytics.tables.errors import AbsentColumns, TableError, quoted
+from umbel.analytics.tables.settings import TableSettings
 
+BLOCK_ROWS = 1 << 15
 HEADER_ROWS = 100  # the header is looked for among the first rows
 Cells: TypeAlias = pa.Array | list[Any]  # a list holds a workbook's cells, whose types differ
 
@@ -65,6 +67,12 @@ def is_numeral(text: str) -> bool:
 
 def names_in(row: Sequence[Any]) -> list[str]:
     return [f"{cell:.15g}" if isinstance(cell, float) else tidy(str(cell)) for cell in row]
+
+
+def given_names(settings: TableSettings, width: int) -> list[str] | None:
+    if settings.names and len(settings.names) != width:
+        raise TableError("TableUnreadable", f"the table has {width} columns, but `names` has {len(settings.names)}")
+    return names_in(settings.names) if settings.names else None
 
 
 def positions(header: Sequence[str], wanted: Sequence[str]) -> dict[str, int]:

@@ -97,7 +97,7 @@ class TableOverview:
     def of_file(cls, path: Path, settings: TableSettings, shown: int) -> TableOverview:
         """The columns on offer, each as numbers if it can be read so. Raises TableError."""
         with reading(path):
-            path = file_at(path)
+            path = file_at(path, settings)
         with reading(path):
             local = {name: settings.local_name(DeclaredColumn(name, name)) for name in settings.columns or ()}
             source = source_of(path, list(dict.fromkeys(local.values())), settings)

@@ -23,19 +23,23 @@ from umbel.analytics.tables.columns import DeclaredColumn, columns_of
 from umbel.analytics.tables.errors import AbsentColumns, TableError
 from umbel.analytics.tables.expressions import UndefinedValue, evaluate
 from umbel.analytics.tables.later_columns import LaterColumns
+from umbel.analytics.tables.local_values import check_mapped_columns, converter_of
 from umbel.analytics.tables.notation import Notation, has_decimal_comma
+from umbel.analytics.tables.parquet import ParquetFile, is_one_table, parts_of
+from umbel.analytics.tables.readstat import ReadstatFile, readstat_format
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import TableFile
 from umbel.analytics.tables.store import Batch, Store
 from umbel.analytics.tables.text_file import TextFile
 from umbel.analytics.tables.totals import TotalsRowCheck
-from umbel.analytics.tables.typed_files import ParquetFile, Workbook
-from umbel.analytics.tables.values import Converter, categorized
+from umbel.analytics.tables.values import categorized
+from umbel.analytics.tables.workbook import Workbook
 from umbel.common.files import stamp, write_private
 from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.sdk.questions import QuestionContext
 
 SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
+READSTAT_SUFFIXES = (".sas7bdat", ".xpt", ".dta", ".sav", ".zsav")
 STARTS = {b"PAR1": "parquet", b"PK\x03\x04": "xlsx", b"\xd0\xcf\x11\xe0": "xlsx"}
 DAMAGED = (OSError, EOFError, zlib.error, zipfile.BadZipFile, ElementTree.ParseError, pa.ArrowException, CalamineError)
 DIGEST_FILE = "table-digest"
@@ -56,9 +60,9 @@ class Table:
         self.later = LaterColumns(columns)
         self.columns, self.settings = self.later.stored, settings
         with reading(path):
-            self.path = file_at(path)
+            self.path = file_at(path, settings)
         with reading(self.path):
-            self._stamp, self.digest = stamp(self.path), _digest_of(self.path)
+            self._stamp, self.digest = _stamps(self.path), _digest_of(self.path)
             if digest not in (None, self.digest):
                 raise TableError("TableChanged", CHANGED)
         self._store = Store(list(self.columns))
@@ -92,10 +96,10 @@ class Table:
 
     def check_unchanged(self) -> None:
         """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
-        if (now := stamp(self.path)) == self._stamp:
-            return
         with reading(self.path):
-            if now is None or _digest_of(self.path) != self.digest:
+            if (now := _stamps(self.path)) == self._stamp:
+                return
+            if None in now.values() or _digest_of(self.path) != self.digest:
                 raise TableError("TableChanged", CHANGED)
         self._stamp = now
 
@@ -105,6 +109,11 @@ class Table:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _is_stored_as_numbers(self, column: DeclaredColumn) -> bool:
+        if (local := self.settings.values_of(column)) and (local.codes or local.converts_unit):
+            return local.converts_unit
+        return not (column.declared or column.date)
+
     def _parse(self) -> dict[str, str]:
         read = {name: column for name, column in self.columns.items() if not column.compute}
         local = {name: self.settings.local_name(column) for name, column in read.items()}
@@ -113,10 +122,11 @@ class Table:
         except AbsentColumns as error:
             absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
-        numeric = [local[name] for name, column in read.items() if not (column.declared or column.date)]
+        check_mapped_columns(self.settings, source.header)
+        numeric = [local[name] for name, column in read.items() if self._is_stored_as_numbers(column)]
         notation = notation_of(source, numeric, self.settings)
         totals = TotalsRowCheck()
-        converters = {name: Converter(column, notation, totals) for name, column in read.items()}
+        converters = {name: converter_of(column, self.settings, notation, totals) for name, column in read.items()}
         for name in (name for name, column in read.items() if column.date):
             cells = (block.cells[local[name]] for block in source.blocks())
             converters[name].choose_date_order(self.settings.date_order, cells)
@@ -170,24 +180,36 @@ def table_of(ctx: QuestionContext) -> Table:
     return found
 
 
-def file_at(path: Path) -> Path:
-    """Returns ``path``, or the only table in it if it is a folder, as a mounted dataset often is."""
+def file_at(path: Path, settings: TableSettings) -> Path:
+    """Returns ``path``, or the only table in it if it is a folder that does not consist of Parquet parts."""
     if not path.is_dir():
         return path
     names = sorted(entry.name for entry in path.iterdir() if entry.name[0] not in ".~")
     # A .txt beside a table is a description, and a .zip beside it is what it was unpacked from.
-    groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in (SUFFIXES, ".txt", ".zip"))
+    kinds = SUFFIXES, READSTAT_SUFFIXES, ".txt", ".zip"
+    groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in kinds)
     found = next(filter(None, groups), [])
+    is_alone = len(found) == 1 and parts_of(path) in ([], [path / found[0]])
+    if not is_alone and is_one_table(path, settings):
+        return path
     if len(found) == 1:
-        return path / found[0]
+        return file_at(path / found[0], settings)
+    only_parquet = all(name.lower().endswith(".parquet") for name in found)
     if found:
-        raise TableError("TableAmbiguous", f"the folder has several tables ({', '.join(found[:5])}); name one file")
-    raise TableError("TableUnreadable", "the folder has no CSV, TSV, Parquet or xlsx file")
+        remedy = "name one file" + ", or set `format: parquet` if they are the parts of one table" * only_parquet
+        raise TableError("TableAmbiguous", f"the folder has several tables ({', '.join(found[:5])}); {remedy}")
+    remedy = "; set `format: parquet` to read its partitions" * bool(parts_of(path))
+    raise TableError("TableUnreadable", f"the folder has no CSV, TSV, Parquet or xlsx file{remedy}")
 
 
 def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> TableFile:
+    if path.is_dir():
+        return ParquetFile(path, wanted, settings)
     with path.open("rb") as file:
-        kind = settings.format or STARTS.get(file.read(4))
+        start = file.read(32)
+    if not settings.format and (package := readstat_format(start)):
+        return ReadstatFile(path, package, wanted, settings)
+    kind = settings.format or STARTS.get(start[:4])
     if kind == "parquet":
         return ParquetFile(path, wanted, settings)
     is_workbook = kind == "xlsx" and not is_archive(path)
@@ -230,9 +252,15 @@ def _storing() -> Iterator[None]:
         raise TableError("TableTooLarge", text) from None
 
 
+def _stamps(path: Path) -> dict[Path, object]:
+    return {part: stamp(part) for part in parts_of(path)}
+
+
 def _digest_of(path: Path) -> str:
     digest = xxhash.xxh3_128()
-    with path.open("rb") as file:
-        while chunk := file.read(1 << 20):
-            digest.update(chunk)
+    for part in parts_of(path):
+        digest.update(os.fsencode("/".join(part.relative_to(path).parts)))  # a partition's name is a column's value
+        with part.open("rb") as file:
+            while chunk := file.read(1 << 20):
+                digest.update(chunk)
     return digest.hexdigest()

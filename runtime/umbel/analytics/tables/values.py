@@ -33,7 +33,14 @@ class Converter:
     An array of plain numbers is cast as a whole. Otherwise each distinct cell is converted once.
     """
 
-    def __init__(self, column: DeclaredColumn, notation: Notation, totals: TotalsRowCheck | None = None) -> None:
+    def __init__(
+        self,
+        column: DeclaredColumn,
+        notation: Notation,
+        totals: TotalsRowCheck | None = None,
+        listed_in: str = "levels",
+    ) -> None:
+        self._listed_in = listed_in  # the field that has the column's levels, for messages
         self._column, self._notation, self._totals = column, notation, totals
         self._missing_texts = {tidy(code).casefold() for code in column.missing if isinstance(code, str)}
         self._missing_numbers = [number for code in column.missing if (number := _number_of(code)) is not None]
@@ -176,7 +183,9 @@ class Converter:
         if self._column.other:
             return len(self._column.declared)
         levels = ", ".join(map(str, self._column.declared))
-        raise _BadCell("UnknownLevel", f"is none of the levels {levels}; correct it, or list it in `levels`")
+        raise _BadCell(
+            "UnknownLevel", f"is none of the {self._listed_in} {levels}; correct it, or list it in `{self._listed_in}`"
+        )
 
     def _check_code(self, text: str, level: Label) -> None:
         """Refuses a cell that equals a quoted level only as a number, like 250.10 for the code 250.1.
@@ -187,7 +196,8 @@ class Converter:
             return
         spellings = {code, f"{code}.0", code if self._column.other else code.lstrip("0") or "0"}
         if text != code and text.replace(",", ".").casefold() not in {spelling.casefold() for spelling in spellings}:
-            remedy = "list it in `levels` too, or write the level without quotes if they are the same"
+            remedy = f"list it in `{self._listed_in}` too"
+            remedy += ", or write the level without quotes if they are the same" * (self._listed_in == "levels")
             raise _BadCell("TableAmbiguous", f"equals the level {quoted(level)} only as a number; {remedy}")
 
     def _not_a_number(self, text: str) -> _BadCell:

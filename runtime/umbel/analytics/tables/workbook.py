@@ -1,4 +1,4 @@
-"""Reads the formats whose cells have types: Parquet, which is streamed, and workbooks, of which a sheet is loaded."""
+"""Reads workbooks, of which one sheet is loaded into memory."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-import pyarrow.parquet
 from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
 from umbel.analytics.tables.body import Body
@@ -14,30 +13,8 @@ from umbel.analytics.tables.columns import key
 from umbel.analytics.tables.error_cells import error_cells
 from umbel.analytics.tables.errors import TableError, quoted
 from umbel.analytics.tables.settings import TableSettings
-from umbel.analytics.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
+from umbel.analytics.tables.source import BLOCK_ROWS, HEADER_ROWS, Block, find_header, given_names, names_in, positions
 from umbel.analytics.tables.stray_cells import check_extent
-
-BLOCK_ROWS = 1 << 15
-
-
-class ParquetFile:
-    """The reader of Parquet files, which streams them."""
-
-    delimiter: str | None = None
-
-    def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
-        self._path = path
-        self._stored: list[str] = pyarrow.parquet.read_schema(path).names
-        self.header = _given(settings, len(self._stored)) or names_in(self._stored)
-        self._places = positions(self.header, wanted)
-        self.facts = {"format": "Parquet"}
-
-    def blocks(self) -> Iterator[Block]:
-        stored, number = {name: self._stored[place] for name, place in self._places.items()}, 1
-        with pyarrow.parquet.ParquetFile(self._path, pre_buffer=False, buffer_size=1 << 18) as file:
-            for batch in file.iter_batches(BLOCK_ROWS, columns=sorted({*stored.values()}), use_threads=False):
-                yield Block(range(number, number + len(batch)), {name: batch[field] for name, field in stored.items()})
-                number += len(batch)
 
 
 class Workbook:
@@ -54,7 +31,7 @@ class Workbook:
         if not self._rows:
             raise TableError("TableUnreadable", f"the sheet {quoted(name)} is empty")
         self._above = 0 if settings.names else find_header(self._rows[:HEADER_ROWS], wanted)[1] + 1
-        self.header = _given(settings, len(self._rows[0])) or names_in(self._rows[self._above - 1])
+        self.header = given_names(settings, len(self._rows[0])) or names_in(self._rows[self._above - 1])
         self._places = positions(self.header, wanted)
         self._restore_errors(path, name)
         for (top, left), (bottom, right) in sheet.merged_cell_ranges or ():
@@ -82,12 +59,6 @@ class Workbook:
             yield body.block(start + 1, self._rows[start : start + BLOCK_ROWS])
         body.end()
         self.facts["skipped rows"] = str(body.skipped)
-
-
-def _given(settings: TableSettings, width: int) -> list[str] | None:
-    if settings.names and len(settings.names) != width:
-        raise TableError("TableUnreadable", f"the table has {width} columns, but `names` has {len(settings.names)}")
-    return names_in(settings.names) if settings.names else None
 
 
 def _rows_of(book: CalamineWorkbook, path: Path, sheet: str, count: int) -> list[list[Any]]:

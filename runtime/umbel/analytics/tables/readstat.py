@@ -1,0 +1,65 @@
+"""Reads the files of SAS, Stata and SPSS with pyreadstat: their codes, and not the labels of these."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from umbel.analytics.tables.errors import TableError
+from umbel.analytics.tables.settings import TableSettings
+from umbel.analytics.tables.source import BLOCK_ROWS, Block, given_names, names_in, positions
+
+# How each format begins, by the end of the name of pyreadstat's function. Stata's files before version 13 begin with
+# their release, their byte order and a 1.
+SIGNATURES = {
+    "sas7bdat": rb"\x00{12}\xc2\xea\x81\x60",
+    "xport": rb"HEADER RECORD\*{7}LIB",
+    "dta": rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01",
+    "sav": rb"\$FL[23]",
+}
+FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
+
+
+def readstat_format(start: bytes) -> str | None:
+    return next((kind for kind, signature in SIGNATURES.items() if re.match(signature, start)), None)
+
+
+class ReadstatFile:
+    """The reader of these formats. It loads the wanted columns at once, as a compressed file has no index of rows."""
+
+    delimiter: str | None = None
+
+    def __init__(self, path: Path, kind: str, wanted: Sequence[str], settings: TableSettings) -> None:
+        _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
+        self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
+        stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
+        values, _ = _read(path, kind, encoding=settings.encoding, usecols=sorted({*stored.values()}))
+        columns = {}
+        for name, field in stored.items():
+            cells = pa.array(values[field], from_pandas=True)
+            is_narrow = about.readstat_variable_types[field] == "float" and pa.types.is_floating(cells.type)
+            columns[name] = cells.cast(pa.float32()) if is_narrow else cells  # Stata's default type
+        self._rows = pa.record_batch(columns)
+        self.facts = {"format": FORMATS[kind]}
+
+    def blocks(self) -> Iterator[Block]:
+        for start in range(0, len(self._rows), BLOCK_ROWS):
+            batch = self._rows.slice(start, BLOCK_ROWS)
+            yield Block(range(start + 1, start + 1 + len(batch)), {name: batch[name] for name in batch.schema.names})
+
+
+def _read(path: Path, kind: str, **options: Any) -> Any:
+    try:
+        import pyreadstat  # an extra
+    except ImportError:
+        text = f"{FORMATS[kind]} files need the extra `readstat`; run pip install pyreadstat, or save the table as CSV"
+        raise TableError("TableUnreadable", text) from None
+    try:
+        return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", **options)
+    except (pyreadstat.ReadstatError, pyreadstat.PyreadstatError, OverflowError) as error:
+        text = f"this {FORMATS[kind]} file cannot be read ({error}); export it again, or set `encoding`"
+        raise TableError("TableUnreadable", text) from None
