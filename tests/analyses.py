@@ -7,6 +7,7 @@ import math
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pandas as pd
 
 from umbel import analytics
@@ -21,6 +22,10 @@ PENGUINS = {name: {} for name in (*MEASURES, "year")} | {
     "species": {"levels": ["Adelie", "Chinstrap", "Gentoo"]},
     "island": {"levels": ["Biscoe", "Dream", "Torgersen"]},
     "sex": {"levels": ["female", "male"]},
+}
+COHORT = {name: {} for name in ("age", "cost", "visits", "days", "died", "w")} | {
+    "stage": {"levels": ["I", "II", "III"]},
+    "treated": {"levels": [0, 1]},
 }
 LUNG = {"time": {}, "status": {}, "age": {}, "ph.ecog": {}, "wt.loss": {}, "sex": {"levels": [1, 2]}}
 
@@ -37,6 +42,18 @@ def penguins() -> pd.DataFrame:
 def lung() -> pd.DataFrame:
     """A silo is a third of the centres."""
     return packaged("lifelines", "datasets/lung.csv").assign(silo=lambda it: it.inst.fillna(0) % 3)
+
+
+def cohort(rows: int = 600) -> pd.DataFrame:
+    """Random patients, of whom the older ones are treated more often. No times are tied."""
+    random = np.random.default_rng(0)
+    risk, stage = random.normal(size=rows), random.integers(0, 3, rows)
+    treated = 1 * (random.logistic(size=rows) < 0.6 * risk + 0.3 * (stage - 1))
+    death, end = random.exponential(np.exp(6 - 0.4 * risk + 0.5 * treated)), random.uniform(100, 900, rows)
+    table = pd.DataFrame({"age": 60 + 10 * risk, "stage": np.array(["I", "II", "III"])[stage], "treated": treated})
+    table["cost"], table["visits"] = random.normal(50 + 4 * risk + stage, 5), random.poisson(np.exp(1 + 0.2 * risk))
+    table["days"], table["died"] = np.minimum(death, end), 1 * (death < end)
+    return table.assign(w=random.uniform(0.5, 2, rows), silo=np.arange(rows) % 3)
 
 
 def contexts(

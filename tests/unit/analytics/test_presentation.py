@@ -39,7 +39,7 @@ def test_the_console_has_the_baseline_table(result):
     lines = [re.split(r"\s{3,}", line.strip()) for line in text(result).splitlines()]
     mass = penguins().groupby("species").body_mass_g
     expected = [f"{mean:.0f} ({deviation:.0f})" for mean, deviation in zip(mass.mean(), mass.std(), strict=True)]
-    assert lines[lines.index(["Mass <g>"]) + 1][2:] == expected
+    assert lines[[line[0] for line in lines].index("Mass <g>") + 1][2:] == expected
     assert ["rows", "344", "152", "68", "124"] in lines
     assert ["333 rows, from 3 of 3 silos. 11 further rows were dropped for missing values."] in lines
     assert ["At least 334 rows"] in [[line[0][:17]] for line in lines]
@@ -91,7 +91,9 @@ def test_survival(tmp_path):
     drawn = figures(page("lung", result))
     assert len(drawn["Survival with 95% confidence bands"].findall("polyline")) == 2
     assert "Hazard ratios" in drawn
-    assert list(frames(result)) == ["survival", "survival.curves", "survival.times", "survival.logRank", "survival.cox"]
+    assert list(frames(result)) == [
+        f"survival{end}" for end in ("", ".curves", ".times", ".logRank", ".cox", ".cox.fit", ".cox.covariance")
+    ]
 
 
 def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):

@@ -13,6 +13,8 @@ Part = tuple[str, list[str], Records]  # the end of a frame's name, its index, i
 COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "atRiskAtLeast", "splits")
 BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast", "leftOut", "leftOutAtLeast", "leftOutAtMost")
 OF_CURVE = ("rows", "events", "median", "medianAtLeast", "medianLow", "medianHigh")
+FIT = ("logLikelihood", "aic", "rSquared", "auc", "aucMaxError")
+MATRICES = (".correlations", ".covariance")
 ALL, MISSING = "(all)", "(missing)"
 
 
@@ -31,10 +33,12 @@ def frames(result: Json) -> dict[str, Any]:
             if records:
                 frame = pd.DataFrame(records)
                 counts = [
-                    column for column in frame if column in COUNTS and column not in index and suffix != ".correlations"
+                    column
+                    for column in frame
+                    if column in COUNTS and column not in index and not suffix.endswith(MATRICES)
                 ]
                 frame = frame.astype(dict.fromkeys(counts, "Int64")).set_index(index)
-                behind = step["cox"] if suffix == ".cox" else step
+                behind = step["cox"] if suffix.startswith(".cox") else step
                 frame.attrs = {key: behind[key] for key in BASIS if key in behind}
                 found[name + suffix] = frame
     return found
@@ -56,6 +60,12 @@ def _describe(step: Json) -> Iterator[Part]:
     yield "", ["column", "group"], summaries
     yield ".levels", ["column", "group", "level"], levels
     yield ".percentiles", ["column", "group", "percent"], percentiles
+    compared = [column for column in step["columns"] if "smd" in column]
+    yield (
+        ".comparisons",
+        ["column"],
+        [{"column": own["name"], "smd": own["smd"]} | (own.get("test") or {}) for own in compared],
+    )
     yield ".histograms", ["column", "group"], bins
     yield (
         ".crosstabs",
@@ -75,8 +85,15 @@ def _cells(crosstab: Json) -> Iterator[dict[str, Any]]:
             yield {"table": table, "row": str(row), "column": str(column), "count": count}
 
 
-def _glm(step: Json) -> Iterator[Part]:
-    yield "", ["term"], step["coefficients"]
+def _model(model: Json, prefix: str = "") -> Iterator[Part]:
+    yield prefix, ["term"], model["coefficients"]
+    yield f"{prefix}.fit", ["measure"], [{"measure": key, "value": model[key]} for key in FIT if key in model]
+    yield f"{prefix}.jointTests", ["term", "hypothesis"], model.get("jointTests", [])
+    effects = [{"reference": own["reference"]} | knot for own in model.get("splines", ()) for knot in own["effects"]]
+    yield f"{prefix}.splines", ["term", "at"], effects
+    names = [row["term"] for row in model["coefficients"]]
+    lines = zip(names, model.get("covariance") or (), strict=False)
+    yield f"{prefix}.covariance", [""], [{"": name} | dict(zip(names, row, strict=True)) for name, row in lines]
 
 
 def _survival(step: Json) -> Iterator[Part]:
@@ -90,7 +107,7 @@ def _survival(step: Json) -> Iterator[Part]:
     entries = [{"group": at} | entry for at, curve in curves for entry in curve.get("times", ())]
     yield ".times", ["group", "time"], entries
     yield ".logRank", ["by"], [{"by": step["by"]} | step["logRank"]] if step["logRank"] else []
-    yield ".cox", ["term"], step["cox"]["coefficients"] if step["cox"] else []
+    yield from _model(step["cox"], ".cox") if step["cox"] else ()
 
 
 def _trees(step: Json) -> Iterator[Part]:
@@ -100,4 +117,4 @@ def _trees(step: Json) -> Iterator[Part]:
     yield ".curve", ["trees"], [{"trees": number} | loss for number, loss in enumerate(losses, 1)]
 
 
-PARTS = {"describe": _describe, "glm": _glm, "survival": _survival, "trees": _trees}
+PARTS = {"describe": _describe, "glm": _model, "survival": _survival, "trees": _trees}

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, trimmed
+from umbel.report.analysis.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
 
 QUARTILES = (25, 50, 75)
+TESTS = {"ChiSquared": "Pearson's chi-squared test", "WelchT": "Welch's t test", "WelchAnova": "Welch's ANOVA"}
+COMPARISONS = {"smd": "SMD", "test": "p"}
+LEAST_EXPECTED = 5
+ABOVE_ZERO = 1e-300  # the bound of an interval that lies between 0 and all positive numbers
 
 
 def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
@@ -26,7 +30,7 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     rows, notes = [["rows", *map(count, sizes)]], []
     for column in step["columns"]:
         label = words.label(column["name"])
-        rows.append([label, *[""] * len(sizes)])
+        rows.append([label, *[""] * len(sizes), *_comparison(column)])
         if column["all"] is None:
             rows.append([" not released", *[ABSENT] * len(sizes)])
             notes.append(f"{label}: too few silos ({column['silos']}) have {words.silo_minimum} values or more.")
@@ -40,8 +44,32 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     if any("levels" not in column and column["all"] for column in step["columns"]):
         notes.append(f"Percentiles are estimated within intervals of at least {words.least} rows (see result.json).")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
+    head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
+    rows = [row + [""] * (len(head) - len(row)) for row in rows]
     title = f"Baseline characteristics by {words.label(step['by'])}" if groups else "Baseline characteristics"
-    return ReportTable(title, head, rows, [*words.hidden(rows), *notes])
+    return ReportTable(title, head, rows, [*words.hidden(rows), *notes, *_comparison_notes(words, step)])
+
+
+def _comparison(column: Json) -> Iterator[str]:
+    """Yields the standardized difference and the p-value, if the result has them."""
+    groups = [group for group in column.get("groups", ()) if group["count"] != 0]
+    hidden = any(None in (group["count"], *group.get("counts", [group.get("mean")])) for group in groups)
+    instead = HIDDEN if hidden else ABSENT
+    if "smd" in column:
+        yield instead if column["smd"] is None else f"{column['smd']:.3f}"
+    if "test" in column:
+        yield p_value(column["test"]["p"]) if column["test"] else instead
+
+
+def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
+    if any("smd" in column for column in step["columns"]):
+        largest = ", the largest between two groups" * (len(step["groups"]) > 2)
+        yield f"SMD: absolute standardized mean difference{largest}, without missing values."
+    tests = {words.label(column["name"]): column["test"] for column in step["columns"] if column.get("test")}
+    if tests:
+        yield f"p: {' or '.join(dict.fromkeys(TESTS[test['method']] for test in tests.values()))}."
+    if sparse := [name for name, test in tests.items() if test.get("leastExpected", LEAST_EXPECTED) < LEAST_EXPECTED]:
+        yield f"An expected count is below {LEAST_EXPECTED}, so p is unreliable for {', '.join(sparse)}."
 
 
 def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
@@ -73,7 +101,9 @@ def _statistics(summary: Json, deviation: float | None) -> dict[str, str]:
 
 
 def _percentile(found: Json, deviation: float | None) -> str:
-    for key, sign in (("value", ""), ("high", "<"), ("low", "≥")):
+    for key, sign, at_zero in (("value", "", "0"), ("high", "<", "≤0"), ("low", "≥", ">0")):
+        if found[key] == ABOVE_ZERO:
+            return at_zero
         if (value := found[key]) is not None:  # outliers may make the deviation far larger than the value
             return sign + trimmed(number(value, min(deviation or 0, abs(value))))
     return HIDDEN

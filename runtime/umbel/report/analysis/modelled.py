@@ -13,6 +13,7 @@ RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
 HAZARD_RATIO = "hazard ratio"
 NOT_REACHED = "NR"
 MOST_FEATURES = 20
+HYPOTHESES = {"AllZero": "all coefficients are 0", "Linear": "the spline is linear"}
 
 
 def term(words: Wording, name: str) -> str:
@@ -31,6 +32,63 @@ def effect(row: Json, ratio: str | None) -> str:
     return f"{number(estimate, scale)} ({number(low, scale)} to {number(high, scale)})"
 
 
+def effects(model: Json) -> list[Json]:
+    """Returns the rows of a model that can be read as effects. The coefficients of a spline's basis cannot."""
+    return [row for row in _rows(model) if _is_effect(row)]
+
+
+def _is_effect(row: Json) -> bool:
+    return row["term"] != "Intercept" and not re.search(r"(^|:)spline\(", row["term"])
+
+
+def _rows(model: Json) -> Iterator[Json]:
+    """Yields the coefficients, with the effects at a spline's knots in place of its basis if it has them."""
+    splines = {name: spline for spline in model.get("splines", ()) if spline["effects"] for name in spline["basis"]}
+    for row in model["coefficients"]:
+        if (spline := splines.get(row["term"])) is None:
+            yield row
+        elif row["term"] == spline["basis"][0]:
+            for knot in spline["effects"]:
+                yield knot | {"term": f"{knot['term']}[{knot['at']:.12g} vs {spline['reference']:.12g}]"}
+
+
+def _fit(words: Wording, model: Json) -> Iterator[str]:
+    """Yields the notes on a model's fit, and on what is suppressed of it."""
+    names = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
+    forms = {"rSquared": ".3f", "auc": ".2f", "aic": ",.1f"}
+    if shown := [f"{name} {model[key]:{forms[key]}}" for key, name in names.items() if model.get(key) is not None]:
+        yield f"{', '.join(shown)}."
+    if model.get("aucMaxError", 0) > 0.01:
+        yield f"The AUC is computed from groups of rows, and can be off by up to {model['aucMaxError']}."
+    names["covariance"] = "the covariance matrix"
+    if hidden := [name for key, name in names.items() if key in model and model[key] is None]:
+        yield f"Suppressed to protect fewer than {words.least} rows: {', '.join(hidden)}."
+
+
+def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
+    rows = [
+        [
+            term(words, test["term"]),
+            HYPOTHESES[test["hypothesis"]],
+            number(test["statistic"]),
+            str(test["degreesOfFreedom"]),
+            p_value(test["p"]),
+        ]
+        for test in model.get("jointTests", ())
+    ]
+    if rows:
+        yield ReportTable("Joint Wald tests", ["", "null hypothesis", "chi-squared", "df", "p"], rows)
+
+
+def _weighting(words: Wording, model: Json, sandwich: str) -> Iterator[str]:
+    if model.get("weights"):
+        yield f"Weighted by {words.label(model['weights'])}."
+    if model.get("robust"):
+        yield f"Robust standard errors ({sandwich})."
+    elif model.get("weights"):
+        yield "For propensity or sampling weights these standard errors are wrong; set `robust: true`."
+
+
 def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, notes: list[str]) -> ReportTable:
     head = ["", "coefficient", "SE", f"{ratio or 'estimate'} (95% CI)", "p"]
     rows = [
@@ -38,28 +96,33 @@ def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, no
             term(words, row["term"]),
             number(row["estimate"]),
             number(row["standardError"]),
-            "" if ratio and row["term"] == "Intercept" else effect(row, ratio),
+            "" if ratio and not _is_effect(row) else effect(row, ratio),
             p_value(row["p"]),
         ]
-        for row in model["coefficients"]
+        for row in _rows(model)
     ]
+    for spline in model.get("splines", ()):
+        shown = (
+            "its effects at the knots" if spline["effects"] else "the coefficients of its basis, which are no effects"
+        )
+        notes = [*notes, f"{term(words, spline['term'])} is shown by {shown}."]
     if references := ", ".join(f"{words.label(name)} = {level}" for name, level in model["references"].items()):
         notes = [*notes, f"Reference levels: {references}."]
     if not ratio:
         head, rows = [head[0], "coefficient (95% CI)", "SE", "p"], [[row[0], row[3], row[2], row[4]] for row in rows]
-    return ReportTable(title, head, rows, [*notes, "Wald tests and intervals."])
+    return ReportTable(title, head, rows, [*notes, "Wald tests and intervals.", *_fit(words, model)])
 
 
 def glm(words: Wording, step: Json) -> Iterator[ReportTable]:
     said = {
         "event": f"The outcome is {words.label(step['response'])} = {step['event']}.",
         "adjustForSilo": "Adjusted for the silo: each has an intercept of its own, which it keeps.",
-        "weights": f"Weighted by {step['weights']}.",
         "offset": f"Offset: {step['offset']}.",
-        "robust": "Robust standard errors (HC0).",
     }
     notes = [note for key, note in said.items() if step[key] is not None and step[key] is not False]
+    notes += _weighting(words, step, "HC0")
     yield _coefficients(words, f"{MODELS[step['family']]}: {step['formula']}", step, RATIOS.get(step["family"]), notes)
+    yield from _joint_tests(words, step)
 
 
 def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
@@ -81,6 +144,8 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         )
     if any(" to " in row[3] for row in rows):
         notes.append("A median that is given as a range contains the median of the exact times.")
+    if step["cox"] and step["cox"].get("weights"):
+        notes.append("The curves and the log-rank test are not weighted; only the Cox model is.")
     if step["crowded"]:
         remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
         notes.append(f"Many of the events fall into one interval. {remedy}")
@@ -98,8 +163,9 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
     if cox := step["cox"]:
         events = "" if cox["events"] is None else f" {cox['events']:,} events."
         stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
-        notes = [words.basis(cox) + events, stratified, event]
+        notes = [words.basis(cox) + events, stratified, event, *_weighting(words, cox, "Lin and Wei")]
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
+        yield from _joint_tests(words, cox)
 
 
 def _median(curve: Json) -> tuple[str, str]:

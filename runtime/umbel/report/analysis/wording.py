@@ -99,6 +99,8 @@ class Wording:
             many = f"{bound} {self.least}" if dropped is None else f"{dropped:,}"
             cause = "missing values" + " or a weight of 0" * bool(step.get("weights"))
             said.append(f"{many} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}.")
+        if uses := [f"{use['result']} from step {use['stepIndex'] + 1}" for use in step.get("uses", ())]:
+            said.append(f"Uses {', '.join(uses)}.")
         if step.get("unchecked"):
             said.append("Not checked for rows that it sets apart, because a silo runs Umbel 0.2.")
         return " ".join(said)
