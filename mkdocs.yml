@@ -59,6 +59,7 @@ nav:
           - data-protection.md
       - Analyze:
           - analytics.md
+          - adjusted-analyses.md
           - multicenter.md
           - tables.md
           - trees.md

@@ -1172,6 +1172,14 @@ spec:
                               description: Each silo fits its own intercept, and keeps it.
                               type: boolean
                               default: false
+                            covariance:
+                              description: Report the model's covariance matrix. The hub sees cross tables
+                                of its terms.
+                              type: boolean
+                            auc:
+                              description: Report a logistic model's AUC. The hub sees the outcomes in
+                                bins of the prediction.
+                              type: boolean
                         survival:
                           description: Survival curves and a Cox model.
                           type: object
@@ -1243,6 +1251,10 @@ spec:
                             robust:
                               description: 'Report robust standard errors for the Cox model. Default:
                                 true if it has weights.'
+                              type: boolean
+                            covariance:
+                              description: Report the Cox model's covariance matrix. The hub sees cross
+                                tables of its terms.
                               type: boolean
                         trees:
                           description: Gradient-boosted trees.

@@ -196,6 +196,9 @@ class _StepChecks:
             return
         binary = step.family in (None, "Binomial") or self._levels(formula.response.column) == (0, 1)
         yield from self._single("formula", formula.response, "binary" if binary else "numbers")
+        logistic = step.family == "Binomial" if step.family else self._levels(formula.response.column)
+        if step.auc and (step.weights or not logistic):
+            yield self._fault("auc", "needs the family Binomial, without weights", "leave it out")
         if step.adjust_for_silo and not formula.intercept:
             yield self._fault("formula", "has no intercept, which adjustForSilo needs", "leave out the 0 or -1")
         yield from self._terms(formula, (formula.response.column,), not formula.intercept or step.adjust_for_silo)
@@ -207,7 +210,7 @@ class _StepChecks:
         yield from self._times(step)
         yield from self._named("weights", step.weights, "numbers")
         if step.formula is None:
-            for field in (field for field in ("weights", "robust") if getattr(step, field)):
+            for field in (field for field in ("weights", "robust", "covariance") if getattr(step, field)):
                 yield self._fault(field, "applies only to a Cox model", "add a `formula`, or leave it out")
             return
         try:

@@ -147,7 +147,7 @@ def test_goes_on_after_the_last_finished_step(tmp_path):
         silo.cache.clear()
     resumed = run_in_process(analytics.program, analytics.app, silos, state=whole.saved[0])
     assert resumed.text == whole.text
-    assert {name.partition("_")[0] for name in resumed.questions} == {"glm", "model", "set"}
+    assert set(resumed.questions) == {"glm_survey", "glm_derivatives", "model_products", "model_leverages"}
 
 
 @pytest.mark.parametrize(

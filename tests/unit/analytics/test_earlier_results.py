@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
+import yaml
 from analyses import COHORT, analyse, cohort, contexts
 from lifelines import CoxPHFitter
 
@@ -34,7 +37,7 @@ WEIGHTED = FILLED | {
 BASELINE = {"describe": {"name": "baseline", "columns": ["age"]}}
 STUDY = [
     BASELINE,
-    {"glm": {"name": "propensity", "formula": "treated ~ z + stage"}},
+    {"glm": {"name": "propensity", "formula": "treated ~ z + stage", "auc": True, "covariance": True}},
     {"glm": {"formula": "cost ~ treated", "weights": "ipw", "robust": True}},
     {"survival": {"time": "days", "event": "died", "formula": "treated + z", "weights": "ipw"}},
     {"describe": {"columns": ["score", "ipw"], "by": "treated"}},
@@ -69,6 +72,13 @@ def test_imputation_and_propensity_weights_under_secure_aggregation(tmp_path):
     said = " ".join(text(run.result).split())
     assert "predict(propensity) from step 2" in said
     assert "The curves and the log-rank test are not weighted" in said
+
+
+def test_the_manuals_steps_run(tmp_path):
+    manual = (Path(__file__).parents[3] / "docs/adjusted-analyses.md").read_text("utf-8")
+    compared, summarized, study = map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL))
+    steps = analyse(tmp_path, incomplete(), study["columns"], *study["steps"], *compared, *summarized)["steps"]
+    assert [step.get("failed") for step in steps] == [None] * 6
 
 
 def test_server_and_silos_can_restart_after_a_result_is_known(tmp_path):
@@ -181,6 +191,7 @@ def test_a_silo_takes_one_value_for_each_approved_result(tmp_path):
         ("mean(d, x)", {"describe": {"name": "d", "columns": ["x"]}}, "is not known yet"),
         ("predict(m)", {"glm": {"name": "m", "formula": "cost ~ age", "weights": "x"}}, "is not known yet"),
         ("predict(m)", {"glm": {"name": "m", "formula": "cost ~ x"}}, "only in later steps"),
+        ("age", {"glm": {"formula": "cost ~ age", "auc": True}}, "needs the family Binomial"),
         ("age", BASELINE, "is the name of two steps"),
         ("age", {"describe": {"where": "age > mean(baseline, age)"}}, "compute a column from it"),
         ("age", {"describe": {"tests": True}}, "is given without `by`"),

@@ -10,18 +10,19 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
-from analyses import COHORT, analyse, cohort
+from analyses import COHORT, analyse, cohort, contexts
 from lifelines import CoxPHFitter
 from scipy import stats
 from statsmodels.stats.oneway import anova_oneway
 
+from umbel import analytics
 from umbel.report.analysis import frames, page, text
-from umbel.sdk.questions import ProgramError
+from umbel.sdk.questions import ProgramError, Refusal
 
 pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines
 
 COX = {"time": "days", "event": "died"}
-LINEAR = {"glm": {"formula": "cost ~ age + stage + treated"}}
+LINEAR = {"glm": {"formula": "cost ~ age + stage + treated", "covariance": True}}
 
 
 def test_two_groups_are_compared_as_in_scipy(tmp_path):
@@ -80,6 +81,7 @@ def test_a_percentile_at_zero_is_not_written_as_a_tiny_number(tmp_path):
 @pytest.mark.parametrize(("response", "family"), [("cost", "Gaussian"), ("died", "Binomial"), ("visits", "Poisson")])
 def test_covariance_fit_and_joint_test_equal_statsmodels(tmp_path, response, family, step):
     table, formula = cohort(), f"{response} ~ age + stage"
+    step = step | {"covariance": True, "auc": family == "Binomial"}
     found = frames(analyse(tmp_path, table, COHORT, {"glm": {"formula": formula, "family": family} | step}))
     formula, offset = formula + " + C(silo)" * ("adjustForSilo" in step), table.w * ("offset" in step)
     model = smf.glm(formula, table, family=getattr(sm.families, family)(), offset=offset)
@@ -102,7 +104,7 @@ def area(predicted, outcome):
 
 def test_the_auc_of_tied_predictions_and_the_fit_of_a_weighted_model(tmp_path):
     table = cohort()
-    steps = {"glm": {"formula": "treated ~ stage"}}, {"glm": {"formula": "cost ~ age", "weights": "w"}}
+    steps = {"glm": {"formula": "treated ~ stage", "auc": True}}, {"glm": {"formula": "cost ~ age", "weights": "w"}}
     tied, weighted = analyse(tmp_path, table, COHORT, *steps)["steps"]
     expected = area(table.groupby("stage").treated.transform("mean"), table.treated)
     assert (tied["auc"], tied["aucMaxError"]) == (round(expected, 3), 0.001)
@@ -112,7 +114,7 @@ def test_the_auc_of_tied_predictions_and_the_fit_of_a_weighted_model(tmp_path):
 
 def test_a_spline_is_shown_by_its_effects_and_tests(tmp_path):
     table, spline = cohort(), "spline(age, 45, 55, 65, 75)"
-    steps = [{"glm": {"formula": f"treated ~ {spline} {sign} w"}} for sign in "+*"]
+    steps = [{"glm": {"formula": f"treated ~ {spline} {sign} w", "covariance": True}} for sign in "+*"]
     result = analyse(tmp_path, table, COHORT, *steps)
     natural = "cr(age, knots=[55, 65], lower_bound=45, upper_bound=75)"  # its coefficients are the values at the knots
     expected = smf.logit(f"treated ~ 0 + {natural} + w", table).fit(disp=0)
@@ -131,7 +133,7 @@ def test_a_spline_is_shown_by_its_effects_and_tests(tmp_path):
 
 def test_the_summaries_of_a_cox_model_equal_lifelines(tmp_path):
     table = cohort()
-    found = frames(analyse(tmp_path, table, COHORT, {"survival": COX | {"formula": "age + stage"}}))
+    found = frames(analyse(tmp_path, table, COHORT, {"survival": COX | {"formula": "age + stage", "covariance": True}}))
     expected = cox(table, "age + stage")
     np.testing.assert_allclose(found["survival.cox.covariance"], expected.variance_matrix_, rtol=1e-5)
     assert found["survival.cox.fit"].value.aic == pytest.approx(expected.AIC_partial_)
@@ -165,6 +167,19 @@ def test_a_bad_weight_in_a_cox_model(tmp_path, weight, message):
     table.loc[0, "w"] = weight
     with pytest.raises(ProgramError, match=message):
         analyse(tmp_path, table, COHORT, {"survival": COX | {"formula": "age", "weights": "w"}})
+
+
+def test_a_step_that_does_not_ask_for_them_sends_no_further_counts(tmp_path):
+    step = {"glm": {"formula": "treated ~ age + stage"}}
+    model = analyse(tmp_path, cohort(), COHORT, step)["steps"][0]
+    assert not {"auc", "covariance"} & model.keys()
+    test = smf.logit(step["glm"]["formula"], cohort()).fit(disp=0).wald_test_terms(scalar=True).table.loc["stage"]
+    assert model["jointTests"][0]["statistic"] == float(f"{test.statistic:.3g}")
+    silo = contexts(tmp_path, cohort(), COHORT, [step])[0]
+    with pytest.raises(Refusal, match="NotApproved"):
+        analytics.app.term_tables(silo, step=0, splits={})
+    with pytest.raises(Refusal, match="NotApproved"):
+        analytics.app.glm_ranks(silo, step=0, fitted={}, edges=np.arange(2))
 
 
 def products(model):

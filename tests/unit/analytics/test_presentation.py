@@ -92,7 +92,7 @@ def test_survival(tmp_path):
     assert len(drawn["Survival with 95% confidence bands"].findall("polyline")) == 2
     assert "Hazard ratios" in drawn
     assert list(frames(result)) == [
-        f"survival{end}" for end in ("", ".curves", ".times", ".logRank", ".cox", ".cox.fit", ".cox.covariance")
+        f"survival{end}" for end in ("", ".curves", ".times", ".logRank", ".cox", ".cox.fit")
     ]
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from umbel.manifest.fields.analysis import Analysis
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.settings.site import SiteFile
@@ -75,6 +76,16 @@ def _columns(columns: Mapping[str, Mapping[str, Any]]) -> Iterator[Statement]:
         yield Statement("Definitions", "It reads, recodes and computes its columns as follows.", "\n".join(definitions))
 
 
+def _models(analysis: Analysis) -> Iterator[Statement]:
+    if results := sorted({str(result) for column in analysis.columns.values() for result in column.results}):
+        words = "The hub sends these results to compute columns. This silo cannot check them, but takes each only once."
+        yield Statement("Earlier results", words, "\n".join(results))
+    if any(step.glm and step.glm.auc for step in analysis.steps):
+        yield Statement("AUC", "The hub sees the outcomes in narrow bins of a prediction. A bin can hold a single row.")
+    if any((model := step.glm or step.survival) and model.covariance for step in analysis.steps):
+        yield Statement("Covariance", "The hub sees cross tables of a model's columns. A cell can hold a single row.")
+
+
 def _data(job: JobAtSilo) -> Iterator[Statement]:
     request, terms = job.request, job.terms
     if (dataset := job.site.datasets.get(request.dataset)) is None:
@@ -85,6 +96,7 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     yield Statement("Dataset", "The job's code can read all of this dataset.", named)
     if terms is not None and terms.analysis is not None:
         yield from _columns(terms.analysis["columns"])
+        yield from _models(Analysis.model_validate(terms.analysis))
     if more := [
         *(volume.mount_path for volume in dataset.volumes),
         *(variable.name for variable in dataset.secret_env),

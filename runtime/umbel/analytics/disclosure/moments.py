@@ -30,6 +30,7 @@ from umbel.sdk.questions import Silos, SilosRefused
 RowSets = tuple[int, str, tuple[str, ...]]
 MAX_SETS = 1024
 TEST_DIGITS = 3
+LIKELIHOOD = ("logLikelihood", "aic")
 
 
 def suppress_moments(silos: Silos, analysis: Analysis, results: Sequence[dict[str, Any]], least: int) -> None:
@@ -41,23 +42,27 @@ def suppress_moments(silos: Silos, analysis: Analysis, results: Sequence[dict[st
     def telling(column: str, by_level: bool) -> bool:
         return _unless_refused(differ_by_few, silos, analysis, steps, column, least, by_level=by_level)
 
+    def exposed(index: int) -> bool:
+        if step := analysis.steps[index].glm:
+            columns = GlmSpec(analysis, step).response.column, *step.predictors
+            differs = results[index]["rows"] is None or any(telling(name, True) for name in columns)
+        else:  # it would turn the difference between two models into the values of the rows that only one has
+            differs = len(hazards) > 1 and any(other["rows"] is None for other in hazards)
+        return differs or _unless_refused(has_small_cells, silos, analysis, index, least)
+
     for index in steps if least > 1 else ():
         result = results[index].get("cox") or results[index]
+        if (family := result.get("family")) in ("Gaussian", "Poisson"):  # a logistic likelihood is only the deviance
+            secret: set[str] = set()
+            if result["rows"] is None:
+                secret = {"rSquared", *LIKELIHOOD}
+            elif telling(result["response"], False):
+                secret = {"rSquared"} if family == "Gaussian" else {*LIKELIHOOD}
+            result |= dict.fromkeys(secret & result.keys())
+        if "covariance" in result and exposed(index):
+            result["covariance"] = None
         if result.get("covariance") is None:
-            continue
-        if step := analysis.steps[index].glm:
-            model = GlmSpec(analysis, step)
-            hidden = result["rows"] is None or telling(model.response.column, False)
-            # The likelihood of a linear model adds only its rows to the deviance, and that of a logistic one nothing.
-            if {"Gaussian": result["rows"] is None, "Poisson": hidden}.get(model.family) and "aic" in result:
-                result |= {"logLikelihood": None, "aic": None}
-            if hidden and "rSquared" in result:
-                result["rSquared"] = None
-            hidden = hidden or any(telling(name, True) for name in (model.response.column, *step.predictors))
-        else:  # it would turn the difference between two models into the values of the rows that only one has
-            hidden = len(hazards) > 1 and any(other["rows"] is None for other in hazards)
-        if hidden or _unless_refused(has_small_cells, silos, analysis, index, least):
-            _hide_covariance(result)
+            _round_tests(result)
 
 
 def _unless_refused(reveals: Callable[..., bool], *arguments: Any, **keywords: Any) -> bool:
@@ -68,10 +73,9 @@ def _unless_refused(reveals: Callable[..., bool], *arguments: Any, **keywords: A
         return True
 
 
-def _hide_covariance(result: dict[str, Any]) -> None:
-    """Also rounds the joint tests, since that of two coefficients would give their covariance."""
-    result["covariance"] = None
-    for test in result["jointTests"]:
+def _round_tests(result: dict[str, Any]) -> None:
+    """Rounds the joint tests, since that of two coefficients would give their covariance."""
+    for test in result.get("jointTests", ()):
         if test["statistic"] is not None:
             test["statistic"] = snapped(test["statistic"], TEST_DIGITS)
             test["p"] = chdtrc(test["degreesOfFreedom"], test["statistic"])

@@ -31,8 +31,8 @@ class _ModelColumns:
 
     def __init__(self, analysis: Analysis, index: int) -> None:
         step = analysis.steps[index].settings
-        if not isinstance(step, Glm | Survival) or not step.formula:
-            raise Refusal("NotApproved", "the step has no model")
+        if not isinstance(step, Glm | Survival) or not (step.formula and step.covariance):
+            raise Refusal("NotApproved", "the step has no covariance matrix")
         self._analysis, self._index, self._step = analysis, index, step
         self._terms = [[factor.column for factor in term] for term in parse_formula(step.formula).terms]
         self._outcome, self._is_linear = [], False

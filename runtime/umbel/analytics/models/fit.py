@@ -33,16 +33,18 @@ def fit_of(
     """
     fit: dict[str, Any] = {}
     deviance, rows, likelihood = result["deviance"], result["rows"], None
-    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know these questions
+    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know this question
         if model.family == "Gaussian":
             likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance > 0 else None
             if (squares := silos.sum("glm_constants", step=index, mean=mean)["total"]) > 0:
                 fit["rSquared"] = 1 - deviance / squares
         elif model.family == "Poisson" and not model.step.weights:
             likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
-        elif not model.step.weights:
-            likelihood, fitted = -deviance / 2, fitted_model(model.analysis, model.step, result)
-            fit |= _auc(lambda edges: silos.sum("glm_ranks", step=index, fitted=fitted, edges=edges)["counts"], least)
+        else:
+            likelihood = -deviance / 2
+    if model.step.auc:
+        fitted = fitted_model(model.analysis, model.step, result)
+        fit |= _auc(lambda edges: silos.sum("glm_ranks", step=index, fitted=fitted, edges=edges)["counts"], least)
     if likelihood is not None and not model.step.weights:
         parameters = len(result["coefficients"]) + result["silos"] * model.step.adjust_for_silo
         fit |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
@@ -87,7 +89,7 @@ class FitQuestions:
     def glm_ranks(self, ctx: QuestionContext, *, step: int, fitted: Mapping[str, Any], edges: Floats) -> dict[str, Any]:
         """Rows by outcome, and by bin of the predicted probability."""
         model = GlmSpec(*step_of(ctx, step, Glm))
-        if model.family != "Binomial" or model.step.weights:
+        if not model.step.auc:
             raise Refusal("NotApproved", "the step has no AUC")
         inner = checked(edges, (min(len(edges), MAX_EDGES),))[1:-1]
         counts, predicted = np.zeros((2, len(inner) + 1), np.int64), prediction(ctx, step, fitted).values

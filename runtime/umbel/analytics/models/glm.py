@@ -70,6 +70,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         "adjustForSilo": step.adjust_for_silo,
         "references": parameters.references,
         **estimated(model.design, parameters, names, uncentre @ best.coefficients, covariance),
+        **({"covariance": (covariance + covariance.T) / 2} if step.covariance else {}),
         "deviance": best.deviance,
         "dispersion": dispersion,
     }

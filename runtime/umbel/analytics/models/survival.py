@@ -144,6 +144,7 @@ def _cox(
         "weights": step.weights,
         "robust": step.has_robust_errors,
         **estimated(design, parameters, parameters.names, estimates, covariance),
+        **({"covariance": (covariance + covariance.T) / 2} if step.covariance else {}),
         "logLikelihood": -best.deviance / 2,
         **({} if step.weights else {"aic": best.deviance + 2 * len(estimates)}),
     }

@@ -22,7 +22,6 @@ def estimated(
     terms: dict[Term, dict[int, tuple[FactorPart, ...]]] = {}
     for place, column in enumerate(np.flatnonzero(parameters.active).tolist(), len(names) - len(parameters.names)):
         terms.setdefault(design.terms[column], {})[place] = design.parameters[column]
-    covariance = (covariance + covariance.T) / 2
     tests, splines = [], []
     for term, parts in terms.items():
         name, places = ":".join(map(str, term)), list(parts)
@@ -36,7 +35,7 @@ def estimated(
                 spline |= _effects(term[0], estimates[places], covariance[np.ix_(places, places)])
             splines.append(spline)
     table = coefficient_table(names, estimates, covariance)
-    return {"coefficients": table, "covariance": covariance, "jointTests": tests, "splines": splines}
+    return {"coefficients": table, "jointTests": tests, "splines": splines}
 
 
 def _hypotheses(parameters: dict[int, tuple[FactorPart, ...]]) -> Iterator[tuple[str, list[int]]]:

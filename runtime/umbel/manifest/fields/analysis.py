@@ -178,6 +178,12 @@ class Glm(_Rows):
     offset: Words | None = Field(default=None, description="A term whose coefficient is 1, like log(years).")
     robust: Flag = Field(default=False, description="Report robust (sandwich, HC0) standard errors.")
     adjust_for_silo: Flag = Field(default=False, description="Each silo fits its own intercept, and keeps it.")
+    covariance: Flag | None = Field(
+        default=None, description="Report the model's covariance matrix. The hub sees cross tables of its terms."
+    )
+    auc: Flag | None = Field(
+        default=None, description="Report a logistic model's AUC. The hub sees the outcomes in bins of the prediction."
+    )
 
     @property
     def predictors(self) -> tuple[str, ...]:
@@ -219,6 +225,9 @@ class Survival(_Rows):
     )
     robust: Flag | None = Field(
         default=None, description="Report robust standard errors for the Cox model. Default: true if it has weights."
+    )
+    covariance: Flag | None = Field(
+        default=None, description="Report the Cox model's covariance matrix. The hub sees cross tables of its terms."
     )
 
     @property

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 
 from umbel.report.analysis.drawing import ReportFigure, box, color, line, text, upright
-from umbel.report.analysis.modelled import MOST_FEATURES, effect, term
+from umbel.report.analysis.modelled import MOST_FEATURES, effect, effects, term
 from umbel.report.analysis.wording import HIDDEN, Json, Wording, count, p_value
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 
@@ -97,7 +97,7 @@ def _tails(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
 
 def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFigure]:
     """Yields the forest plot of a model's coefficients. Ratios are drawn on a logarithmic axis."""
-    rows = [row for row in model["coefficients"] if row["term"] != "Intercept"]
+    rows = effects(model)
     if not rows:
         return
     low, high = min(0, *(row["low"] for row in rows)), max(0, *(row["high"] for row in rows))

@@ -24,6 +24,11 @@ from umbel_operator.agent.record.store import RecordFolder
 HOSTILE = '</code><script>alert(1)</script><img src="//elsewhere">\u202e\x1b[2J'
 NOISE = {**BUDGET, "epsilon": 1, "clip": 1}
 ANALYSIS = {"columns": {"age": {"from": "Alter"}}, "steps": [{"describe": {"title": "<b>Ages</b>"}}]}
+PREDICTING = {
+    "columns": {"age": {}, "ill": {"above": 0}, "risk": {"compute": "predict(model)"}},
+    "steps": [{"glm": {"name": "model", "formula": "ill ~ age", "auc": True, "covariance": True}}],
+}
+OF_MODELS = ["takes each only once", "predict(model)", "narrow bins", "cross tables of a model"]
 
 
 class Page(HTMLParser):
@@ -118,8 +123,9 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
         (
             {"analysis": ANALYSIS | {"columns": {"age": {"above": 0}, "young": {"compute": "age == 0"}}}, "app": {}},
             ['young: {"compute": "age == 0"}', 'age: {"above": 0'],
-            ["age, young"],
+            ["age, young", *OF_MODELS],
         ),
+        ({"analysis": PREDICTING, "app": {}}, OF_MODELS, []),
         ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "hub chooses"], ["Model updates"]),
     ],
 )
