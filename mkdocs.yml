@@ -91,6 +91,7 @@ nav:
       - secure-aggregation-protocol.md
       - conformance.md
       - support.md
+      - sizing.md
       - performance.md
       - glossary.md
   - Concepts:

@@ -28,6 +28,8 @@ class Echo(umbel.Client):
         return 100
 
     def fit(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Update:
+        if ctx.config.get("gradients"):  # every algorithm can correct these itself
+            return umbel.Update.from_gradients(parameters)
         for array in parameters.values():
             array += _noise(array.size) if ctx.config.get("noise") else 1
         return umbel.Update(parameters)

@@ -23,11 +23,14 @@ apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob
 metadata: {{name: bench}}
 spec:
-  app: {{client: "echo:app", config: {{megabytes: {megabytes}, tensors: {tensors}, noise: {noise}}}}}
+  app:
+    client: "echo:app"
+    config: {{megabytes: {megabytes}, tensors: {tensors}, noise: {noise}, gradients: {gradients}}}
   rounds: {{total: {rounds}, timeoutSeconds: {timeout}, overSelection: 1}}
   evaluation: {{everyRounds: 0}}
   privacy: {{minCohort: {cohort}, allowSmallCohort: true{masks}}}
   compression: {{updates: {compression}, model: {compression}}}
+  strategy: {strategy}
   silos: [{silos}]
 """
 
@@ -42,6 +45,8 @@ class Work:
     timeout: int = 600
     compression: str = "None"
     masks: str = ""  # the level of secure aggregation
+    gradients: bool = False
+    strategy: str = "{name: FedAvg}"
 
 
 class Server:

@@ -99,7 +99,7 @@ def test_a_new_job_is_built_pushed_and_pinned(released: Registry, options: list[
     refused = released.attempt(*build, REGISTRY_AUTH_FILE=str(tmp_path / "nobody.json"))
     assert f"run `buildah login {released.host}`" in refused.stderr.splitlines()[-1], refused.stderr
     assert (refused.returncode, load(manifest).spec.app.image) == (2, None)
-    assert "the server gets 64Mi, but the model needs at least" in refused.stderr
+    assert "but has 64Mi; raise it to" in refused.stderr
 
     released.run(*build)
     pinned = str(load(manifest).spec.app.image)

@@ -32,7 +32,7 @@ MAY_ASK_FOR_MASKS = {
     "core/questions/engine.py": "the engine of a program is told the same",
     "server/programs/driver.py": "runs the secure sum for which that engine waits",
     "runner/advice.py": "describes a job",
-    "runner/planning/estimate.py": "describes a job",
+    "sizing/job.py": "describes a job",
     "runner/reporting.py": "describes a job",
     "server/telemetry/publication.py": "describes a job",
 }

@@ -86,6 +86,18 @@ def rounds_so_far(message: str) -> str | None:
     return _rounds(_content(message).get("sentSoFar"))
 
 
+def settings_to_raise(message: str) -> str:
+    """Reads the message of a client whose job does not fit. Returns, for example, "state.size in the site file to 3Gi",
+    or "" for any other message."""
+    needs = _content(message).get("needs")
+    settings = {"memory": "spec.silos[].resources.limits.memory", "volume": "state.size in the site file"}
+    return " and ".join(
+        f"{setting} to {needs[name]}"
+        for name, setting in settings.items()
+        if isinstance(needs, dict) and re.fullmatch("[0-9]{1,6}Gi", str(needs.get(name)))
+    )
+
+
 def _rounds(rounds: object) -> str | None:
     return rounds if isinstance(rounds, str) and re.fullmatch(r"([0-9]{1,9} of )?[0-9,-]{0,2000}", rounds) else None
 

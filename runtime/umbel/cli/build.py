@@ -73,7 +73,7 @@ def build_command(
         architecture.refuse_wrong_label(builder, image)
         measured = check.try_initial(builder, image, job)
         click.echo("checked: `initial` runs offline, read-only and not as root")
-        if warning := check.memory_warning(job, measured):
+        for warning in check.size_warnings(job, measured):
             click.echo(f"umbel: warning: {warning}", err=True)
     if not push:
         click.echo(f"built {image}. Next: umbel build {path} --push REGISTRY/{job.metadata.name}")

@@ -36,6 +36,7 @@ from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.answering_member import AnsweringMember
+from umbel.sizing.silo import SiloTooSmall
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
 from umbel.wire.transport import Connection
@@ -193,6 +194,10 @@ def _run(
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.UNUSABLE_DISK
+    except SiloTooSmall as error:
+        if ending.MESSAGE in options.reports:
+            ending.say_too_small(error.advised)
+        raise CliError(str(error)) from error
     except (RefusedError, CodeFault) as error:
         raise CliError(str(error)) from error
     except RankLost as error:

@@ -8,9 +8,10 @@ started again, it only waits to be removed, and does not connect to a server tha
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
@@ -59,6 +60,12 @@ def say_ended(outcome: str, state: Path, job: str, reports: Iterable[Path]) -> N
             _write(path, message)
         except OSError as error:
             log.warning("%s cannot be written: %s", path, error.strerror)
+
+
+def say_too_small(advised: Mapping[str, str]) -> None:
+    """Tells a pod's agent how much memory or volume the job needs. The client's log has the same numbers."""
+    with contextlib.suppress(OSError):
+        _write(MESSAGE, json.dumps({"needs": advised}))
 
 
 async def wait_to_be_stopped() -> None:

@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 import json
-import math
+from dataclasses import replace
+from typing import NamedTuple
 
 from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line
-from umbel.images.probe import PROGRAM, ProbeResult
-from umbel.job import FederatedJob
-from umbel.manifest.fields.quantity import parse
+from umbel.images.probe import LAYOUT, PROGRAM, ProbeResult
+from umbel.job import FederatedJob, resolve
+from umbel.server.storage.tensors import NAMES
+from umbel.sizing import advice
+from umbel.sizing.job import PROCESS_BYTES, job_needs
+from umbel.sizing.need import Need
+from umbel.tensors.layout import Layout
 
-DEFAULT_LIMIT = "4Gi"  # of a server whose job sets none
-SERVER_BYTES = 100 << 20  # a server without a model
+
+class ImageMeasurement(NamedTuple):
+    """The peak memory of `initial` in bytes, and the layout of the model that it returns, if there is one."""
+
+    peak: int
+    layout: Layout | None
 
 
 def app_of(job: FederatedJob) -> str:
@@ -31,11 +40,11 @@ def app_of(job: FederatedJob) -> str:
     )
 
 
-def try_initial(builder: Builder, image: str, job: FederatedJob) -> ProbeResult:
+def try_initial(builder: Builder, image: str, job: FederatedJob) -> ImageMeasurement:
     """Raises CliError if `initial` fails."""
     done = builder.run(image, ["python", "-m", "umbel.images.probe", app_of(job)])
     if done.returncode == 0:
-        return ProbeResult(*json.loads(last_line(done.stdout)))
+        return measurement(done.stdout)
     if own := [line.removeprefix("umbel: ") for line in done.stderr.splitlines() if line.startswith("umbel: ")]:
         remedy = "a pod is offline, read-only and not root, so put what the code needs into the image, outside /tmp"
         raise CliError(f"{image} would fail in a pod: {own[-1]}; {remedy}")
@@ -43,19 +52,25 @@ def try_initial(builder: Builder, image: str, job: FederatedJob) -> ProbeResult:
     raise CliError(f"{image} cannot be tried: {last_line(done.stderr)}; {remedy}, or give --no-check")
 
 
-def memory_warning(job: FederatedJob, measured: ProbeResult) -> str:
-    """Returns a line if the server needs more memory than its limit, and else "".
+def measurement(printed: str) -> ImageMeasurement:
+    """Reads the output of `umbel.images.probe`."""
+    result = ProbeResult(*json.loads(last_line(printed)))
+    lines = [line.removeprefix(LAYOUT) for line in printed.splitlines() if line.startswith(LAYOUT)]
+    # An image of 0.2.0 reports only the model's size. Counting it as float32 gives a lower bound for half precision.
+    tensors = json.loads(lines[-1]) if lines else [("all", "F32", [result.size // 4], False)]
+    specs = [(name, NAMES[code], tuple(shape), buffer) for name, code, shape, buffer in tensors]
+    return ImageMeasurement(result.peak, Layout.build(specs) if result.size else None)
 
-    The server holds the model, its frames and two updates, and 8 bytes for each value of the sum. This is a lower
-    bound, because a strategy's state comes on top. `initial` has ended before all that is reserved.
+
+def size_warnings(job: FederatedJob, measured: ImageMeasurement) -> list[str]:
+    """Returns a line for each resource of the job that is too small.
+
+    `initial` runs in the server's pod, and ends before the server allocates its arrays. So the larger need counts.
     """
-    resources = job.spec.server.resources
-    limit = resources.limits.get("memory") or max(DEFAULT_LIMIT, resources.requests.get("memory", "0"), key=parse)
-    needed = SERVER_BYTES + max(measured.peak, 4 * measured.size + 8 * measured.values)
-    if needed <= parse(limit):
-        return ""
-    advice = math.ceil(1.5 * needed / (1 << 30))
-    return (
-        f"spec.server.resources.limits.memory: the server gets {limit}, but the model needs at least {needed >> 20}Mi; "
-        f"set it to {advice}Gi"
-    )
+    initial = Need(measured.peak, PROCESS_BYTES + measured.peak)
+    if measured.layout is None:
+        return list(filter(None, [initial.shortfall(advice.MEMORY_SETTING, advice.server_limit(job))]))
+    job = resolve(job)
+    needs = job_needs(job, measured.layout)
+    memory = max(initial, needs.server_memory, key=lambda need: need.peak)
+    return advice.resource_warnings(job, replace(needs, server_memory=memory))

@@ -2,7 +2,8 @@
 
 APP is a JSON list with the arguments of `umbel.client.initial`. If it is empty, nothing is done. A job with a program
 has no `initial`: then APP is `PROGRAM`, its client and its program, which are imported. The last line on stdout is a
-`ProbeResult`, as a JSON list.
+`ProbeResult`, as a JSON list. The line before it has `LAYOUT` and the shared tensors, if there is a model. It is a line
+of its own because `umbel build` 0.2.0 expects exactly three numbers in the last one.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import NamedTuple
 from safetensors import safe_open
 
 PROGRAM = "program"
+LAYOUT = "layout: "
 
 
 class ProbeResult(NamedTuple):
@@ -42,6 +44,13 @@ def measure(model: Path) -> ProbeResult:
         return ProbeResult(
             peak, sum(math.prod(file.get_slice(name).get_shape()) for name in names), model.stat().st_size
         )
+
+
+def tensors_of(model: Path) -> list[tuple[str, str, list[int], bool]]:
+    """Returns the name, the safetensors type and the shape of each tensor, and whether it is a buffer."""
+    with safe_open(model, "numpy") as file:
+        buffers, names = json.loads((file.metadata() or {}).get("buffers", "[]")), file.keys()
+        return [(n, file.get_slice(n).get_dtype(), file.get_slice(n).get_shape(), n in buffers) for n in names]
 
 
 def import_program(client: str, program: str) -> int:
@@ -70,6 +79,8 @@ def main(app: str) -> int:
         print("calling `initial`", file=sys.stderr)
         code = subprocess.call(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, env=environment)
         if code == 0:
+            if model.exists():
+                print(LAYOUT + json.dumps(tensors_of(model)))
             print(json.dumps(measure(model)))
         return code
 

@@ -30,6 +30,7 @@ from umbel.server.storage.checkpoint import FULL, CheckpointError
 from umbel.server.storage.lock import StateInUse, StateLock, StateLocked
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.server.telemetry.tracing import TracingMissing
+from umbel.sizing.advice import ServerTooSmall
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
 from umbel.wire.transport import TransportError
@@ -40,6 +41,7 @@ USER_ERRORS = (
     InitialModelError,
     ProgramUnloadable,
     LayoutError,
+    ServerTooSmall,
     StateLocked,
     CheckpointError,
     ModelUriError,

@@ -20,12 +20,11 @@ from functools import partial
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.sizing.buffers import LARGE_BYTES
 from umbel.tensors import codecs
 from umbel.tensors.layout import Allocate, Layout
 from umbel.wire import frames
 from umbel.wire.transport import Broadcast
-
-LARGE_BYTES = 256 * 1024 * 1024  # from here on, memory counts for more than one further copy for each download
 
 
 class ServedModel:

@@ -16,6 +16,8 @@ from umbel.server.spool.folder import SpoolFolder
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
+from umbel.server.telemetry.logs import Log
+from umbel.sizing.advice import check_server
 from umbel.tensors.layout import Array, Layout, matches
 
 
@@ -84,6 +86,8 @@ async def _initial_state(
     initial = await initial_model(job, paths, folders, spool.path if spool else None)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
     down = Layout.of(arrays, [name for name in initial.buffers if name in arrays]).with_frozen(initial.frozen)
+    if warning := check_server(job, down, store.directory.parent):
+        Log()("may_not_fit", message=warning)
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
     return StartingState(store, down, down.update_layout(), model, spool=spool)

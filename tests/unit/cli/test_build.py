@@ -14,10 +14,8 @@ import umbel
 from umbel.cli.main import run
 from umbel.errors import CliError
 from umbel.images import check, credentials, pinning, probe, recipe, requirements
-from umbel.images.probe import ProbeResult
 from umbel.job import load
 from umbel.wire import pki
-from umbel_operator.hub.manifests.pod import DEFAULT_RESOURCES
 from umbel_operator.joining import BUNDLE_KIND
 
 DIGEST = "sha256:" + "ab" * 32
@@ -134,13 +132,16 @@ def test_requirements_come_before_pyproject(tmp_path: Path) -> None:
 
 
 def test_a_model_that_is_too_large_for_the_server(job: Path) -> None:
-    """docs/performance.md counts six times a float32 model."""
-    assert DEFAULT_RESOURCES["limits"]["memory"] == check.DEFAULT_LIMIT
-    assert check.memory_warning(load(job), ProbeResult(1 << 30, 1 << 27, 1 << 29)) == ""
-    assert "needs at least 6244Mi" in check.memory_warning(load(job), ProbeResult(1 << 30, 1 << 28, 1 << 30))
-    assert "gets 4Gi" in check.memory_warning(load(job), ProbeResult(5 << 30, 1, 4)), (
-        "frozen weights count in `initial`"
-    )
+    """Without the spool, the server holds five times a large float32 model."""
+
+    def warnings(printed: str) -> str:
+        return "\n".join(check.size_warnings(load(job), check.measurement(printed)))
+
+    assert warnings(str([1 << 30, 1 << 27, 1 << 29])) == ""
+    assert "memory: the job needs about 5.2Gi, but has 4Gi; raise it to 7Gi" in warnings(str([0, 1 << 28, 1 << 30]))
+    assert "has 4Gi" in warnings(str([5 << 30, 1, 4])), "frozen weights count in `initial`"
+    half = f'layout: [["w", "BF16", [{1 << 29}], false]]\n{[0, 1 << 29, 1 << 30]}'
+    assert "the job needs about 9.2Gi" in warnings(half)
 
 
 def test_the_image_of_a_program_is_checked_by_importing_it(

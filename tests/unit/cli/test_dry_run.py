@@ -85,14 +85,9 @@ def test_sizes_come_from_the_models_header(tmp_path: Path) -> None:
         "n": np.zeros(3, np.int32),
     }
     save_file(arrays, file)
-    assert estimate.measure(file) == estimate.ModelSize(
-        tensors=3,
-        values=653,
-        whole=64 * 10 * 4 + 10 * 8 + 3 * 4,
-        down=64 * 10 * 4 + 10 * 8 + 3 * 4,
-        up=64 * 10 * 4 + 10 * 8 + 3 * 8,
-        sent=64 * 10 * 4 + 10 * 8 + 3 * 8,
-    )
+    layout = estimate.measure(file).layout
+    assert layout.nbytes == 64 * 10 * 4 + 10 * 8 + 3 * 4
+    assert layout.update_layout().nbytes == 64 * 10 * 4 + 10 * 8 + 3 * 8
 
 
 @pytest.mark.parametrize(

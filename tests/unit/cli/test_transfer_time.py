@@ -7,9 +7,12 @@ import pytest
 
 from umbel import job as manifest
 from umbel.job import FederatedJob
-from umbel.runner.planning.transfer_time import link_speed, transfers
+from umbel.runner.planning.estimate import ModelSize, estimate
+from umbel.runner.planning.transfer_time import link_speed
+from umbel.tensors.layout import Layout
 
 MB = 1_000_000
+MODEL = ModelSize(Layout.build([("w", "float32", (175 * MB // 4,), False)]))
 
 
 def job(timeout: int) -> FederatedJob:
@@ -32,12 +35,12 @@ def test_an_invalid_rate_is_refused_with_examples(written: str) -> None:
 
 def test_a_round_without_time_for_its_transfers_is_a_warning_that_names_the_setting() -> None:
     """175 MB at 100 Mbit/s take 14 s; there is room for two of ten at a time."""
-    text = "\n".join(transfers(job(60), 175 * MB, 175 * MB, 12.5 * MB))
+    text = "\n".join(estimate(job(60), MODEL, 12.5 * MB))
     assert "warning: spec.rounds.timeoutSeconds: 60 s is not enough" in text
     assert "set it to 84 plus" in text
 
 
 def test_with_time_left_it_says_how_much() -> None:
-    text = "\n".join(transfers(job(600), 175 * MB, 175 * MB, 12.5 * MB))
+    text = "\n".join(estimate(job(600), MODEL, 12.5 * MB))
     assert "warning" not in text
     assert "516 s of the round are left for training" in text or "8.6 min of the round are left for training" in text

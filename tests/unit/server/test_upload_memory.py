@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from umbel.manifest.fields.kubernetes import Server
-from umbel.server.handlers.upload_memory import uploads_at_once
 from umbel.server.handlers.uploads import Upload, Uploads
+from umbel.sizing.buffers import uploads_at_once
 from umbel.tensors.layout import Layout
 
 LAYOUT = Layout.build([("w", "float32", (1000,), False)])

@@ -18,7 +18,6 @@ from umbel.runner.directory import RunDirectory
 from umbel.runner.local import write_results
 from umbel.runner.reporting import write_report
 from umbel.runner.restarts import shortfall
-from umbel.runner.simulated import simulation_checks
 from umbel.runner.supervisor import RunResult
 
 from .experiment import client, manifest, simulate
@@ -63,7 +62,7 @@ def test_settings_that_cannot_work_leave_no_directory(tmp_path: Path, settings: 
 def test_krum_is_refused_if_its_distances_cannot_fit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file stands in for the limit of a container."""
     (tmp_path / "memory.max").write_text("1000000000\n")
-    monkeypatch.setattr(simulation_checks, "CONTAINER_LIMIT", tmp_path / "memory.max")
+    monkeypatch.setattr("umbel.sizing.machine.CGROUPS", tmp_path)
     job = manifest(tmp_path, strategy={"name": "Krum", "parameters": {"faulty": 1}}, silos=5)
     with pytest.raises(CliError, match=r"cohort: Krum needs .* of memory for 20,000 updates"):
         simulate(job, population=10**5, cohort=20_000, dataset="d-{client}")

@@ -11,7 +11,7 @@ from pydantic import Field, ValidationError, model_validator
 from umbel.client.eligibility.rules import Rules
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, JobError, kind
-from umbel.manifest.fields.kubernetes import ResourceList, Resources
+from umbel.manifest.fields.kubernetes import SILO_MEMORY, SILO_VOLUME, ResourceList, Resources
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, LabelKey, LabelValue, Part, Quantity, SiloName, Text
 from umbel.manifest.notation import Loader
 from umbel.manifest.translate import faults_of
@@ -21,7 +21,7 @@ from umbel_operator.agent.settings.eligibility import unmeasurable
 from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable, writable_data
 from umbel_operator.agent.settings.site_values import EVERY, Folder, Patterns, Variable, wrong
 
-DEFAULT_RESOURCES = Resources(requests={"cpu": "100m", "memory": "256Mi"}, limits={"cpu": "1", "memory": "2Gi"})
+DEFAULT_RESOURCES = Resources(requests={"cpu": "100m", "memory": "256Mi"}, limits={"cpu": "1", "memory": SILO_MEMORY})
 
 
 class SiteError(JobError):
@@ -144,7 +144,7 @@ class Pods(Part):
 class StateSettings(Part):
     """The volume of a client's private parameters and final model."""
 
-    size: Quantity = Field(default="1Gi", description="Size of each client's state volume.")
+    size: Quantity = Field(default=SILO_VOLUME, description="Size of each client's state volume.")
     storage_class_name: DnsName | None = Field(
         default=None, description="StorageClass of the volume. Default: the cluster's."
     )

@@ -6,7 +6,7 @@ import copy
 
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel.job import FederatedJob
-from umbel.manifest.fields.kubernetes import FIRST_PORT
+from umbel.manifest.fields.kubernetes import FIRST_PORT, SERVER_MEMORY
 from umbel.wire.pki import operator_id
 from umbel_operator import names, restricted
 from umbel_operator.hub.manifests import tracing
@@ -21,7 +21,7 @@ NODE_SECONDS = 30  # the pod is replaced if its node does not answer for this lo
 # Every container needs limits. These apply where the job does not set its own.
 DEFAULT_RESOURCES: Object = {
     "requests": {"cpu": "100m", "memory": "256Mi"},
-    "limits": {"cpu": "2", "memory": "4Gi"},
+    "limits": {"cpu": "2", "memory": SERVER_MEMORY},
 }
 # An update must not stay in memory after it was added to the sum. So freed memory is overwritten at once.
 MEMORY = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -14,6 +15,7 @@ from umbel_operator.hub.planning.versions import image_too_old
 
 PULL_ERRORS = {"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}
 FINISHED = (exit_codes.DONE, exit_codes.FAILED)
+ADVISED_MEMORY = re.compile(r"limits\.memory: [^;]*; raise it to ([0-9]{1,9}Gi)")  # in the warning in the server's log
 TRIES = 3  # the job fails after this many exits with status 2 in a row; an object store may only have been late
 STEADY_SECONDS = 60.0  # once the server has run this long, its earlier exits no longer count
 NODE_LOST_SECONDS = 300.0  # the pod is deleted by force once its node has been silent this long
@@ -157,7 +159,9 @@ def _reason(status: Object, container: Object, ends: list[Object]) -> tuple[str,
                 "apply a new job with more spec.server.resources. To keep the rounds, name this job in its "
                 "spec.continueFrom, and end this job by lowering spec.activeDeadlineSeconds"
             )
-            return "OOMKilled", f"the server used more memory than its limit; {remedy}"
+            advised = ADVISED_MEMORY.search(last.get("message") or "")
+            needed = f", and needs {advised[1]}" if advised else ""
+            return "OOMKilled", f"the server used more memory than its limit{needed}; {remedy}"
         if last.get("exitCode") == exit_codes.UNUSABLE_DISK:
             words = "its volume is full, unavailable, or in use by an earlier server"
             return "VolumeNotUsable", f"{words}; the server is started again until it can use it"

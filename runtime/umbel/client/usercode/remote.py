@@ -17,6 +17,7 @@ from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, Process
 from umbel.client.usercode.requests import DeclinedReply, Message, to_result
 from umbel.privacy.noise import Noise
+from umbel.sizing.silo import check_silo, silo_needs
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
@@ -64,8 +65,11 @@ class UserCode:
         await self._ask_until_answered({"ask": "begin"}, keep=True)
 
     async def join(self, welcome: pb.Welcome, noise: Noise | None = None) -> None:
-        """Joins a job. Raises LayoutError if the server's layouts do not match."""
+        """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
         job = replace(messages.job(welcome), noise=noise)
+        needs = silo_needs(job.query, client_side_logic=bool(job.algorithm), codec=job.codec)
+        if (warning := check_silo(needs, self._state)) and self.notices.tell(notices.ROUND, warning):
+            log.warning("%s", warning)
         self._transfer = Transfer(job, messages.layout(welcome.update_layout), self._process.shared.buffers(job))
         self.receipt = await self._ask_until_answered({"ask": "join", "job": job.to_message()}, keep=True)
         self.job_uid, self.max_abs = job.uid, welcome.max_abs

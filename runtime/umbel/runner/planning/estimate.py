@@ -1,4 +1,4 @@
-"""Estimates how many bytes a round sends and how long it takes."""
+"""Estimates how many bytes a round sends, how long it takes, and which resources the job needs."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.report.units import in_bytes, in_percent, in_seconds
-from umbel.runner.planning.transfer_time import transfers
+from umbel.runner.planning.transfer_time import transfer_times
 from umbel.server.storage.tensors import NAMES
+from umbel.sizing.advice import resource_warnings, timeout_warnings
+from umbel.sizing.job import JobNeeds, Transfers, job_needs
+from umbel.sizing.need import as_quantity
 from umbel.tensors import codecs
 from umbel.tensors.layout import Layout
 
@@ -24,22 +27,9 @@ SLOW_LINK = 100e6 / 8  # bytes per second: 100 Mbit/s, as a hospital may have
 
 @dataclass(frozen=True, slots=True)
 class ModelSize:
-    """The size of a model and of what is sent of it.
+    """The ``layout`` of the shared model, and in ``stays`` the bytes of the frozen and private tensors."""
 
-    Attributes:
-        whole: The bytes of the model.
-        down: The bytes of the model as it is sent to the silos.
-        up: The bytes of an update.
-        sent: The bytes of an update as it is encoded on the network.
-        stays: The bytes of the tensors that never leave a silo, because they are frozen or private.
-    """
-
-    tensors: int
-    values: int
-    whole: int
-    down: int
-    up: int
-    sent: int
+    layout: Layout
     stays: int = 0
 
 
@@ -70,27 +60,17 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
             said = child.stdout.decode("utf-8", "replace").strip().splitlines()
             fault = said[-1].removeprefix("umbel: ") if said else f"exit code {child.returncode}"
             raise CliError(fault if fault.startswith("spec.") else f"spec.app.client: {job.spec.app.client}: {fault}")
-        compression = job.over().spec.compression
-        size = measure(file, codecs.named(compression.updates), codecs.named(compression.model))
-        return replace(size, sent=8 * size.values) if job.spec.privacy.secure_aggregation else size
+        return measure(file)
 
 
-def measure(file: Path, updates: str = "", model: str = "") -> ModelSize:
-    """Returns the sizes of the model in a safetensors file. Only the header is read. ``updates``, ``model``: their
-    codecs."""
+def measure(file: Path) -> ModelSize:
+    """Returns the size of the model in a safetensors file. Only the header is read."""
     with file.open("rb") as opened:
         header = json.loads(opened.read(int.from_bytes(opened.read(8), "little")))
-    tensors = {name: entry for name, entry in header.items() if name != "__metadata__"}
-    layout = Layout.build((name, NAMES[t["dtype"]], tuple(t["shape"]), False) for name, t in tensors.items())
-    return ModelSize(
-        tensors=len(layout.tensors),
-        values=sum(t.count for t in layout.tensors),
-        whole=layout.nbytes,
-        down=codecs.encoded_length(model, layout),
-        up=layout.update_layout().nbytes,
-        sent=codecs.encoded_length(updates, layout.update_layout()),
-        stays=int(header.get("__metadata__", {}).get("stays", 0)),
-    )
+    metadata = header.pop("__metadata__", {})
+    buffers = set(json.loads(metadata.get("buffers", "[]")))
+    layout = Layout.build((name, NAMES[t["dtype"]], tuple(t["shape"]), name in buffers) for name, t in header.items())
+    return ModelSize(layout, int(metadata.get("stays", 0)))
 
 
 def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = None) -> Iterator[str]:
@@ -101,25 +81,12 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
         link: The bytes per second between a silo and the server.
     """
     rounds, evaluation = job.spec.rounds, job.spec.evaluation
-    silos, updates = len(job.spec.silos or ()), rounds.updates or 0
+    updates, needs = rounds.updates or 0, job_needs(job, size.layout) if size else None
     yield "A round, estimated:"
-    if size is None:
+    if size is None or needs is None:
         yield "  bytes: not known before the file in spec.model.initial.uri is read"
     else:
-        all_evaluate = evaluation.every_rounds == 1
-        receivers = silos if all_evaluate else updates
-        why = "every silo evaluates each model" if all_evaluate else "at least; more silos may be invited"
-        yield f"  model: {size.tensors} tensors, {size.values:,} values, {in_bytes(size.whole)}"
-        if size.stays:
-            yield f"  stays in the silos: {in_bytes(size.stays)}, frozen or in spec.model.localParameters"
-        yield f"  down: {in_bytes(size.down * receivers)} ({receivers} silos get each new model once; {why})"
-        yield f"  up: {in_bytes(size.sent * updates)} ({updates} updates of {in_bytes(size.sent)})"
-        yield from _saved(job, size, updates, receivers)
-        if link is not None:
-            yield from transfers(job, size.down, size.sent, link, held=size.up)
-        else:
-            slow = in_seconds((size.down + size.sent) / SLOW_LINK)
-            yield f"  transfer: negligible on one machine; over a silo's link of 100 Mbit/s {slow} (--link: another)"
+        yield from _traffic(job, size, needs.transfers, link)
     yield "  time: the training time is not known beforehand, but it is limited:"
     yield f"    opening: at once if {updates} silos are connected, otherwise up to {in_seconds(rounds.gather_seconds)}"
     grace = in_seconds(rounds.grace_seconds or 0)
@@ -128,11 +95,42 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
         every = "every round" if evaluation.every_rounds == 1 else f"every {evaluation.every_rounds} rounds"
         yield f"    evaluation {every}: at most {in_seconds(evaluation.timeout_seconds)}"
     yield f"  the whole job: {rounds.total} rounds, at most {in_seconds(job.spec.active_deadline_seconds)}"
+    if needs is not None:
+        yield from _resources(job, needs, link or SLOW_LINK)
 
 
-def _saved(job: FederatedJob, size: ModelSize, updates: int, receivers: int) -> Iterator[str]:
-    """Yields what spec.compression saves, and its price."""
-    up, down = max(0, size.up - size.sent) * updates, (size.whole - size.down) * receivers
+def _traffic(job: FederatedJob, size: ModelSize, transfers: Transfers, link: float | None) -> Iterator[str]:
+    layout, updates, all_evaluate = size.layout, transfers.updates, job.spec.evaluation.every_rounds == 1
+    receivers = len(job.spec.silos) if all_evaluate else updates
+    why = "every silo evaluates each model" if all_evaluate else "at least; more silos may be invited"
+    values = sum(tensor.count for tensor in layout.tensors)
+    yield f"  model: {len(layout.tensors)} tensors, {values:,} values, {in_bytes(layout.nbytes)}"
+    if size.stays:
+        yield f"  stays in the silos: {in_bytes(size.stays)}, frozen or in spec.model.localParameters"
+    yield f"  down: {in_bytes(transfers.down * receivers)} ({receivers} silos get each new model once; {why})"
+    yield f"  up: {in_bytes(transfers.up * updates)} ({updates} updates of {in_bytes(transfers.up)})"
+    saved_up = max(0, layout.update_layout().nbytes - transfers.up) * updates
+    yield from _saved(job, saved_up, (transfers.exact - transfers.down) * receivers)
+    if link is not None:
+        yield from transfer_times(job, transfers, link)
+    else:
+        slow = in_seconds((transfers.down + transfers.up) / SLOW_LINK)
+        yield f"  transfer: negligible on one machine; over a silo's link of 100 Mbit/s {slow} (--link: another)"
+
+
+def _resources(job: FederatedJob, needs: JobNeeds, link: float) -> Iterator[str]:
+    yield "Resources, estimated:"
+    for who, (memory, volume) in (
+        ("the server", (needs.server_memory, needs.server_volume)),
+        ("a silo, besides what your training needs", needs.silo),
+    ):
+        yield f"  {who}: {as_quantity(memory.peak)} of memory, {as_quantity(volume.peak)} on its volume"
+    for warning in (*resource_warnings(job, needs), *timeout_warnings(job, needs.transfers, link)):
+        yield f"  warning: {warning}"
+
+
+def _saved(job: FederatedJob, up: int, down: int) -> Iterator[str]:
+    """Yields the bytes that spec.compression saves in each direction, and its price."""
     codec = codecs.named(job.over().spec.compression.updates)
     if up or down:
         error = codecs.usual_error(codec) if codec else 0.0

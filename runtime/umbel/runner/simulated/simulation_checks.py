@@ -6,7 +6,6 @@ neither the data nor the memory.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import resource
@@ -18,8 +17,8 @@ from umbel.manifest.rules import SINGLE_UPDATES
 from umbel.report.units import in_bytes
 from umbel.runner.planning.preflight import check_readable
 from umbel.simulation.settings import CENTRAL, CLIENT, SimulationPlan
+from umbel.sizing.machine import container_limit
 
-CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
 PAIR_BYTES = 16  # Krum holds the distances between all updates in float64, and a sorted copy
 
 
@@ -91,6 +90,4 @@ def check_memory(plan: SimulationPlan, update_bytes: int) -> None:
 def memory_limit() -> int:
     """Returns the least of the machine's memory, the container's limit and ``ulimit -v``, in bytes."""
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), resource.getrlimit(resource.RLIMIT_AS)[0]]
-    with contextlib.suppress(OSError, ValueError):  # no such file, or "max"
-        limits.append(int(CONTAINER_LIMIT.read_text()))
-    return min(limit for limit in limits if limit > 0)
+    return int(min(limit for limit in (*limits, container_limit()) if limit > 0))

@@ -16,22 +16,10 @@ from enum import IntEnum
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.sizing.buffers import budget, uploads_at_once
 from umbel.tensors.layout import Layout
 
-USUAL_BYTES = 64 * 1024 * 1024
-
 Buffer = NDArray[np.uint8]
-
-
-def budget(nbytes: int, wanted: int | None) -> int:
-    """Returns the memory for updates of ``nbytes``, if the job asks for ``wanted``. It is enough for two."""
-    return max(2 * nbytes, USUAL_BYTES if wanted is None else wanted)
-
-
-def uploads_at_once(nbytes: int, sent: int, members: int, wanted: int | None = None) -> int:
-    """Returns how many updates are received at a time, if each has ``sent`` bytes and ``nbytes`` when decoded."""
-    total = budget(nbytes, wanted)
-    return max(1, min(members, max(total // max(nbytes, 1), (total - nbytes) // max(sent, 1))))
 
 
 class UploadPriority(IntEnum):

@@ -145,3 +145,9 @@ def test_the_final_round_is_read_strictly(message: str, expected: int | None) ->
 
 def test_a_pod_without_a_status() -> None:
     assert diagnose([{"metadata": {"name": "x"}}], now=NOW).ready.reason == "Pending"
+
+
+def test_the_hub_learns_what_a_model_needs_but_no_other_text() -> None:
+    last = {**ended(2), "message": json.dumps({"needs": {"volume": "3Gi", "memory": "a patient's name"}})}
+    message = diagnose([pod(state=waiting("CrashLoopBackOff"), last=last)], now=NOW).ready.message
+    assert message.startswith("the model does not fit; raise state.size in the site file to 3Gi or more")

@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from umbel.sizing.advice import MEMORY_SETTING
+from umbel.sizing.need import Need
 from umbel_operator.hub.planning.server_pod import TRIES, ConfigFailures, count_config_failures, pod_state, runs
 
 RUNNING = {"running": {"startedAt": "2027-01-15T08:00:00Z"}}
@@ -125,3 +127,8 @@ def test_whether_it_runs() -> None:
     assert not runs(pod(ended(0)))
     assert not runs(pod(waiting("ContainerCreating")))
     assert not runs(None)
+
+
+def test_a_server_that_ran_out_of_memory_passes_on_its_advice() -> None:
+    warning = Need(least=3 << 30, peak=5 << 30).shortfall(MEMORY_SETTING, 4 << 30)
+    assert "more memory than its limit, and needs 7Gi;" in pod_state(pod(ended(137, "OOMKilled", warning))).message

@@ -13,7 +13,7 @@ from typing import Any
 from umbel.common import exit_codes
 from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
-from umbel_operator.agent.lifecycle import final_of, rounds_so_far
+from umbel_operator.agent.lifecycle import final_of, rounds_so_far, settings_to_raise
 from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
 from umbel_operator.conditions import Condition, find, seconds
 
@@ -184,6 +184,8 @@ def _end_condition(last: Object) -> Condition:
         return Condition("Ready", "False", OUT_OF_MEMORY, "the client used more memory than its limit")
     if code == exit_codes.MISCONFIGURED:
         words = "the server refused the client, or its code failed (exit code 2): its log in the silo says which"
+        if settings := settings_to_raise(last.get("message") or ""):
+            words = f"the model does not fit; raise {settings} or more, and apply the job as a new one"
         return Condition("Ready", "False", REFUSED, words)
     return Condition("Ready", "False", CRASH_LOOP, f"the client ends with exit code {code} and is started again")
 

@@ -1,0 +1,82 @@
+"""Compares a job's needs with its manifest, or with the machine of its server, and names the settings to raise."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from pathlib import Path
+
+from umbel.errors import UmbelError
+from umbel.job import FederatedJob
+from umbel.manifest.fields.kubernetes import SERVER_MEMORY, SILO_MEMORY, SILO_VOLUME, Resources
+from umbel.manifest.fields.quantity import parse
+from umbel.sizing import machine, silo
+from umbel.sizing.job import JobNeeds, Transfers, job_needs
+from umbel.tensors.layout import Layout
+
+MEMORY_SETTING, VOLUME_SETTING = "spec.server.resources.limits.memory", "spec.server.checkpoint.size"
+SPOOL = ", or see docs/large-models.md for spec.server.spool"
+
+
+class ServerTooSmall(UmbelError):
+    """The error that a job cannot fit into its server's memory or volume."""
+
+
+def resource_warnings(job: FederatedJob, needs: JobNeeds) -> list[str]:
+    """Returns a line for each resource that would be too small on a cluster whose sites use the defaults."""
+    spec = job.spec
+    found = _server_shortfalls(job, needs, server_limit(job), int(parse(spec.server.checkpoint.size)))
+    if not spec.pool:
+        selected = spec.silo_selector.resources if spec.silo_selector else None
+        resources = [one.resources for one in spec.silos] or [selected or Resources()]
+        lowest = min(_memory_limit(one, SILO_MEMORY) for one in resources)
+        found.append(needs.silo.memory.shortfall(silo.MEMORY_SETTING, lowest))
+        found.append(needs.silo.volume.shortfall(f"{silo.VOLUME_SETTING}, if it is not set", int(parse(SILO_VOLUME))))
+    return [line for line in found if line]
+
+
+def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> Iterator[str]:
+    """Yields a line for each timeout that the transfers alone would use up, at ``link`` bytes per second."""
+    rounds, evaluation = job.spec.rounds, job.spec.evaluation
+    training = transfers.seconds(link) if rounds.total else 0
+    evaluating = transfers.exact / link if evaluation.every_rounds else 0
+    for setting, allowed, needed, work in (
+        ("spec.rounds.timeoutSeconds", rounds.timeout_seconds, training, "training"),
+        ("spec.evaluation.timeoutSeconds", evaluation.timeout_seconds, evaluating, "evaluating"),
+        ("spec.activeDeadlineSeconds", job.spec.active_deadline_seconds, rounds.total * training, "all training"),
+    ):
+        if needed >= allowed:
+            fault = f"{allowed} s is not enough for the transfers at {8 * link / 1e6:g} Mbit/s"
+            yield f"{setting}: {fault}; set it to {math.ceil(needed)} plus the time for {work}"
+
+
+def check_server(job: FederatedJob, layout: Layout, state: Path) -> str:
+    """Compares a new job's needs with this machine. Returns a warning if the job may not fit, or else "".
+
+    Raises ServerTooSmall if it cannot fit.
+    """
+    if layout.nbytes < machine.SMALL_MODEL_BYTES and not job.spec.pool:
+        return ""
+    needs, memory, space = job_needs(job, layout), machine.memory_with_swap(), machine.disk_space(state)
+    message = ". ".join(filter(None, _server_shortfalls(job, needs, memory, space)))
+    if needs.server_memory.least > memory or needs.server_volume.least > space:
+        raise ServerTooSmall(f"{message}. Without Kubernetes, the server's machine must have that much")
+    return message
+
+
+def server_limit(job: FederatedJob) -> int:
+    """Returns the memory limit of the server's pod."""
+    return _memory_limit(job.spec.server.resources, SERVER_MEMORY)
+
+
+def _server_shortfalls(job: FederatedJob, needs: JobNeeds, memory: float, space: float) -> list[str]:
+    of_memory = needs.server_memory.shortfall(MEMORY_SETTING, memory)
+    if of_memory and job.spec.server.spool != "Encrypted":
+        of_memory += SPOOL
+    return [of_memory, needs.server_volume.shortfall(VOLUME_SETTING, space)]
+
+
+def _memory_limit(resources: Resources, default: str) -> int:
+    """A default limit is raised to the request."""
+    given = resources.limits.get("memory")
+    return int(parse(given) if given else max(parse(default), parse(resources.requests.get("memory", 0))))

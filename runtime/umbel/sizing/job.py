@@ -1,0 +1,144 @@
+"""`job_needs`: the memory, disk space and transfers of a training job."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from umbel.aggregation.query import Query, trained
+from umbel.aggregation.single_updates import SingleUpdateStrategy
+from umbel.aggregation.strategy import Strategy
+from umbel.algorithms import BUILT_IN, create, query_of, strategy_of
+from umbel.algorithms.algorithm import Algorithm
+from umbel.algorithms.stateful import Stateful
+from umbel.job import FederatedJob
+from umbel.masking.update_words import length_of
+from umbel.sizing import buffers
+from umbel.sizing.need import MIB, Need
+from umbel.sizing.silo import SiloNeeds, silo_needs
+from umbel.tensors import codecs
+from umbel.tensors.layout import HALVES, Layout
+
+PROCESS_BYTES = 200 * MIB  # the server without a model, with its network buffers
+SPOOLING_BYTES = 400 * MIB  # the whole server with the spool
+DEVICE_BYTES = 44 * 1024  # for each connected device of a pool
+WEIGHT_SUM_BYTES, BUFFER_SUM_BYTES = 8, 34  # for each value; see `Accumulator` and `ValueSum`
+CHECKPOINTS = 3  # two are kept, and the older one is removed after the next one has been written
+
+
+@dataclass(frozen=True, slots=True)
+class Transfers:
+    """The transfers of one round.
+
+    Attributes:
+        down: The bytes that a silo downloads to train.
+        exact: The bytes of the uncompressed model, which a silo downloads for the last evaluation.
+        up: The bytes that a silo uploads.
+        at_once: How many uploads the server receives at a time.
+        updates: How many uploads the round needs.
+    """
+
+    down: int
+    exact: int
+    up: int
+    at_once: int
+    updates: int
+
+    def seconds(self, link: float) -> float:
+        """Returns the time that they take if each silo's link carries ``link`` bytes per second, and the server's link
+        is as fast as all of theirs together."""
+        return (self.down + math.ceil(self.updates / self.at_once) * self.up) / link
+
+
+@dataclass(frozen=True, slots=True)
+class JobNeeds:
+    """Everything that a training job needs because of its model's size."""
+
+    server_memory: Need
+    server_volume: Need
+    silo: SiloNeeds
+    transfers: Transfers
+
+
+def job_needs(job: FederatedJob, layout: Layout) -> JobNeeds:
+    """Returns the needs of a resolved job whose shared model has this layout.
+
+    A strategy class of the user's is not imported, and counts as FedAvg. Its own state comes on top.
+    """
+    strategy = strategy_of(job) if job.spec.strategy.name in BUILT_IN else create("FedAvg", {})
+    sizes = _ArraySizes(job.over(), strategy, query_of(strategy, layout))
+    silo = silo_needs(sizes.query, client_side_logic=isinstance(strategy, Algorithm), codec=sizes.update_codec)
+    return JobNeeds(sizes.server_memory(), sizes.server_volume(), silo, sizes.transfers())
+
+
+class _ArraySizes:
+    """The bytes of the arrays that a job's server holds."""
+
+    def __init__(self, job: FederatedJob, strategy: Strategy, query: Query) -> None:
+        self.spec = spec = job.spec
+        self.strategy, self.query = strategy, query
+        self.updates = spec.rounds.updates or len(spec.silos) or spec.privacy.min_cohort
+        self.members = spec.pool.waiting if spec.pool else max(len(spec.silos), self.updates)
+        self.spools = spec.server.spool == "Encrypted"
+        self.update_codec = codecs.named(spec.compression.updates)
+        model_codec = codecs.named(spec.compression.model)
+        self.model = query.broadcast.nbytes
+        self.encoded_model = codecs.encoded_length(model_codec, query.broadcast) if model_codec else 0
+        self.masked = 8 * length_of(query, strategy, fine=False) if spec.privacy.secure_aggregation else 0
+        self.update = self.masked or query.reply.nbytes
+        self.sent = self.masked or codecs.encoded_length(self.update_codec, query.reply)
+        self.masters = sum(4 * region.count for region in trained(query.down) if region.dtype in HALVES)
+        # SCAFFOLD keeps the sum and the mean of the vector that it broadcasts.
+        vectors = len(strategy.initial()) if isinstance(strategy, Stateful) else 2 * len(query.broadcasts)
+        self.state = 8 * query.size * vectors
+
+    def transfers(self) -> Transfers:
+        at_once = buffers.uploads_at_once(self.update, self.sent, self.members, self.spec.server.upload_bytes)
+        at_once = self.members if self.spools else at_once
+        return Transfers(self.encoded_model or self.model, self.model, self.sent, at_once, self.updates)
+
+    def server_memory(self) -> Need:
+        devices = DEVICE_BYTES * self.members if self.spec.pool else 0
+        if self.spools:
+            return Need(0, SPOOLING_BYTES + devices)
+        frames = self.encoded_model + (self.model if self.model < buffers.LARGE_BYTES else 0)
+        served = self.model + self.masters + frames
+        if not self.spec.rounds.total:
+            return Need(served, PROCESS_BYTES + devices + served + self.model)
+        sums = self._sums()
+        held = served + self.state + self.masked
+        uploads = min(self.members * self.update, buffers.budget(self.update, self.spec.server.upload_bytes))
+        peak = PROCESS_BYTES + devices + held + sums.peak + uploads + self._temporary()
+        return Need(held + sums.least + self.update, peak)
+
+    def _sums(self) -> Need:
+        if isinstance(self.strategy, SingleUpdateStrategy):
+            return Need((self.spec.rounds.quorum or 1) * self.update, self.updates * self.update)
+        query = self.query
+        others = sum(region.count for region in query.up.regions if not region.trained)
+        size = WEIGHT_SUM_BYTES * query.size * (1 + len(query.replies)) + BUFFER_SUM_BYTES * others
+        return Need(size if self.spec.strategy.name in BUILT_IN else 0, size)
+
+    def _temporary(self) -> int:
+        """Returns the bytes of an algorithm's float64 vectors, and of the models on which slow silos still train."""
+        vectors = 3 + 2 * len(self.query.replies) if isinstance(self.strategy, Algorithm) else 0
+        return 8 * self.query.size * vectors + self._earlier_models()
+
+    def _earlier_models(self) -> int:
+        rounds = self.spec.rounds
+        return math.ceil(rounds.over_selection or 2) * self.model if rounds.mode == "Buffered" else 0
+
+    def server_volume(self) -> Need:
+        spec, model = self.spec, self.query.down.nbytes
+        checkpoint = model + self.masters + self.state
+        best = model if spec.model.keep else 0
+        # The initial checkpoint has no strategy's state yet.
+        checkpoints = min(CHECKPOINTS, spec.rounds.total + 1) * checkpoint - self.state * (spec.rounds.total < 3)
+        least, peak = checkpoints, MIB + checkpoints + best
+        if self.spools:
+            mapped = checkpoint + self.encoded_model
+            invited = 2 * self.updates if spec.pool else self.members
+            # The round's updates are removed before its checkpoint is written.
+            least += mapped + max(0, (spec.rounds.quorum or 1) * self.sent - checkpoint) * bool(spec.rounds.total)
+            peak += mapped + invited * self.update + self._earlier_models()
+        return Need(least, peak)

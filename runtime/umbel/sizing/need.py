@@ -1,0 +1,40 @@
+"""An amount of memory or disk space, and the message for a setting that allows less."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+MIB, GIB = 2**20, 2**30
+HEADROOM = 1.25  # for a download that outlasts its round, and for the memory allocator
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """The memory or disk space that a job needs, in bytes.
+
+    Attributes:
+        least: What the job certainly uses. Only a job that has less is refused, so that an estimate never stops a job
+            that would work.
+        peak: What it is expected to use at most. A job that has less gets a warning.
+    """
+
+    least: int
+    peak: int
+
+    @property
+    def advised(self) -> str:
+        """The Kubernetes quantity that a user should set."""
+        return f"{math.ceil(HEADROOM * self.peak / GIB)}Gi"
+
+    def shortfall(self, setting: str, available: float) -> str:
+        """Returns the message for a ``setting`` that allows only ``available`` bytes, or "" if these are enough."""
+        if self.peak <= available:
+            return ""
+        fault = f"the job needs about {as_quantity(self.peak)}, but has {as_quantity(available)}"
+        return f"{setting}: {fault}; raise it to {self.advised}"
+
+
+def as_quantity(count: float) -> str:
+    """Formats bytes as Kubernetes does, such as 300Mi or 4.5Gi."""
+    return f"{math.ceil(count / MIB)}Mi" if count < GIB else f"{round(count / GIB, 1):g}Gi"

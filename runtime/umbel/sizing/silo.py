@@ -1,0 +1,70 @@
+"""What Umbel needs in a silo. The user's module, its optimizer and its data come on top.
+
+A client knows only what the server's Welcome says, and does not import the manifest's classes. So this part takes the
+layouts, and `umbel.sizing.job` calls it too.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+from umbel.aggregation.query import Query
+from umbel.errors import UmbelError
+from umbel.sizing import machine
+from umbel.sizing.need import MIB, Need
+from umbel.tensors import codecs
+
+PROCESS_BYTES = 200 * MIB  # the two processes with their network buffers
+STORED_STATES = 4  # two committed ones, the pending one, and that of the best model
+# Client-side logic and TopK compute with whole float64 vectors. These are measured bytes for each trained weight.
+ALGORITHM_BYTES, TOPK_BYTES = 64, 64
+
+MEMORY_SETTING = "spec.silos[].resources.limits.memory (without what your training needs)"
+VOLUME_SETTING = "state.size in the site file"
+
+
+class SiloNeeds(NamedTuple):
+    """The memory of a silo's two processes, and the space in its state folder."""
+
+    memory: Need
+    volume: Need
+
+
+class SiloTooSmall(UmbelError):
+    """The error that a job cannot fit into this silo. ``advised`` has the quantity to set, by `SiloNeeds` field."""
+
+    def __init__(self, message: str, advised: dict[str, str]) -> None:
+        super().__init__(message)
+        self.advised = advised
+
+
+def silo_needs(query: Query, *, client_side_logic: bool, codec: str) -> SiloNeeds:
+    """``codec``: that of the updates."""
+    model, sparse = query.down.nbytes, codec == codecs.TOPK
+    shared = query.broadcast.nbytes + model + (query.reply.nbytes if client_side_logic or sparse else 0)
+    computing = query.size * (ALGORITHM_BYTES * client_side_logic + TOPK_BYTES * sparse)
+    state = query.size * query.dtype.itemsize * (client_side_logic + 2 * sparse)
+    results = 4 * model if client_side_logic else model  # with the copies of a personal model
+    return SiloNeeds(
+        memory=Need(shared, PROCESS_BYTES + shared + computing),
+        volume=Need(model, MIB + results + STORED_STATES * state),
+    )
+
+
+def check_silo(needs: SiloNeeds, state: Path) -> str:
+    """Compares the needs with this machine. Returns a warning if the job may not fit, or else "".
+
+    Raises SiloTooSmall if it cannot fit.
+    """
+    if needs.volume.least < machine.SMALL_MODEL_BYTES:
+        return ""
+    memory, space = machine.memory_with_swap(), machine.disk_space(state)
+    found = {
+        "memory": needs.memory.shortfall(MEMORY_SETTING, memory),
+        "volume": needs.volume.shortfall(f"{VOLUME_SETTING} (the space in {state})", space),
+    }
+    message = ". ".join(filter(None, found.values()))
+    if needs.memory.least > memory or needs.volume.least > space:
+        raise SiloTooSmall(message, {name: need.advised for name, need in needs._asdict().items() if found[name]})
+    return message

@@ -1,0 +1,146 @@
+"""A job that does not fit is told which setting to raise. Files stand in for the kernel's view of a container."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+import pytest
+from safetensors.numpy import save_file
+from tiers import linux_only
+from unit.client.fakes import EAGER, Adding, FakeServer, user_code
+
+from umbel.client.training_member import TrainingMember
+from umbel.job import FederatedJob, resolve
+from umbel.server.starting_state import starting_state
+from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.sizing import advice, machine
+from umbel.sizing.job import job_needs
+from umbel.sizing.need import GIB, MIB
+from umbel.sizing.silo import SiloTooSmall
+from umbel.tensors.layout import Layout
+
+ROOT = Path(__file__).parents[3]
+SLOW_LINK = 100e6 / 8
+
+
+def job(**spec: Any) -> FederatedJob:
+    spec = {"app": {"client": "a:b"}, "silos": [{"name": name, "dataset": "d"} for name in "abc"], **spec}
+    whole = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "x"}, "spec": spec}
+    return resolve(FederatedJob.model_validate(whole))
+
+
+def bfloat16(billions: float) -> Layout:
+    return Layout.build([("w", "bfloat16", (round(billions * 1e9),), False)])
+
+
+def container(folder: Path, monkeypatch: pytest.MonkeyPatch, cgroup: str, limits: dict[str, object]) -> None:
+    files = {"meminfo": "MemTotal: 67108864 kB\nSwapTotal: 0 kB\n", "self/cgroup": cgroup, **limits}
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(f"{content}\n")
+    monkeypatch.setattr(machine, "PROC", folder)
+    monkeypatch.setattr(machine, "CGROUPS", folder)
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "limits", "expected"),
+    [
+        ("0::/", {"memory.max": GIB}, GIB),
+        ("0::/job/step", {"job/memory.max": GIB, "job/step/memory.max": "max"}, GIB),
+        ("4:memory:/kubepods/pod", {"memory/memory.limit_in_bytes": GIB}, GIB),
+        ("0::/", {"memory.max": "max"}, 64 * GIB),
+        ("0::/", {"memory.max": GIB, "meminfo": "MemTotal: 67108864 kB\nSwapTotal: 1048576 kB"}, 2 * GIB),
+        ("", {"meminfo": ""}, math.inf),
+    ],
+)
+def test_the_memory_limit_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cgroup: str, limits: dict[str, object], expected: float
+) -> None:
+    container(tmp_path, monkeypatch, cgroup, limits)
+    assert machine.memory_with_swap() == expected
+
+
+def test_a_billion_weights_outgrow_every_default_and_fit_with_the_advice() -> None:
+    needs = job_needs(job(), bfloat16(1))
+    lines = [*advice.resource_warnings(job(), needs), *advice.timeout_warnings(job(), needs.transfers, SLOW_LINK)]
+    assert [line.split()[0].rstrip(":") for line in lines] == [
+        "spec.server.resources.limits.memory",
+        "spec.server.checkpoint.size",
+        "spec.silos[].resources.limits.memory",
+        "state.size",
+        "spec.evaluation.timeoutSeconds",
+    ]
+    assert "set it to 160 plus" in lines[-1], "2 GB at 100 Mbit/s"
+    memory, size = needs.server_memory.advised, needs.server_volume.advised
+    raised = job(
+        server={"resources": {"limits": {"memory": memory}}, "checkpoint": {"size": size}},
+        silos=[{"name": n, "dataset": "d", "resources": {"requests": {"memory": "5Gi"}}} for n in "abc"],
+    )
+    assert advice.resource_warnings(raised, needs) == [lines[3]], "a manifest cannot see the site files"
+
+
+def test_a_server_that_may_fit_only_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    container(tmp_path, monkeypatch, "0::/", {"memory.max": 300 * MIB})
+    assert "but has 300Mi; raise it to 1Gi" in advice.check_server(job(), bfloat16(0.01), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("server", "memory", "free", "setting"),
+    [
+        ({}, 40 * MIB, GIB, "resources.limits.memory"),
+        ({}, GIB, 30 * MIB, "checkpoint.size"),
+        ({"spool": "Encrypted"}, GIB, 40 * MIB, "checkpoint.size"),
+    ],
+)
+async def test_a_server_that_cannot_fit_does_not_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: dict[str, str], memory: int, free: int, setting: str
+) -> None:
+    container(tmp_path, monkeypatch, "0::/", {"memory.max": memory})
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=GIB, free=free))
+    save_file({"w": np.zeros(3_000_000, np.float32)}, tmp_path / "model.safetensors", {"buffers": "[]"})
+    large = job(server=server, model={"initial": {"from": "Checkpoint", "uri": str(tmp_path / "model.safetensors")}})
+    with pytest.raises(advice.ServerTooSmall, match=rf"^spec.server.{setting}: .* raise it to 1Gi"):
+        await starting_state(large, CheckpointStore(tmp_path / "state/checkpoints", "uid"), [])
+
+
+async def test_a_silo_without_room_for_the_result_says_so_when_it_joins(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=GIB, free=10 * MIB))
+    server = FakeServer({"w": np.zeros(3_000_000, np.float32)})
+    running = asyncio.create_task(TrainingMember(user_code(Adding(), tmp_path), server.connect, EAGER).run())
+    (await server.sessions.get()).say(server.welcome())
+    with pytest.raises(SiloTooSmall, match=r"^state\.size .* has 10Mi; raise it to 1Gi") as refused:
+        await running
+    assert refused.value.advised == {"volume": "1Gi"}
+
+
+def test_the_manuals_table_has_these_numbers() -> None:
+    rows = []
+    for billions in (0.25, 1, 3, 8):
+        plain, spooled = (job_needs(job(server=s), bfloat16(billions)) for s in ({}, {"spool": "Encrypted"}))
+        needs = (plain.server_memory, plain.server_volume, spooled.server_memory, spooled.server_volume, *plain.silo)
+        seconds = math.ceil(spooled.transfers.seconds(10 * SLOW_LINK))
+        rows.append(f"| {billions} billion | {' | '.join(need.advised for need in needs)} | {seconds} s |")
+    table = "\n".join(rows)
+    assert table in (ROOT / "docs/sizing.md").read_text("utf-8"), f"put these rows into docs/sizing.md:\n{table}"
+
+
+@linux_only
+@pytest.mark.process
+def test_real_processes_need_what_was_estimated() -> None:
+    command = [sys.executable, ROOT / "benchmarks/needs.py", "--only", "FedAdam", "--megabytes", "60", "--json"]
+    found = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+    assert len(found) == 4
+    for name, (least, measured, peak) in found.items():
+        assert least <= measured <= 1.1 * peak, name
+        assert peak <= 2 * measured, name
