@@ -20,6 +20,7 @@ from unit.client.fakes import EAGER, Adding, FakeServer, user_code
 
 from umbel.client.training_member import TrainingMember
 from umbel.job import FederatedJob, resolve
+from umbel.runner.planning.estimate import ModelSize, model_size
 from umbel.server.starting_state import starting_state
 from umbel.server.storage.checkpoint import CheckpointStore
 from umbel.sizing import advice, machine
@@ -122,6 +123,13 @@ async def test_a_silo_without_room_for_the_result_says_so_when_it_joins(
     with pytest.raises(SiloTooSmall, match=r"^state\.size .* has 10Mi; raise it to 1Gi") as refused:
         await running
     assert refused.value.advised == {"volume": "1Gi"}
+
+
+def test_a_dry_run_measures_a_local_checkpoint(tmp_path: Path) -> None:
+    from_file = job(model={"initial": {"from": "Checkpoint", "uri": "model.safetensors"}})
+    assert model_size(from_file, tmp_path) is None, "it may exist only in the job's image"
+    save_file({"w": np.zeros(100, np.float32)}, tmp_path / "model.safetensors", {"buffers": "[]"})
+    assert model_size(from_file, tmp_path) == ModelSize(Layout.build([("w", "float32", (100,), False)]))
 
 
 def test_the_manuals_table_has_these_numbers() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -15,12 +16,14 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.report.units import in_bytes, in_percent, in_seconds
 from umbel.runner.planning.transfer_time import transfer_times
+from umbel.server.initial_model import InitialModelError, initial_model
+from umbel.server.storage.model_uri import ModelUriError
 from umbel.server.storage.tensors import NAMES
 from umbel.sizing.advice import resource_warnings, timeout_warnings
 from umbel.sizing.job import JobNeeds, Transfers, job_needs
 from umbel.sizing.need import as_quantity
 from umbel.tensors import codecs
-from umbel.tensors.layout import Layout
+from umbel.tensors.layout import Layout, LayoutError
 
 SLOW_LINK = 100e6 / 8  # bytes per second: 100 Mbit/s, as a hospital may have
 
@@ -34,12 +37,12 @@ class ModelSize:
 
 
 def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
-    """Run the app's `initial` in a child process, and measure its model. Returns None if the model comes from a file.
+    """Measures the job's initial model. Returns None if it comes from a file that is not on this machine.
 
     Raises CliError if the client cannot be imported or `initial` fails.
     """
     if job.spec.model.initial.from_ != "App":
-        return None
+        return _size_of_checkpoint(job, folder)
     with tempfile.TemporaryDirectory() as scratch:
         file, config = Path(scratch) / "initial.safetensors", Path(scratch) / "config.json"
         config.write_text(json.dumps(dict(job.spec.app.config)), "utf-8")
@@ -63,6 +66,17 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
         return measure(file)
 
 
+def _size_of_checkpoint(job: FederatedJob, folder: Path) -> ModelSize | None:
+    """Reads the checkpoint as the server does, so that frozen and private tensors do not count. Raises CliError."""
+    if not (folder / str(job.spec.model.initial.uri).removeprefix("file://")).exists():
+        return None
+    try:
+        found = asyncio.run(initial_model(job, [str(folder)], [folder]))
+        return ModelSize(Layout.of(found.arrays, found.buffers).without(job.spec.model.local_parameters))
+    except (InitialModelError, ModelUriError, LayoutError) as error:
+        raise CliError(str(error)) from None
+
+
 def measure(file: Path) -> ModelSize:
     """Returns the size of the model in a safetensors file. Only the header is read."""
     with file.open("rb") as opened:
@@ -84,7 +98,7 @@ def estimate(job: FederatedJob, size: ModelSize | None, link: float | None = Non
     updates, needs = rounds.updates or 0, job_needs(job, size.layout) if size else None
     yield "A round, estimated:"
     if size is None or needs is None:
-        yield "  bytes: not known before the file in spec.model.initial.uri is read"
+        yield "  bytes: not known; for an estimate, let spec.model.initial.uri name a copy on this machine"
     else:
         yield from _traffic(job, size, needs.transfers, link)
     yield "  time: the training time is not known beforehand, but it is limited:"
