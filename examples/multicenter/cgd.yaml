@@ -26,6 +26,7 @@ spec:
       - describe:
           title: Baseline characteristics
           by: arm
+          tests: true
           columns: [age, sex, weight, inheritance]
       - glm:
           title: Any serious infection

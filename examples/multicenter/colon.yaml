@@ -14,12 +14,13 @@ spec:
       obstruction: {from: obstruct, levels: [0, 1], labels: [absent, present], label: Obstruction}
       nodes: {from: node4, levels: [0, 1], labels: [up to 4, more than 4], label: Positive lymph nodes}
       days: {from: time, label: Days since randomization}
-      event: {from: status}
+      event: {from: status, label: Status}
     steps:
       - describe:
           title: Baseline characteristics
           where: endpoint == 'death'
           by: arm
+          tests: true
           columns: [age, sex, obstruction, nodes]
       - glm:
           title: Recurrence

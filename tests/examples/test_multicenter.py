@@ -13,6 +13,8 @@ import statsmodels.formula.api as smf
 import yaml
 from lifelines import CoxPHFitter, KaplanMeierFitter
 from lifelines.statistics import multivariate_logrank_test
+from statsmodels.stats.contingency_tables import Table
+from statsmodels.stats.oneway import anova_oneway
 from statsmodels.stats.weightstats import DescrStatsW
 
 import umbel
@@ -108,11 +110,22 @@ def test_table_1(trial: Trial) -> None:
                 assert (summary["mean"], summary["std"]) == pytest.approx((expected.mean, expected.std), rel=1e-10)
 
 
+def test_the_comparisons_of_table_1(trial: Trial) -> None:
+    for column in trial.result["steps"][0]["columns"]:
+        values, arms = trial.patients[column["name"]], trial.patients.arm
+        if "levels" in column:
+            expected = Table(pd.crosstab(values, arms).to_numpy()).test_nominal_association()
+        else:
+            expected = anova_oneway(values.to_numpy(), arms.cat.codes.to_numpy(), use_var="unequal")
+        assert column["test"]["p"] == pytest.approx(expected.pvalue)
+
+
 def test_the_logistic_model(trial: Trial) -> None:
     model = trial.result["steps"][1]
     terms = "0 + C(silo) +" * model["adjustForSilo"] + model["formula"].partition("~")[2]
     expected = smf.logit(f"outcome ~ {terms}", trial.patients).fit(disp=False)
     assert_coefficients(model, expected.params, expected.bse)
+    assert model["aic"] == pytest.approx(expected.aic)
 
 
 def test_the_cox_model(trial: Trial) -> None:

@@ -24,6 +24,7 @@ from umbel.analytics.disclosure.checking import checking
 from umbel.analytics.disclosure.derived import check_derived
 from umbel.analytics.disclosure.moments import suppress_moments
 from umbel.analytics.disclosure.questions import DisclosureQuestions
+from umbel.analytics.disclosure.rare_parts import PartQuestions, check_parts
 from umbel.analytics.disclosure.reuse import check_reuse
 from umbel.analytics.disclosure.steps import check_together
 from umbel.analytics.disclosure.term_tables import TermTableQuestions
@@ -46,6 +47,7 @@ class Questions(
     DisclosureQuestions,
     FitQuestions,
     GlmQuestions,
+    PartQuestions,
     ResultQuestions,
     SurvivalQuestions,
     TermTableQuestions,
@@ -74,7 +76,8 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
             result = required_results(analysis, done) | _run(asked, ctx, analysis, index)
             with checking(result):
                 check_together(asked, analysis, [*done, result], ctx.min_examples)
-            check_derived(asked, analysis, [*done, result], ctx.min_examples)
+                check_derived(asked, analysis, [*done, result], ctx.min_examples)
+                check_parts(asked, analysis, index, result, ctx.min_examples)
             check_reuse(asked, analysis, [*done, result], ctx.min_examples)
             tables = ctx.state.get(TABLES, {})
         except ProgramError as error:

@@ -8,6 +8,7 @@ So these checks look at what a reader could compute. A mean or a regression publ
 reader can combine these sums freely. `span` finds out whether some combination covers only a few rows, from the rows'
 leverages. `models` applies that to one fitted model, and `steps` to the steps of a job together.
 `derived` applies it to columns with a common source. `questions` is what the silos compute for all three.
+`rare_parts` looks inside expressions, and `variation` at the silos in which a model's term varies.
 
 The promise is to the readers of a result, and holds within one job. The server sees every sum before these checks, and
 different jobs are not compared. docs/analytics.md lists what remains possible.

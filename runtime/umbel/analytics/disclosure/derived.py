@@ -70,7 +70,7 @@ def check_derived(silos: Silos, analysis: Analysis, results: Sequence[Result], l
 
 
 def _families(analysis: Analysis) -> list[set[str]]:
-    """Returns the sets of columns that are linked by common sources, if one of them is derived."""
+    """Returns the sets of columns that are linked by common sources, and each other derived column alone."""
     families: list[tuple[set[str], set[str]]] = []
     for name in analysis.columns:
         names, sources = {name}, {key(source) for source in analysis.sources(name)}
@@ -78,7 +78,9 @@ def _families(analysis: Analysis) -> list[set[str]]:
             families.remove(linked)
             names, sources = names | linked[0], sources | linked[1]
         families.append((names, sources))
-    return [names for names, _ in families if any(analysis.columns[name].is_derived for name in names)]
+    return [
+        names for names, _ in families if len(names) > 1 or any(analysis.columns[name].is_derived for name in names)
+    ]
 
 
 def _published(analysis: Analysis, index: int, result: Result) -> Iterator[PublishedSum]:

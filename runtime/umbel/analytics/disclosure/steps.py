@@ -37,6 +37,57 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
             fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
             remedy = "give these steps the same rows by `where`, which also drops missing values, or leave one out"
             raise ProgramError(f"{fault}; {remedy}. If a silo has very few values of {subject[0]}, leave that out")
+    for index in range(len(results)) if least > 1 else ():
+        means = {
+            name: {at: subjects[name, None] for at, subjects in enumerate(published) if (name, None) in subjects}
+            for name in _linked_means(analysis, index, results[index])
+        }
+        involved = {index}.union(*means.values())
+        if (
+            means
+            and all(means.values())
+            and len(results) - 1 in involved
+            and not _same_rows(analysis, results, involved)
+        ):
+            _check_regression_line(silos, index, means, least)
+
+
+def _linked_means(analysis: Analysis, index: int, result: Result) -> list[str]:
+    """Returns the columns of a plain linear model, whose fit passes through their means. Other steps have none."""
+    step = analysis.steps[index].glm
+    if step is None or "failed" in result or step.weights or step.adjust_for_silo:
+        return []
+    model = GlmSpec(analysis, step)
+    terms = [(model.response,), *parse_formula(step.formula).terms]
+    plain = all(len(term) == 1 and (term[0].function or "C") == "C" for term in terms)
+    linear = model.family == "Gaussian" and model.intercept
+    return model.columns if plain and linear and not fits_cell_means(model) else []
+
+
+def _same_rows(analysis: Analysis, results: Sequence[Result], steps: set[int]) -> bool:
+    """Whether the results show that these steps have the same rows, which saves the questions."""
+    bases = {(analysis.steps[at].settings.where, results[at]["rows"], results[at]["dropped"]) for at in steps}
+    return len(bases) == 1 and bases.pop()[2] == 0
+
+
+def _check_regression_line(silos: Silos, index: int, means: Mapping[str, Mapping[int, Floats]], least: int) -> None:
+    """If all but one of a linear model's columns have a published mean over its rows, the last one's follows.
+
+    ``means`` has each column's published sets of rows. Raises ProgramError if that last mean reveals a few rows.
+    """
+    unknown = {}
+    for name, others in means.items():
+        sets = {**others, index: np.eye(1)}
+        pairs = silos.sum("cell_products", steps=list(sets), column=name, basis=block_diag(*sets.values()))["products"]
+        explained = span.orthonormal(pairs[:-1, :-1]) @ pairs[:-1, -1]
+        if pairs[-1, -1] - explained @ explained > 0.25:  # one row more or less leaves at least 1/2
+            unknown[name] = sets
+        if len(unknown) > 1:
+            return
+    for name, sets in unknown.items():
+        if _set_few_apart(silos, name, sets, least):
+            fault = f"the model of steps[{index}] and its columns' means give the {name} of fewer than {least} rows"
+            raise ProgramError(f"{fault}; give the steps the same rows, with `where: … is not missing`")
 
 
 def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least: int) -> bool:
