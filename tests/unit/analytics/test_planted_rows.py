@@ -102,6 +102,16 @@ def test_planted_rows_do_not_come_back(plant: str, seed: int, tmp_path) -> None:
 
 
 @pytest.mark.parametrize("plant", PLANTS)
+def test_a_planted_center_of_four_does_not_come_back_from_the_sum(plant: str, tmp_path) -> None:
+    rows, few, steps = planted(plant, 3, size=4)
+    rows.loc[few, "silo"] = 3
+    result = analyse(tmp_path, rows, COLUMNS, *steps, settings={"rulesApplyTo": "Sum"})
+    assert result["steps"][0]["rows"] == len(rows)
+    assert not recovers(rows, few, result)
+    assert "than 11" in result["steps"][-1]["failed"]
+
+
+@pytest.mark.parametrize("plant", PLANTS)
 def test_enough_rows_are_published(plant: str, tmp_path) -> None:
     rows, few, steps = planted(plant, 0, size=11)
     assert recovers(rows, few, analyse(tmp_path, rows, COLUMNS, *steps))
