@@ -50,12 +50,12 @@ def check_variation(found: Mapping[str, Any], active: Mask, names: Sequence[str]
     A term that varies nowhere passes, since the fit reports it as collinear.
     """
     remedy = "only silos in which a term varies count for it, so remove the term, or join levels"
-    for at in np.flatnonzero(small(found["apart"], least).any(axis=0) & active):
+    for at in np.flatnonzero(small(found["apart"], least).any(axis=0) & active).tolist():
         raise ProgramError(f"{names[at]} sets fewer than {least} rows apart from the others of their silos; {remedy}")
     # Each silo's own baseline uses up one row. Terms may vary in the same silos, so each needs enough rows for itself
     # and for all terms that have fewer.
     spare = found["varyingRows"] - found["varyingSilos"]
-    terms = sorted(np.flatnonzero(active & (spare > 0)), key=lambda at: spare[at])
+    terms = sorted(np.flatnonzero(active & (spare > 0)).tolist(), key=lambda at: spare[at])
     for number, at in enumerate(terms, 1):
         if spare[at] < ROWS_PER_PARAMETER * number:
             fault = f"the silos in which {names[at]} varies have fewer than {ROWS_PER_PARAMETER} rows per parameter"
