@@ -17,6 +17,7 @@ from weakref import WeakKeyDictionary
 import numpy as np
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.adapters.lasting import callback_counters
 from umbel.sdk.adapters.lasting.lightning_changes import HookChanges
 from umbel.sdk.adapters.lasting.lightning_epochs import Epochs, Position, is_replayed
 from umbel.sdk.context import Context
@@ -35,6 +36,13 @@ OWN_GROUP = Remark(
     "a hook has added parameters to the optimizer, which is new in the next round and then lacks them; give it all "
     "parameters in `configure_optimizers`, or unfreeze with a BaseFinetuning callback",
 )
+OWN_ACCUMULATION = Remark(
+    "own accumulation",
+    "a hook has changed trainer.accumulate_grad_batches, which the next round's trainer does not know; use a "
+    "GradientAccumulationScheduler",
+)
+BATCHES = "batches"  # in the silo's state: those of an epoch, if the loader has no length
+MANUAL_STEPS = "manual-steps"  # in the silo's state: the last whole round, and the global step at its end
 WITHIN_A_ROUND = ("EarlyStopping", "StochasticWeightAveraging", "WeightAveraging")  # callbacks that Lightning ships
 TRAINABLE = "trainable"  # in the silo's state: whether each parameter requires a gradient
 
@@ -100,7 +108,7 @@ class RoundHooks:
         self._ctx, self._progress, self._continued = ctx, ctx._progress, continued
         self._limits = TrainerLimits(UNLIMITED, UNLIMITED)
         self._left = math.inf  # steps
-        self._global_step = 0
+        self._global_step = self._accumulation = 0
         self.undo = contextlib.ExitStack()
 
     def setup(self, trainer: Any, module: Any, stage: str) -> None:
@@ -120,10 +128,12 @@ class RoundHooks:
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         epochs, steps = (math.inf if limit == UNLIMITED else limit for limit in self._limits)
-        course = Epochs(trainer, package_of(module))
+        counted = int(self._state.get(BATCHES, 0)) if math.isinf(trainer.num_training_batches) else 0
+        course = Epochs(trainer, package_of(module), counted)
         past = course.after(trainers.rounds_before(self._ctx), epochs, steps) if self._continued else Position()
         first = past.epochs + trainer.current_epoch
-        self._left = course.planned(first, epochs - trainer.current_epoch, steps - trainer.global_step)
+        known = Epochs(trainer, package_of(module))  # a stream may have another length in this round
+        self._left = known.planned(first, epochs - trainer.current_epoch, steps - trainer.global_step)
         planned = int(self._left) if math.isfinite(self._left) else 0
         countable = module.automatic_optimization or math.isinf(steps)  # else a batch makes any number of steps
         stops_early = trainers.stops_early([*trainer.callbacks, module], self._progress)
@@ -131,7 +141,7 @@ class RoundHooks:
         loader = trainer.train_dataloader
         in_order = hasattr(loader, "sampler") and may_be_ordered(loader)
         limited = trainer.num_training_batches < (length_of(loader) or math.inf)
-        if in_order and (limited or self._left < course.steps_of(first)):
+        if in_order and (limited or self._left < known.steps_of(first)):
             self._progress.remarks += (SAME_ROWS,)
         if self._continued:
             self._go_on(trainer, module, course, past, course.after(max(1, self._ctx.round), epochs, steps))
@@ -153,8 +163,10 @@ class RoundHooks:
         self.undo.enter_context(_limits_shown(trainer))
         self._at_start = None if course.finetuning else (_trainable(module), _groups(trainer))
         loop = trainer.fit_loop.epoch_loop
-        loop.automatic_optimization.optim_progress.optimizer.step.total.completed = past.steps
-        loop.manual_optimization.optim_step_progress.total.completed = past.steps
+        if MANUAL_STEPS in self._state:  # a missed round counts like the mean of the others
+            rounds, steps = map(int, self._state[MANUAL_STEPS])
+            past = past._replace(steps=steps * trainers.rounds_before(self._ctx) // rounds)
+            course.set_step(past.steps)
         starts = zip(self._limits, (past.epochs, past.steps), strict=True)
         TrainerLimits(*(limit if limit == UNLIMITED else limit + start for limit, start in starts)).apply(trainer)
         for owner, name, start in ((trainer.fit_loop, "min_epochs", past.epochs), (loop, "min_steps", past.steps)):
@@ -162,9 +174,25 @@ class RoundHooks:
                 self.undo.callback(setattr, owner, name, least)
                 setattr(owner, name, least + start)
         self._progress.remarks += tuple(_not_continued(trainer, module))
+        self._accumulation = trainer.accumulate_grad_batches
+        self.undo.enter_context(
+            callback_counters.watched(_own_callbacks(trainer, module), self._ctx, "trainer.global_step")
+        )
+
+    def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+        if self._continued and math.isinf(trainer.num_training_batches) and trainer.is_last_batch:
+            self._state.setdefault(BATCHES, np.array(trainer.fit_loop.epoch_loop.batch_progress.current.ready))
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
         """A hook of the script's own is not replayed, so the layers that it has frozen or unfrozen are stored."""
+        if not self._continued:
+            return
+        if not (module.automatic_optimization or self._progress.cut) and self._limits.steps == UNLIMITED:
+            self._state[MANUAL_STEPS] = np.array([max(1, self._ctx.round), trainer.global_step])
+        scheduler = package_of(module).callbacks.GradientAccumulationScheduler
+        scheduled = any(isinstance(callback, scheduler) for callback in trainer.callbacks)
+        if trainer.accumulate_grad_batches != self._accumulation and not scheduled:
+            self._progress.remarks += (OWN_ACCUMULATION,)
         if self._at_start is not None:
             trainable, groups = self._at_start
             if trainable != _trainable(module):
@@ -210,6 +238,14 @@ def _trainable(module: Any) -> list[bool]:
 
 def _groups(trainer: Any) -> int:
     return sum(len(optimizer.param_groups) for optimizer in trainer.optimizers)
+
+
+def _own_callbacks(trainer: Any, module: Any) -> list[Any]:
+    """Returns the callbacks that build on none of Lightning's."""
+    package = package_of(module)
+    kinds = [kind for kind in vars(package.callbacks).values() if isinstance(kind, type)]
+    shipped = (RoundHooks, *(kind for kind in kinds if kind is not package.Callback))
+    return [callback for callback in trainer.callbacks if not isinstance(callback, shipped)]
 
 
 def _not_continued(trainer: Any, module: Any) -> Iterator[Remark]:

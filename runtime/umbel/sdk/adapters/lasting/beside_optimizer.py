@@ -23,6 +23,10 @@ from umbel.sdk.adapters.lasting import optimizer_state as saving
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
+# For each optimizer's last step: one parameter that stands for all, its gradient, and that gradient's version.
+Applied = weakref.WeakKeyDictionary[Optimizer, tuple[torch.Tensor, weakref.ref[torch.Tensor], int]]
+
+IN_MODULE = -1  # instead of an optimizer's number: the place is among the module's parameters
 GRADIENTS = "gradients"  # in the silo's state
 NOT_FEDERATED = Remark(
     "parameter outside",
@@ -53,7 +57,7 @@ class OutsideParameters:
 
 class Wrappers:
     """The script's objects that have a method `step` and hold an optimizer in an attribute. Their attributes that are
-    numbers are stored like a scheduler's."""
+    numbers are stored like a scheduler's. So are those of an optimizer that torch does not ship."""
 
     def __init__(self, optimizer: Optimizer) -> None:
         objects = gc.get_objects()
@@ -66,6 +70,8 @@ class Wrappers:
         found.sort(
             key=lambda wrapper: (type(wrapper).__name__, repr(_numbers(wrapper)))
         )  # the same order in every process
+        if type(optimizer) not in vars(torch.optim).values():
+            found.append(optimizer)
         self._references = [weakref.ref(wrapper) for wrapper in found]
 
     def state_dict(self) -> list[dict[str, Any]]:
@@ -74,6 +80,9 @@ class Wrappers:
     def load_state_dict(self, saved: list[dict[str, Any]]) -> None:
         for reference, numbers in zip(self._references, saved, strict=False):
             if (wrapper := reference()) is not None:
+                for name in _numbers(wrapper).keys() - numbers.keys():
+                    if hasattr(type(wrapper), name):  # it still had the class's value
+                        del vars(wrapper)[name]
                 vars(wrapper).update(numbers)
 
 
@@ -84,25 +93,39 @@ def _may_wrap(kind: type) -> bool:
 
 
 def _numbers(wrapper: object) -> dict[str, Any]:
-    return {name: value for name, value in getattr(wrapper, "__dict__", {}).items() if isinstance(value, Real)}
+    """An optimizer's flags are left out, because they say what this process has set up."""
+    return {
+        name: value
+        for name, value in getattr(wrapper, "__dict__", {}).items()
+        if isinstance(value, Real) and not (isinstance(wrapper, Optimizer) and isinstance(value, bool))
+    }
 
 
 @contextlib.contextmanager
-def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ctx: Context) -> Iterator[None]:
+def accumulated_gradients(
+    optimizers: list[Optimizer],
+    later: weakref.WeakSet[Optimizer],
+    module: torch.nn.Module,
+    state: dict[str, Any],
+    ctx: Context,
+) -> Iterator[None]:
     """Applies to one call of `train`. It finds the gradients that the last call has computed after an optimizer's last
-    step, as it would in a plain script. Those of a call that the deadline has cut are dropped."""
+    step, as it would in a plain script. Those of a call that the deadline has cut are dropped.
+
+    ``optimizers`` were made before the first training. ``later`` are those that `train` is known to keep.
+    """
     if GRADIENTS in state:
+        owners = dict(enumerate(map(saving.held, optimizers))) | {IN_MODULE: list(module.parameters())}
         for (number, place), gradient in saving.from_bytes(state.pop(GRADIENTS).data).items():
-            parameter = saving.held(optimizers[number])[place]
+            parameter = owners[number][place]
             parameter.grad = gradient.to(parameter.device, parameter.dtype)
-    applied: dict[Optimizer, tuple[torch.Tensor, torch.Tensor, int]] = {}  # one parameter stands for all
+    applied: Applied = weakref.WeakKeyDictionary()
 
     def after_step(optimizer: Optimizer, *_: object) -> None:
-        if optimizer in optimizers:
-            for parameter in (tensor for group in optimizer.param_groups for tensor in reversed(group["params"])):
-                if (gradient := parameter.grad) is not None:
-                    applied[optimizer] = parameter, gradient, gradient._version
-                    return
+        for parameter in (tensor for group in optimizer.param_groups for tensor in reversed(group["params"])):
+            if (gradient := parameter.grad) is not None:
+                applied[optimizer] = parameter, weakref.ref(gradient), gradient._version
+                return
 
     with register_optimizer_step_post_hook(after_step):
         yield
@@ -110,17 +133,23 @@ def accumulated_gradients(optimizers: list[Optimizer], state: dict[str, Any], ct
         return
     left: dict[tuple[int, int], torch.Tensor] = {}
     for number, optimizer in enumerate(optimizers):
-        if optimizer in applied:
-            parameter, gradient, version = applied[optimizer]
-            if parameter.grad is gradient and gradient._version == version:
-                continue
-        left |= {(number, place): unapplied for place, unapplied in _gradients(optimizer)}
+        left |= {(number, place): unapplied for place, unapplied in _gradients(optimizer, applied)}
+    if any(any(_gradients(new, applied)) for new in {*applied} - {*optimizers, *later}):
+        gc.collect()  # a reference cycle is no sign that the script keeps the optimizer
+    for optimizer in {*applied, *later} - {*optimizers}:
+        held = saving.held(optimizer)
+        found = {held[place]: unapplied for place, unapplied in _gradients(optimizer, applied)}
+        left |= {(IN_MODULE, place): found[own] for place, own in enumerate(module.parameters()) if own in found}
     if left:
         state[GRADIENTS] = np.frombuffer(saving.to_bytes(left), np.uint8)
 
 
-def _gradients(optimizer: Optimizer) -> Iterator[tuple[int, torch.Tensor]]:
-    """Yields those that are not zero, with their parameter's place."""
+def _gradients(optimizer: Optimizer, applied: Applied) -> Iterator[tuple[int, torch.Tensor]]:
+    """Yields those that are neither applied nor zero, with their parameter's place."""
+    if optimizer in applied:
+        parameter, last, version = applied[optimizer]
+        if (used := last()) is not None and parameter.grad is used and used._version == version:
+            return
     for place, parameter in enumerate(saving.held(optimizer)):
         if parameter.grad is not None and ((gradient := parameter.grad.detach().cpu()).is_sparse or gradient.any()):
             yield place, gradient

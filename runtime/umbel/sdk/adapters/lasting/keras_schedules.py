@@ -16,6 +16,7 @@ import keras
 import numpy as np
 
 from umbel.sdk.adapters import trainers
+from umbel.sdk.adapters.lasting.keras_counters import JobCounters, overrides
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
@@ -37,6 +38,17 @@ AVERAGE_ENDS = Remark(
     "with use_ema=True, `fit` replaces the weights by their moving average at the end of each round, where one long "
     "`fit` does so only once, so the model learns more slowly; compile without use_ema, or lower ema_momentum",
 )
+RATE_OF_TRAIN = Remark(
+    "rate of train",
+    "`train` has changed the learning rate, and the next round begins with the compiled one again; for a rate that "
+    "changes over the rounds, use a LearningRateScheduler, or compute it from ctx.round",
+)
+OTHER_OPTIMIZER = Remark(
+    "other optimizer",
+    "the model keeps an optimizer beside model.optimizer. Umbel does not store its state, so a restart loses it and "
+    "the silos of a simulation share it; compile the model with new optimizers in `train`",
+)
+LOSS_SCALE = ("dynamic_scale", "step_counter")  # the variables of a LossScaleOptimizer
 WITHIN_A_ROUND = (keras.callbacks.ReduceLROnPlateau, keras.callbacks.EarlyStopping, keras.callbacks.SwapEMAWeights)
 
 
@@ -45,12 +57,31 @@ def carried(model: Any, optimizer: Any, state: dict[str, Any], ctx: Context, kno
     """Applies to one round's training. ``optimizer``: the one that the factory has compiled, which was just reset.
     ``knows_round``: `train` gets the context, and may already add the earlier rounds to its epochs."""
     variables = {f"{OPTIMIZER}{n}": variable for n, variable in enumerate(getattr(optimizer, "variables", ()))}
-    for name in variables.keys() & state.keys():
-        variables[name].assign(state[name])
-    with _continued_fit(model, state, ctx, knows_round):
+    scale = {name: getattr(optimizer, name) for name in LOSS_SCALE if hasattr(optimizer, name)}
+    for name, variable in (variables | scale).items():
+        if name in state:
+            variable.assign(state[name])
+    compiled = _rate(optimizer) if _has_plain_rate(optimizer) and not knows_round else None
+    counters = JobCounters(_inner(optimizer), state, ctx, knows_round)
+    others = _other_optimizers(model)
+    with _continued_fit(model, state, ctx, knows_round, counters) as of_callbacks:
         yield
-    if variables and model.optimizer is optimizer and (f"{OPTIMIZER}0" in state or _has_to_last(optimizer)):
-        state |= {name: np.array(keras.ops.convert_to_numpy(variable)) for name, variable in variables.items()}
+    if others & _other_optimizers(model):
+        ctx._progress.remarks += (OTHER_OPTIMIZER,)
+    if not variables or model.optimizer is not optimizer:
+        return
+    whole = f"{OPTIMIZER}0" in state or _has_to_last(optimizer)
+    if not whole and compiled is not None and _rate(optimizer) not in (compiled, *of_callbacks):
+        ctx._progress.remarks += (RATE_OF_TRAIN,)
+    lasting = variables | scale if whole else scale  # with its first loss scale, each round would skip its first steps
+    state |= {name: np.array(keras.ops.convert_to_numpy(variable)) for name, variable in lasting.items()}
+
+
+def _other_optimizers(model: Any) -> set[Any]:
+    """Returns those that the model holds beside the compiled one, as a GAN does."""
+    compiled = getattr(model, "optimizer", None)
+    held = {value for value in vars(model).values() if isinstance(value, keras.optimizers.Optimizer)}
+    return held - {compiled, _inner(compiled)}
 
 
 def _inner(optimizer: Any) -> Any:
@@ -71,8 +102,11 @@ def _has_to_last(optimizer: Any) -> bool:
 
 
 @contextlib.contextmanager
-def _continued_fit(model: Any, state: dict[str, Any], ctx: Context, knows_round: bool) -> Iterator[None]:
-    """Lets a `fit` go on with the epoch and the learning rate of the last one, if a callback may depend on them."""
+def _continued_fit(
+    model: Any, state: dict[str, Any], ctx: Context, knows_round: bool, counters: JobCounters
+) -> Iterator[list[float]]:
+    """Lets each `fit` go on from the last one. Yields the learning rates that callbacks have left."""
+    rates: list[float] = []
     original, replaced = model.fit, "fit" in vars(model)
 
     @functools.wraps(original)
@@ -87,37 +121,57 @@ def _continued_fit(model: Any, state: dict[str, Any], ctx: Context, knows_round:
         optimizer = getattr(model, "optimizer", None)
         if getattr(_inner(optimizer), "use_ema", False):
             ctx._progress.remarks += (AVERAGE_ENDS,)
-        scheduled = any(isinstance(callback, keras.callbacks.LearningRateScheduler) for callback in callbacks)
-        own = [callback for callback in callbacks if _is_own(callback)]
-        if not (scheduled or own):
-            return original(*arguments, **named)
-        if "initial_epoch" not in call.arguments and (scheduled or any(map(_sees_epochs, own))):
-            if knows_round:
-                ctx._progress.remarks += (OWN_EPOCHS,)
-                return original(*arguments, **named)
-            first = int(state.get(EPOCHS, 0))
-            if first and call.arguments.get("epochs", 1) > 1:
-                ctx._progress.remarks += (CONTINUED,)
-            state[EPOCHS] = first + call.arguments.get("epochs", 1)
-            call.arguments.update(initial_epoch=first, epochs=state[EPOCHS])
-        on_plateau = any(isinstance(callback, keras.callbacks.ReduceLROnPlateau) for callback in callbacks)
-        if not scheduled and (on_plateau or not _has_plain_rate(optimizer)):
-            return original(*call.args, **call.kwargs)
-        goes_on = bool(call.arguments.get("initial_epoch", not knows_round))
-        carry = _scheduled_rate if scheduled else functools.partial(_changed_rate, call.arguments)
-        with carry(optimizer, state, goes_on):
+        before = _rate(optimizer) if _has_plain_rate(optimizer) else None
+        counts_itself = "initial_epoch" in call.arguments and not knows_round
+        with (
+            counters.shown_to([] if counts_itself else list(filter(_is_own, callbacks))),
+            _continued_call(call.arguments, callbacks, optimizer, state, ctx, knows_round),
+        ):
             history = original(*call.args, **call.kwargs)
-        if (rate := _rate(optimizer)) < 0:
-            raise Unsupported(f"the learning rate has become {rate:g}, because {CONTINUED.text}")
+        if before is not None and _rate(optimizer) != before:
+            rates.append(_rate(optimizer))
         return history
 
     vars(model)["fit"] = fit
     try:
-        yield
+        yield rates
     finally:
         del vars(model)["fit"]
         if replaced:
             vars(model)["fit"] = original
+
+
+@contextlib.contextmanager
+def _continued_call(
+    arguments: dict[str, Any],
+    callbacks: list[Any],
+    optimizer: Any,
+    state: dict[str, Any],
+    ctx: Context,
+    knows_round: bool,
+) -> Iterator[None]:
+    """Gives a `fit` with these ``arguments`` the last one's epoch and learning rate, if a callback may need them."""
+    scheduled = any(isinstance(callback, keras.callbacks.LearningRateScheduler) for callback in callbacks)
+    own = [callback for callback in callbacks if _is_own(callback)]
+    if "initial_epoch" not in arguments and (scheduled or any(map(_sees_epochs, own))):
+        if knows_round:
+            ctx._progress.remarks += (OWN_EPOCHS,)
+            yield
+            return
+        first = int(state.get(EPOCHS, 0))
+        if first and arguments.get("epochs", 1) > 1:
+            ctx._progress.remarks += (CONTINUED,)
+        state[EPOCHS] = first + arguments.get("epochs", 1)
+        arguments.update(initial_epoch=first, epochs=state[EPOCHS])
+    on_plateau = any(isinstance(callback, keras.callbacks.ReduceLROnPlateau) for callback in callbacks)
+    if not scheduled and (not own or on_plateau or not _has_plain_rate(optimizer)):
+        yield
+        return
+    carry = _scheduled_rate if scheduled else functools.partial(_changed_rate, arguments)
+    with carry(optimizer, state, bool(arguments.get("initial_epoch", not knows_round))):
+        yield
+    if (rate := _rate(optimizer)) < 0:
+        raise Unsupported(f"the learning rate has become {rate:g}, because {CONTINUED.text}")
 
 
 def _is_own(callback: Any) -> bool:
@@ -127,11 +181,7 @@ def _is_own(callback: Any) -> bool:
 
 def _sees_epochs(callback: Any) -> bool:
     """Whether a callback has one of the two methods that get the epoch's number."""
-    methods = {name: getattr(callback, name, None) for name in ("on_epoch_begin", "on_epoch_end")}
-    return any(
-        getattr(method, "__func__", method) is not vars(keras.callbacks.Callback)[name]
-        for name, method in methods.items()
-    )
+    return overrides(callback, "on_epoch_begin") or overrides(callback, "on_epoch_end")
 
 
 def _has_plain_rate(optimizer: Any) -> bool:

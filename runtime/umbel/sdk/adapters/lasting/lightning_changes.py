@@ -1,4 +1,4 @@
-"""Carries what a script's own hooks of Lightning change during a training: learning rates and the layers' modes.
+"""Carries what a script's own hooks of Lightning change during a training: learning rates, modes and frozen layers.
 
 Such a hook is not replayed, and the next round has a new optimizer and the factory's modes. So Umbel compares the end
 of a round with its beginning, and keeps the difference in the silo's committed state.
@@ -21,6 +21,7 @@ from umbel.sdk.reported_metrics import Remark
 Settings = list[list[dict[str, float]]]  # for each group of each optimizer
 
 SETTINGS = ("lr", "momentum", "weight_decay")  # some optimizers keep their own state in a group's other numbers
+BEFORE_START, AFTER_START = "modes", "later_modes"  # the changes to restore before and after `on_train_start`
 NAME = "changed-by-hooks"  # in the silo's state
 RATE_LOST = Remark(
     "rate of a hook",
@@ -47,16 +48,19 @@ class HookChanges:
     def __init__(self, trainer: Any, module: Any, ctx: Context, state: dict[str, Any]) -> None:
         self._trainer, self._module, self._ctx, self._state = trainer, module, ctx, state
         self._stored = json.loads(bytes(state[NAME])) if NAME in state else {}
-        self._configured, self._first_modes = self._settings(), self._modes()
+        self._configured = self._settings()
+        self._modes_at: dict[str, dict[str, bool]] = {}  # before and after the module's `on_train_start`
+        self._end = Position()
         self._expected: Settings = []  # as the last step of a scheduler has left them
         self._by_hook = False  # something else has changed them, in this round or an earlier one
-        self._within_epoch = self._ends_within_epoch = self._finetunes = False
+        self._within_epoch = self._finetunes = False
 
     @contextlib.contextmanager
     def carried(self, begin: Position, end: Position, finetunes: bool) -> Iterator[None]:
         """``begin`` and ``end``: the round's place in the whole training. ``finetunes``: a callback that is replayed
         may set learning rates."""
-        self._within_epoch, self._ends_within_epoch, self._finetunes = bool(begin.rest), bool(end.rest), finetunes
+        self._within_epoch = bool(begin.rest) and self._stored.get("epoch", begin.epochs) == begin.epochs
+        self._end, self._finetunes = end, finetunes
         hooks = {
             "on_train_start": self._train_start,
             "on_train_epoch_start": self._epoch_start,
@@ -74,8 +78,13 @@ class HookChanges:
             vars(self._module).update(own)
 
     def _train_start(self, hook: Callable[[], None]) -> None:
-        """A plain script calls this hook once, so what it does in each round must not add up."""
+        """A plain script calls this hook once, so what it does in each round must neither add up nor undo what
+        came later."""
+        self._restore_modes(BEFORE_START)
+        replayed = self._settings()
         hook()
+        self._by_hook = bool(self._trainer.lr_scheduler_configs) and self._settings() != replayed
+        self._restore_modes(AFTER_START)
         self._restore()
 
     def _epoch_start(self, hook: Callable[[], None]) -> None:
@@ -90,18 +99,28 @@ class HookChanges:
         self._expected = self._settings()
 
     def _epoch_end(self, hook: Callable[[], None]) -> None:
-        if not self._ends_within_epoch or self._trainer.is_last_batch or self._ctx._progress.cut:
-            hook()
-            self._store()
-        else:  # the next round goes on with this epoch, and calls the hook again
-            self._store()
-            hook()
+        trainer = self._trainer
+        if not (trainer.is_last_batch or self._ctx._progress.cut):
+            if self._end.rest and self._end.epochs == trainer.current_epoch:
+                self._store()  # the next round goes on with this epoch, and calls the hook again
+                hook()
+                return
+            loop = trainer.fit_loop.epoch_loop
+            if not loop._num_ready_batches_reached():  # Lightning has not seen the epoch's batches in earlier rounds
+                loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
+        hook()
+        self._store()
+
+    def _restore_modes(self, moment: str) -> None:
+        self._modes_at[moment] = self._modes()
+        layers, parameters = dict(self._module.named_modules()), dict(self._module.named_parameters())
+        for name, mode in self._stored.get(moment, {}).items():
+            if name in layers:
+                layers[name].training = mode
+            elif name in parameters:
+                parameters[name].requires_grad_(mode)
 
     def _restore(self) -> None:
-        layers = dict(self._module.named_modules())
-        for name, training in self._stored.get("modes", {}).items():
-            if name in layers:
-                layers[name].training = training
         if self._stored.get("configured") == self._configured:  # else the script has chosen others for this round
             by_position = self._finetunes or self._trainer.lr_scheduler_configs
             if not by_position or self._stored["next_round"] == self._ctx.round:
@@ -113,13 +132,15 @@ class HookChanges:
 
     def _store(self) -> None:
         stored: dict[str, Any] = {}
-        if modes := {name: mode for name, mode in self._modes().items() if mode != self._first_modes.get(name, mode)}:
-            stored["modes"] = modes
+        for moment, earlier in self._modes_at.items():
+            if modes := {name: mode for name, mode in self._modes().items() if mode != earlier.get(name, mode)}:
+                stored[moment] = modes
         if not self._schedule_begins_again() and (self._by_hook or self._settings() != self._expected):
             next_round = None if self._ctx._progress.cut else self._ctx.round + 1
             stored |= {"configured": self._configured, "settings": self._settings(), "next_round": next_round}
         self._state.pop(NAME, None)
         if stored:
+            stored["epoch"] = self._trainer.current_epoch
             self._state[NAME] = np.frombuffer(json.dumps(stored).encode(), np.uint8)
 
     def _schedule_begins_again(self) -> bool:
@@ -137,7 +158,9 @@ class HookChanges:
         )
 
     def _modes(self) -> dict[str, bool]:
-        return {name: layer.training for name, layer in self._module.named_modules()}
+        """Returns whether each layer is in training mode, and whether each parameter requires a gradient."""
+        trainable = {name: parameter.requires_grad for name, parameter in self._module.named_parameters()}
+        return trainable | {name: layer.training for name, layer in self._module.named_modules()}
 
     def _settings(self) -> Settings:
         return [[_numbers(group) for group in optimizer.param_groups] for optimizer in self._trainer.optimizers]

@@ -40,10 +40,12 @@ class Position(NamedTuple):
 
 
 class Epochs:
-    """The epochs of one trainer that is about to train. ``package``: Lightning, as the script has imported it."""
+    """The epochs of one trainer that is about to train. ``package``: Lightning, as the script has imported it.
+    ``batches``: those of an epoch, if the loader has no length and an earlier round has counted them."""
 
-    def __init__(self, trainer: Any, package: Any) -> None:
-        self._trainer, self._batches = trainer, trainer.num_training_batches
+    def __init__(self, trainer: Any, package: Any, batches: int = 0) -> None:
+        self._trainer, self._batches = trainer, batches or trainer.num_training_batches
+        self._plain_step = package.LightningModule.lr_scheduler_step
         kinds = package.callbacks
         self._accumulation = [
             callback for callback in trainer.callbacks if isinstance(callback, kinds.GradientAccumulationScheduler)
@@ -107,14 +109,13 @@ class Epochs:
                 )
 
     def replay(self, past: Position, module: Any) -> None:
-        """Leaves the trainer's epoch at ``past``. The weights stay as they were received, even if a callback
+        """Leaves the trainer's counters at ``past``. The weights stay as they were received, even if a callback
         initializes a layer when it unfreezes it."""
         tensors = [*module.parameters(), *module.buffers()] if self.finetuning and past.epochs else []
         received = [tensor.detach().to("cpu", copy=True) for tensor in tensors]
         configs = [config for config in self._trainer.lr_scheduler_configs if is_replayed(config, module)]
-        ahead = {
-            id(config): max(0, getattr(config.scheduler, "last_epoch", 0)) for config in configs
-        }  # as a kept scheduler is
+        ahead = {id(config): self._steps_made(config.scheduler, module) for config in configs}
+        self.set_step(0)
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)  # that the optimizer has not made a step yet
             for epoch in range(past.epochs + 1):
@@ -124,10 +125,23 @@ class Epochs:
                 for config in self._due(configs, epoch, None if epoch < past.epochs else past.rest):
                     ahead[id(config)] -= 1
                     if ahead[id(config)] < 0:
-                        config.scheduler.step()
+                        module.lr_scheduler_step(config.scheduler, None)
+        self.set_step(past.steps)
         with torch.no_grad():
             for tensor, values in zip(tensors, received, strict=True):
                 tensor.copy_(values)
+
+    def _steps_made(self, scheduler: LRScheduler, module: Any) -> float:
+        """Returns how many of the replayed steps a kept scheduler has behind it. If the module's own hook decides on
+        each step, the scheduler's count does not tell, and it stays where it is."""
+        made = max(0, optimizer_state.position(scheduler))
+        return math.inf if made and type(module).lr_scheduler_step is not self._plain_step else made
+
+    def set_step(self, step: int) -> None:
+        """Sets the trainer's ``global_step``."""
+        loop = self._trainer.fit_loop.epoch_loop
+        loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
+        loop.manual_optimization.optim_step_progress.total.completed = step
 
     def _set_epoch(self, epoch: int) -> None:
         counts = self._trainer.fit_loop.epoch_progress.current
@@ -137,9 +151,12 @@ class Epochs:
         """Yields a scheduler's configuration each time that it is stepped in an epoch, or in its first ``steps``."""
         by_step, accumulated = [config for config in configs if config.interval == "step"], self._accumulated(epoch)
         count = self.steps_of(epoch) if steps is None else steps
-        for step in range(int(count) if by_step and math.isfinite(count) else 0):
+        first, count = self._trainer.global_step, int(count) if math.isfinite(count) else 0
+        for step in range(count if by_step else 0):
+            self.set_step(first + step + 1)
             batch = min((step + 1) * accumulated, self._batches)  # a frequency counts the batches of an epoch
             yield from (config for config in by_step if batch % config.frequency == 0)
+        self.set_step(first + count)
         if steps is None:
             yield from (
                 config for config in configs if config.interval == "epoch" and (epoch + 1) % config.frequency == 0

@@ -24,13 +24,14 @@ from torch.optim.lr_scheduler import LRScheduler
 from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from umbel.sdk.adapters.lasting import optimizer_state as saving
-from umbel.sdk.adapters.lasting.beside_optimizer import NOT_FEDERATED, OutsideParameters
+from umbel.sdk.adapters.lasting.beside_optimizer import NOT_FEDERATED, OutsideParameters, Wrappers
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
 PREFIX = "made-in-train/"  # of the names in the silo's state
 REUSED = "made-in-train"  # is in the state once a later training has used these objects again
 ROUND = f"{REUSED}-round"  # the round in which they were stored
+COUNTERS = f"{REUSED}-counters/"  # before an optimizer's name: the numbers of its wrappers
 FALSE_ALARMS = 2  # after so many objects that were not kept after all, only their use in a later training counts
 WHERE = "make it at the top of the file or in the module's __init__"
 SHARED = (
@@ -58,6 +59,7 @@ class Survivor:
     holds: bytes | None = None
     position: int = 0
     reused: bool = False
+    wrappers: Wrappers | None = None
 
 
 class _FirstStep(BaseException):
@@ -144,6 +146,10 @@ class MadeInTrain:
             elif saved is None and kept in self._first_groups and not rehearsed:
                 kept.state.clear()
                 saving.set_groups(kept, self._first_groups[kept])
+            if survivor.wrappers and COUNTERS + name in state:
+                survivor.wrappers.load_state_dict(saving.from_bytes(state[COUNTERS + name].data))
+            elif survivor.wrappers and any(survivor.wrappers.state_dict()):  # their first values were never seen
+                ctx._progress.remarks += (saving.IN_PROCESS,)
             survivor.holds, survivor.position = None, saving.position(kept)
         self._stepped.clear()
         self._stepped_again.clear()
@@ -201,9 +207,15 @@ class MadeInTrain:
                 continue
             state[name], state[ROUND] = np.frombuffer(data, np.uint8), np.array(ctx.round, np.int64)
             survivor.holds, survivor.position = hashlib.sha256(data).digest(), saving.position(kept)
+            if survivor.wrappers and any(counters := survivor.wrappers.state_dict()):
+                state[COUNTERS + name] = np.frombuffer(saving.to_bytes(counters), np.uint8)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)
         self._trained = True
+
+    def optimizers(self) -> weakref.WeakSet[Optimizer]:
+        """Returns the optimizers among the survivors."""
+        return weakref.WeakSet(kept for kept in self._alive().values() if isinstance(kept, Optimizer))
 
     def _alive(self) -> dict[str, Any]:
         return {name: kept for name, survivor in self._survivors.items() if (kept := survivor.reference()) is not None}
@@ -281,4 +293,7 @@ class MadeInTrain:
                 while name in self._survivors:
                     name += "+"
                 if only is None or name in only:
-                    self._survivors[name] = Survivor(weakref.ref(kept), reused=kept in self._stepped_again)
+                    wrappers = Wrappers(kept) if optimizer is kept else None
+                    self._survivors[name] = Survivor(
+                        weakref.ref(kept), reused=kept in self._stepped_again, wrappers=wrappers
+                    )

@@ -100,6 +100,11 @@ class KeptOptimizer:
         for scheduler, saved in zip(self.schedulers, settings[1], strict=True):
             scheduler.load_state_dict(deepcopy(saved))
 
+    def schedule(self) -> list[object]:
+        """Returns the schedulers' positions and the learning rates, which a script may also set by hand."""
+        rates = [float(group.get("lr") or 0) for group in self.optimizer.param_groups]
+        return [*map(saving.position, self.schedulers), *rates]
+
     def was_scheduled_outside(self) -> bool:
         """Whether a scheduler has been stepped since the last training ended."""
         return self._record.holds is not None and self._record.positions != self._positions()
@@ -119,6 +124,7 @@ class KeptOptimizers:
 
     def __init__(self, module: torch.nn.Module, search: bool) -> None:
         optimizers, schedulers = saving.find(module) if search else ([], [])
+        self._module = module
         self._kept: list[KeptOptimizer] = []
         for optimizer in sorted(optimizers, key=lambda found: saving.sort_key(found, module)):
             own = [scheduler for scheduler in schedulers if getattr(scheduler, "optimizer", None) is optimizer]
@@ -180,9 +186,10 @@ class KeptOptimizers:
 
     def accumulating(self, state: dict[str, Any], ctx: Context) -> contextlib.AbstractContextManager[None]:
         """Carries accumulated gradients from one call of `train` to the next. Not for DP-SGD: they lack noise."""
-        if not self._kept or ctx.world_size > 1:
+        if ctx.world_size > 1:
             return contextlib.nullcontext()
-        return accumulated_gradients([kept.optimizer for kept in self._kept], state, ctx)
+        earlier = [kept.optimizer for kept in self._kept]
+        return accumulated_gradients(earlier, self._later.optimizers(), self._module, state, ctx)
 
     @contextlib.contextmanager
     def evaluating(self, ctx: Context, counts: bool) -> Iterator[None]:
@@ -190,15 +197,14 @@ class KeptOptimizers:
         ``counts``: the next training is to begin with these steps."""
         before = {}
         for name, kept in self._named(ctx).items():
-            if kept.schedulers or kept.outside.parameters:
-                base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
-                if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
-                    kept.apply(entry.settings)
-                before[name] = kept, base, committed, [saving.position(scheduler) for scheduler in kept.schedulers]
+            base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
+            if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
+                kept.apply(entry.settings)
+            before[name] = kept, base, committed, kept.schedule()
         try:
             yield
             for name, (kept, base, _, positions) in before.items():
-                if counts and positions != [saving.position(scheduler) for scheduler in kept.schedulers]:
+                if counts and positions != kept.schedule():
                     if ctx.state_dir is None:
                         self._lost_steps = True
                     else:
@@ -215,7 +221,7 @@ class KeptOptimizers:
                 ctx._progress.remarks += (STEPPED_OUTSIDE,)
             base = kept.restore(state.get(name), always)
             kept.release()
-            entry = evaluation_steps.latest(name, ctx) if kept.schedulers else None
+            entry = evaluation_steps.latest(name, ctx)
             if entry is not None and entry.base == base:
                 kept.apply(entry.settings)
             elif entry is not None and entry.round == ctx.round - 1:  # as in the training of a personal model
