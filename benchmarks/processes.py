@@ -7,10 +7,12 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+
+import yaml
 
 from umbel.job import load, resolve
 from umbel.privacy.terms import JobTerms, PrivacyFile
@@ -47,6 +49,7 @@ class Work:
     masks: str = ""  # the level of secure aggregation
     gradients: bool = False
     strategy: str = "{name: FedAvg}"
+    spec: Mapping[str, Any] = field(default_factory=dict)  # sections that replace those of `JOB`
 
 
 class Server:
@@ -63,16 +66,27 @@ class Server:
         listed = ", ".join(f"{{name: {s}, dataset: none}}" for s in silos)
         values = {**vars(work), "cohort": min(3, len(silos)), "silos": listed, "noise": work.compression == "Int8"}
         values["masks"] = f", secureAggregation: {work.masks}" if work.masks else ""
-        (home / "job.yaml").write_text(JOB.format(**values))
+        manifest = yaml.safe_load(JOB.format(**values))
+        manifest["spec"] |= work.spec
+        (home / "job.yaml").write_text(yaml.safe_dump(manifest))
+        self._client = manifest["spec"]["app"]["client"]
         self._privacy = ("--privacy", str(home / "privacy.json")) if work.masks else ()
         if work.masks:  # as an agent writes it
             (home / "privacy.json").write_text(PrivacyFile(JobTerms.of(resolve(load(home / "job.yaml")))).text)
-        arguments = [
+        self._arguments = [
             *("server", "--job", str(home / "job.yaml"), "--state", str(home / "state"), "--uid", "bench"),
             *("--listen", f"{scheme}://127.0.0.1:0", "--admin", "127.0.0.1:0", "--http", "127.0.0.1:0"),
             *("--tls", str(home / "tls"), "--endpoints", str(home / "endpoints"), "--path", str(HERE)),
         ]
-        self.process = start(arguments, home / "server.log", runtime)
+        self.process = start(self._arguments, home / "server.log", runtime)
+
+    def kill_and_restart(self) -> None:
+        """Starts a new server at the same URL."""
+        arguments = list(self._arguments)
+        arguments[arguments.index("--listen") + 1] = self.url()
+        self.process.kill()
+        self.process.wait()
+        self.process = start(arguments, self._home / "server.log", self._runtime)
 
     def url(self) -> str:
         """Waits until the server listens, and returns its URL."""
@@ -88,7 +102,7 @@ class Server:
         self._authority.issue(home / "tls", pki.silo_id("umbel.local", silo), [], 24)
         arguments = [
             *("client", "--server", url, "--server-name", NAME, "--tls", str(home / "tls"), "--silo", silo),
-            *("--client", "echo:app", "--state", str(home / "state"), "--path", str(HERE), *self._privacy),
+            *("--client", self._client, "--state", str(home / "state"), "--path", str(HERE), *self._privacy),
         ]
         return start(arguments, home / "client.log", self._runtime, UMBEL_BENCHMARK_SILO=silo)
 
