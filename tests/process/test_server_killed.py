@@ -66,6 +66,14 @@ def test_killed_while_a_round_is_closed(run: Run, points: tuple[str, ...]) -> No
     assert_nothing_lost_or_said_twice(run, rounds)
 
 
+def test_killed_with_a_spool(run: Run) -> None:
+    job = manifest(server={"spool": "Encrypted", "transports": ["http"]})
+    run.start(job, launcher=QUICK | {"UMBEL_TEST_KILL": "before-checkpoint:2"}).complete()
+    assert run.endpoints["epoch"] == 2
+    assert_nothing_lost_or_said_twice(run, 3)
+    assert list((run.path / "server/state/spool").iterdir()) == []
+
+
 def test_a_round_that_is_being_released_is_in_the_history_when_the_server_has_stopped(run: Run) -> None:
     """At that time the clients are already at work on the next round."""
     run.start(manifest(), launcher=QUICK | {"UMBEL_TEST_TERM": "before-recorded:1"}).complete()

@@ -129,7 +129,7 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
     yield "spec.privacy.secureAggregation", (SECURE_AGGREGATION in welcome.features) == bool(terms.secure_aggregation)
     yield "spec.server.spool", bool(terms.spool) or ENCRYPTED_SPOOL not in welcome.features
     told = messages.ranges(welcome)
-    if terms.noise or terms.secure_aggregation:
+    if terms.noise or terms.secure_aggregation or terms.spool:
         bounded = {
             name: limits for name, limits in told.items() if name in terms.metrics or limits != messages.UNBOUNDED
         }

@@ -194,6 +194,7 @@ LIES = {
     "spec.privacy.secureAggregation": lambda it: it.ClearField("features"),
     "spec.privacy.differentialPrivacy": lambda it: setattr(it, "noise_json", "{}"),
     "spec.app.config": lambda it: setattr(it, "config_json", '{"rate": 0}'),
+    "spec.server.spool": lambda it: it.features.append("encrypted-spool"),
     "spec.seed": lambda it: setattr(it, "seed", 1),
     "spec.limits.maxAbs": lambda it: setattr(it, "max_abs", 1e6),
     "spec.model.localParameters": lambda it: it.local_parameters.append("w"),
