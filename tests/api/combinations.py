@@ -148,6 +148,8 @@ AT_APPLY: list[dict[str, Any]] = [
     step("trees", target="y", features=["age", "x"]),
     step("trees", target="y", features=["age", "age"]),
     step("trees", target="y", features=["age", "y"]),
+    {"analysis": {**ANALYSIS, "rulesApplyTo": "Sum"}},
+    {"analysis": {**ANALYSIS, "minSiloRows": 10}},
     {"analysis": {"columns": {"y": {}, "ill": {"from": "y", "above": 0}}, "steps": [{"trees": {"target": "ill"}}]}},
 ]
 

@@ -41,6 +41,11 @@ def test_the_others_are_left_to_the_operator(jobs: ResourceWriter) -> None:
     assert [it for it in BY_OPERATOR if not jobs.create(job(**it)).accepted] == []
 
 
+def test_small_centers_are_accepted_within_a_secure_sum(jobs: ResourceWriter) -> None:
+    analysis = step("describe")["analysis"] | {"rulesApplyTo": "Sum", "minSiloRows": 4}
+    assert jobs.create(job(analysis=analysis, privacy__secureAggregation="Everyone")).accepted
+
+
 def test_the_most_weights_stay_within_the_cost_limit_of_rules(jobs: ResourceWriter) -> None:
     names = [f"{number:050}" for number in range(1000)]
     silos = [{"name": name, "dataset": "d"} for name in names]

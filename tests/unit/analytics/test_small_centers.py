@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -11,6 +13,7 @@ from analyses import analyse, contexts
 import umbel
 from umbel import analytics
 from umbel.analytics.disclosure.variation import TermVariation
+from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.errors import JobError
 from umbel.report.analysis import page, text
 from umbel.sdk.questions import ProgramError
@@ -58,6 +61,18 @@ def test_the_smallest_center_holds_in_every_step(settings: dict, silos: int, row
     result = analyse(tmp_path, table, COLUMNS, *steps, settings=settings, table={"allowTrees": True})
     assert {(it["silos"], it["rows"]) for it in (*result["steps"], result["steps"][-1]["cox"])} == {(silos, rows)}
     assert heading in page("job", result)
+
+
+def test_small_centers_get_propensity_weights_also_after_a_restart(tmp_path) -> None:
+    rows = centers(1, 4, 4, 50, 50).eval("u = 1 * (u + x / 3 > 0)", engine="python")
+    columns = COLUMNS | {"w": {"compute": "if(u == 1, 1 / predict(p), 1 / (1 - predict(p)))"}}
+    models = {"name": "p", "formula": "u ~ x", "family": "Binomial"}, {"formula": "y ~ u", "weights": "w"}
+    silos = partial(contexts, tmp_path, rows, columns, [{"glm": it} for it in models], ON_SUM)
+    outcome = run_in_process(analytics.program, analytics.app, silos(), keep_saved=True)
+    chance = smf.logit("u ~ x", rows).fit(disp=False).predict()
+    expected = smf.wls("y ~ u", rows, weights=1 / np.where(rows.u, chance, 1 - chance)).fit().params
+    assert [it["estimate"] for it in outcome.result["steps"][1]["coefficients"]] == pytest.approx(list(expected))
+    assert run_in_process(analytics.program, analytics.app, silos(), state=outcome.saved[0]).text == outcome.text
 
 
 def test_a_silo_without_rows_sits_out(tmp_path) -> None:

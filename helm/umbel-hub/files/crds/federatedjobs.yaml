@@ -88,6 +88,19 @@ spec:
               message: is missing; name the image with your code
               fieldPath: .app.image
               reason: FieldValueRequired
+            - rule: >-
+                !has(self.analysis) || !has(self.analysis.rulesApplyTo) || self.analysis.rulesApplyTo
+                != 'Sum' || has(self.privacy.secureAggregation)
+              message: 'Sum needs secure aggregation, or the hub would see a small silo''s own values;
+                set spec.privacy.secureAggregation: Everyone'
+              fieldPath: .analysis.rulesApplyTo
+            - rule: >-
+                !has(self.analysis) || !has(self.analysis.minSiloRows) || self.analysis.minSiloRows >=
+                self.privacy.minExamples || has(self.analysis.rulesApplyTo) && self.analysis.rulesApplyTo
+                == 'Sum'
+              message: 'is less than spec.privacy.minExamples, which each silo applies to its own rows;
+                raise it, or set spec.analysis.rulesApplyTo: Sum'
+              fieldPath: .analysis.minSiloRows
             - rule: size(self.silos) > 0 || has(self.siloSelector) || has(self.pool)
               message: is missing, and so is spec.siloSelector; list the silos, or select them
               fieldPath: .silos
