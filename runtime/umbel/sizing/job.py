@@ -100,7 +100,7 @@ class _ArraySizes:
     def server_memory(self) -> Need:
         devices = DEVICE_BYTES * self.members if self.spec.pool else 0
         if self.spools:
-            return Need(0, SPOOLING_BYTES + devices)
+            return Need(0, SPOOLING_BYTES)
         frames = self.encoded_model + (self.model if self.model < buffers.LARGE_BYTES else 0)
         served = self.model + self.masters + frames
         if not self.spec.rounds.total:
@@ -137,8 +137,7 @@ class _ArraySizes:
         least, peak = checkpoints, MIB + checkpoints + best
         if self.spools:
             mapped = checkpoint + self.encoded_model
-            invited = 2 * self.updates if spec.pool else self.members
-            # The round's updates are removed before its checkpoint is written.
-            least += mapped + max(0, (spec.rounds.quorum or 1) * self.sent - checkpoint) * bool(spec.rounds.total)
-            peak += mapped + invited * self.update + self._earlier_models()
+            # The round's updates are kept decoded, and removed before its checkpoint is written.
+            least += mapped + max(0, (spec.rounds.quorum or 1) * self.update - checkpoint) * bool(spec.rounds.total)
+            peak += mapped + self.members * self.update
         return Need(least, peak)

@@ -136,7 +136,8 @@ def _container(job: JobIdentity, manifest: FederatedJob, settings: HubSettings) 
         "readinessProbe": {"httpGet": {"path": "/healthz", "port": PLAIN}, "periodSeconds": 2, "timeoutSeconds": 5},
         "livenessProbe": {
             "httpGet": {"path": "/healthz", "port": PLAIN},
-            "initialDelaySeconds": 600,  # reading the initial model may take that long
+            # Reading the model may take that long. With the spool, a checkpoint can have hundreds of gigabytes.
+            "initialDelaySeconds": 7200 if spec.server.spool else 600,
             "periodSeconds": 20,
             "timeoutSeconds": 10,
             "failureThreshold": 6,

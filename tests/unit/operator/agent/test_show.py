@@ -118,8 +118,9 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
                 "privacy": {"secureAggregation": "Quorum"},
             },
             ["up to 97 % of the weight", "b: 500"],
-            [],
+            ["to its disk"],
         ),
+        ({"server": {"spool": "Encrypted"}}, ["to its disk, encrypted", "terms with this digest"], ["has no terms"]),
         (
             {"analysis": ANALYSIS | {"columns": {"age": {"above": 0}, "young": {"compute": "age == 0"}}}, "app": {}},
             ['young: {"compute": "age == 0"}', 'age: {"above": 0'],

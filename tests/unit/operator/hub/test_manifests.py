@@ -360,3 +360,9 @@ def test_silos_without_settings_have_no_such_field() -> None:
     ]
     written = json.loads(resolved_manifest(job(silos=silos)))["spec"]["silos"]
     assert [silo.get("config") for silo in written] == [None, {"c": 1}, None]
+
+
+def test_a_server_with_a_spool_gets_more_time_to_read_its_model() -> None:
+    usual, spooling = container(), container(server={"spool": "Encrypted"})
+    assert spooling.pop("livenessProbe")["initialDelaySeconds"] > usual.pop("livenessProbe")["initialDelaySeconds"]
+    assert spooling == usual, "the spool is on the model volume"
