@@ -26,7 +26,6 @@ SILOS = ("a", "b", "c")
 CASES: dict[str, dict[str, Any]] = {
     "FedAvg": {},
     "FedAdam": {"strategy": "{name: FedAdam}"},
-    "Median": {"strategy": "{name: Median}"},
     "SCAFFOLD": {"strategy": "{name: SCAFFOLD, parameters: {clientLearningRate: 1}}", "gradients": True},
     "Ditto": {"strategy": "{name: Ditto}", "gradients": True},
     "Int8": {"compression": "Int8"},

@@ -121,7 +121,7 @@ class _ArraySizes:
 
     def _temporary(self) -> int:
         """Returns the bytes of an algorithm's float64 vectors, and of the models on which slow silos still train."""
-        vectors = 3 + 2 * len(self.query.replies) if isinstance(self.strategy, Algorithm) else 0
+        vectors = 5 + 2 * len(self.query.replies) if isinstance(self.strategy, Algorithm) else 0
         return 8 * self.query.size * vectors + self._earlier_models()
 
     def _earlier_models(self) -> int:
