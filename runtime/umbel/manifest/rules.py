@@ -130,7 +130,7 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
                 "cap": Parameter(100.0, 1, 100),
             },
             _AS_IS,
-            traits=(Trait.STEP_COUNTS,),
+            traits=(Trait.STEP_COUNTS, Trait.DECLARED_SOLVER),
         ),
         "q-FedAvg": Profile(
             "Fairness: silos with a higher loss get more weight (Li 2020).",

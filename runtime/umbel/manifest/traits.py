@@ -20,6 +20,7 @@ class Trait(Enum):
     PERSONAL_MODEL = "keeps a whole model for each client"
     MEMBER_COUNT = "needs the number of all members"
     STEP_COUNTS = "needs the number of local steps"
+    DECLARED_SOLVER = "needs SGD with the declared momentum in the silos"
     PLAIN_SGD = "needs plain SGD in the silos"
     SETS_WEIGHTS = "sets the weights between local steps"
     TRAINING_LOSS = "needs each silo's loss before training"

@@ -10,6 +10,8 @@ import math
 from collections.abc import Hashable
 from typing import NamedTuple
 
+from umbel.manifest import rules
+from umbel.manifest.traits import Trait
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
@@ -31,7 +33,7 @@ class SolverSettings(NamedTuple):
 
 
 def is_normalized(ctx: Context) -> bool:
-    return ctx.strategy == "FedNova"
+    return rules.has(ctx.strategy, Trait.DECLARED_SOLVER)
 
 
 class SolverCheck:
