@@ -33,7 +33,7 @@ def test_the_other_steps_are_handed_out(tmp_path) -> None:
     assert outcome.warning.startswith("2 of 3 steps failed (step 1, 2): spec.analysis.steps[0].glm: fewer than 11")
     assert "1. Regression This step failed. spec.analysis.steps[0].glm: fewer than 11" in said(outcome.result)
     assert ">Incomplete<" in page("job", outcome.result)
-    assert list(frames(outcome.result)) == ["glm3"]
+    assert list(frames(outcome.result)) == ["glm3", "glm3.fit"]
     resumed = run_in_process(analytics.program, analytics.app, silos, state=outcome.saved[0])
     assert (resumed.text, resumed.warning) == (outcome.text, outcome.warning)
 
