@@ -74,7 +74,8 @@ def one_gibibyte(parent: Path | None) -> Iterator[Path]:
 
 def family(pid: int) -> list[psutil.Process]:
     with contextlib.suppress(psutil.Error):
-        return [process := psutil.Process(pid), *process.children(recursive=True)]
+        process = psutil.Process(pid)
+        return [process, *process.children(recursive=True)]
     return []
 
 

@@ -48,6 +48,7 @@ class Stateful(FedAvg):
         return dict(self.arrays)
 
     def restore(self, state: Mapping[str, NDArray[Any]]) -> None:
+        """Takes writable arrays over without a copy, which would double their memory at a restart."""
         if state and set(state) != set(self.initial()):
             raise StrategyError(f"the checkpoint's arrays {sorted(state)} are not those of {type(self).__name__}")
         self.arrays = {name: self._holding(name, array) for name, array in state.items()}

@@ -128,7 +128,8 @@ class JobServer:
             start.store, model, self._model, best, publication, self._traffic, lambda: uploads.bytes_held, self._worker
         )
         if start.spool is not None:
-            start.spool.failed = partial(asyncio.get_running_loop().call_soon_threadsafe, self._saver.disk_failed)
+            loop = asyncio.get_running_loop()
+            start.spool.failed = lambda error: loop.call_soon_threadsafe(self._saver.disk_failed, error)
         members = _membership(job, listed=not self._options.operator)
         return EngineDriver(
             job,

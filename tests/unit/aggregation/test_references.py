@@ -109,12 +109,14 @@ def test_a_restart_between_two_rounds_changes_nothing(case: str) -> None:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_restored_state_is_a_copy(case: str) -> None:
+def test_a_read_only_state_is_copied_when_it_is_restored(case: str) -> None:
     server, rounds = serve(case), courses()
     server.round(rounds[0], PLANNED)
     kept = {name: array.copy() for name, array in server.strategy.state().items()}
     image = {name: array.tobytes() for name, array in kept.items()}
     other = serve(case)
+    for array in kept.values():
+        array.flags.writeable = False
     other.strategy.restore(kept)
     other.round(rounds[1], PLANNED)
     assert {name: array.tobytes() for name, array in kept.items()} == image
