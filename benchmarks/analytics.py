@@ -29,13 +29,17 @@ import pyarrow.csv
 import pyarrow.parquet
 
 from umbel.analytics.stock import Questions, program
+from umbel.analytics.tables.errors import TableError
+from umbel.analytics.tables.table import Table
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
 
 Result = TypeVar("Result")
 COLUMNS, FEATURES, SILOS, DEPTH, RATE = 20, 50, 4, 6, 0.1
-MOST_MIB, MOST_GROWTH, MOST_RATIO = 1024, 11, 1.5
+MOST_MIB, MOST_GROWTH, MOST_RATIO = 1024, 10, 1.5
+WIDE_COLUMNS, MOST_WIDE_RATIO, MOST_MEMORY_GROWTH = 20_000, 2, 1.25
+DERIVED = {"ratio": {"compute": "x0 / (1 + x1^2)"}, "band": {"compute": "log(1 + abs(x2))", "cuts": [0.3, 0.8]}}
 
 
 def made_up(rows: int, features: int, seed: int) -> Iterator[pa.Table]:
@@ -55,8 +59,9 @@ def write(path: Path, rows: int, features: int, seed: int = 0) -> None:
             file.write_table(part)
 
 
-def silo(path: Path, features: int, steps: list[dict[str, Any]]) -> QuestionContext:
-    analysis = {"columns": {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}}, "steps": steps}
+def silo(path: Path, features: int, steps: list[dict[str, Any]], **derived: Any) -> QuestionContext:
+    columns = {f"x{index}": {} for index in range(features)} | {"y": {"levels": [0, 1]}} | derived
+    analysis = {"columns": columns, "steps": steps}
     table = {"allowTrees": True}
     return QuestionContext(silo=path.stem, dataset=Dataset("table", path), analysis=analysis, table=table, min_cohort=1)
 
@@ -64,11 +69,46 @@ def silo(path: Path, features: int, steps: list[dict[str, Any]]) -> QuestionCont
 def statistics(path: Path) -> tuple[float, float, int]:
     """Returns the seconds, the peak memory in MiB, and the number of questions."""
     formula = "y ~ " + " + ".join(f"x{index}" for index in range(COLUMNS - 1))
-    context = silo(path, COLUMNS - 1, [{"describe": {"by": "y"}}, {"glm": {"formula": formula}}])
+    context = silo(path, COLUMNS - 1, [{"describe": {"by": "y"}}, {"glm": {"formula": formula}}], **DERIVED)
     began = time.process_time()
     outcome = run_in_process(program, Questions(), [context])
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
-    return time.process_time() - began, peak, len(outcome.questions)
+    assert not any("failed" in step for step in outcome.result["steps"]), outcome.result
+    return time.process_time() - began, peak_mib(), len(outcome.questions)
+
+
+def peak_mib() -> float:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
+
+
+def one_column(path: Path) -> tuple[float, float]:
+    """Returns the seconds in which Umbel and pandas read one column."""
+    import pandas as pd
+
+    began = time.process_time()
+    with Table.open(path, {"x7777": {}}) as table:
+        ours = np.concatenate([batch["x7777"] for batch in table.batches()])
+    between = time.process_time()
+    theirs = pd.read_csv(path, usecols=["x7777"])["x7777"]
+    ended = time.process_time()
+    np.testing.assert_allclose(ours, theirs)
+    return between - began, ended - between
+
+
+def workbook(path: Path, stray: bool) -> tuple[float, str]:
+    """Returns the peak memory for reading 100 rows, with or without a cell far below them, and the outcome."""
+    import openpyxl
+
+    book = openpyxl.Workbook()
+    for row in [("id", "x"), *((number, number % 7) for number in range(100))]:
+        book.active.append(row)
+    if stray:
+        book.active["AZ1048576"] = "x"
+    book.save(path)
+    try:
+        Table.open(path, {"x": {}}).close()
+    except TableError:
+        return peak_mib(), "refused"
+    return peak_mib(), "read"
 
 
 def timed_app(seconds: dict[str, float]) -> Questions:
@@ -129,7 +169,7 @@ def aim(what: str, found: float, most: float) -> bool:
 
 
 def measure_statistics(folder: Path, rows: int) -> bool:
-    print(f"describe and glm, a CSV file of {COLUMNS} columns in one silo")
+    print(f"describe and glm, a CSV file of {COLUMNS} columns in one silo, and {len(DERIVED)} derived columns")
     found, path = [], folder / "table.csv"
     for count in (rows // 10, rows):
         apart(write, path, count, COLUMNS - 1)
@@ -137,7 +177,19 @@ def measure_statistics(folder: Path, rows: int) -> bool:
         print("  {:,} rows: {:.1f} s, {:.0f} MiB, {} questions".format(count, *found[-1]), flush=True)
     path.unlink()
     small = aim("peak memory in MiB", found[1][1], MOST_MIB)
+    small &= aim("memory for ten times the rows", found[1][1] / found[0][1], MOST_MEMORY_GROWTH)
     return aim("time for ten times the rows", found[1][0] / found[0][0], MOST_GROWTH) and small
+
+
+def measure_reading(folder: Path, rows: int) -> bool:
+    print(f"one column out of {WIDE_COLUMNS:,}, in a CSV file of {rows:,} rows")
+    apart(write, path := folder / "wide.csv", rows, WIDE_COLUMNS - 1)
+    ours, theirs = apart(one_column, path)
+    print(f"  Umbel {ours:.2f} s, pandas {theirs:.2f} s")
+    fast = aim("Umbel ÷ pandas", ours / theirs, MOST_WIDE_RATIO)
+    (plain, _), (stray, outcome) = (apart(workbook, folder / "book.xlsx", it) for it in (False, True))
+    print(f"a workbook with a stray cell in its last row is {outcome}")
+    return aim("memory with ÷ without that cell", stray / plain, MOST_MEMORY_GROWTH) and fast
 
 
 def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
@@ -154,17 +206,20 @@ def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["statistics", "trees"])
+    parser.add_argument("--only", choices=["statistics", "reading", "trees"])
     parser.add_argument("--rows", type=int, default=10_000_000, help="of the larger table for describe and glm")
+    parser.add_argument("--wide-rows", type=int, default=500, help="of the table with 20,000 columns")
     parser.add_argument("--tree-rows", type=int, default=1_000_000, help="of all silos together")
     parser.add_argument("--trees", type=int, default=100)
     parser.add_argument("--bins", type=int, default=64)
     options, met = parser.parse_args(), True
     os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1")
     with tempfile.TemporaryDirectory() as folder:
-        if options.only != "trees":
+        if options.only in (None, "statistics"):
             met &= measure_statistics(Path(folder), options.rows)
-        if options.only != "statistics":
+        if options.only in (None, "reading"):
+            met &= measure_reading(Path(folder), options.wide_rows)
+        if options.only in (None, "trees"):
             met &= measure_trees(Path(folder), options.tree_rows, options.trees, options.bins)
     return 0 if met else 1
 

@@ -28,7 +28,7 @@ class Body:
 
     def __init__(self, header: Sequence[str], places: Mapping[str, int], width: int) -> None:
         self._places, self._width, self._named = places, width, len(header)
-        self._header = [key(name) for name in header]
+        self._header, self._first_key = header, key(header[0])
         self._after_gap = False
         self._note: tuple[int, Any] | None = None
         self._first: list[Numbered] = []
@@ -85,32 +85,34 @@ class Body:
         return is_alone and place not in self._places.values() and bool(TOTAL.fullmatch(label))
 
     def _is_data(self, number: int, row: Sequence[Any]) -> bool:
-        filled = [place for place, cell in enumerate(row) if _filled(cell)]
-        if not filled:
+        last = next((place for place in reversed(range(len(row))) if _filled(row[place])), None)
+        if last is None:
             self._after_gap = True
             return False
-        if self._is_note(row, filled):
+        if last == 0 and self._is_note(row):
             self._note = self._note or (number, row[0])
             return False
         if self._note:
             text = f"row {self._note[0]} has only {quoted(self._note[1])}, and more rows follow; complete or remove it"
             raise TableError("TableAmbiguous", text)
         self._after_gap = False
-        if len(row) < min(self._width, self._named) or filled[-1] >= self._named:
+        if len(row) < min(self._width, self._named) or last >= self._named:
             cause = "is a delimiter inside a value not quoted?" if len(row) > self._named else "is the row cut off?"
             if len(row) == self._width == self._named + 1:
                 cause += " If the first cells are row names, add a name for them to the header"
             text = f"row {number} ends with cell {len(row)}, but there are {self._named} columns; {cause}"
             raise TableError("TableUnreadable", text)
-        return key(str(row[0])) != self._header[0] or [*map(key, names_in(row[: self._named]))] != self._header
+        if key(str(row[0])) != self._first_key:
+            return True
+        return [*map(key, names_in(row[: self._named]))] != [*map(key, self._header)]
 
-    def _is_note(self, row: Sequence[Any], filled: Sequence[int]) -> bool:
+    def _is_note(self, row: Sequence[Any]) -> bool:
         """Returns whether a row is a footnote.
 
         A footnote has words in its first cell only, and is a sentence, stands apart from the records, or has no
         delimiters.
         """
-        if self._named == 1 or filled != [0] or not isinstance(row[0], str):
+        if self._named == 1 or not isinstance(row[0], str):
             return False
         is_prose = " " in row[0].strip() and any(letter.isalpha() for letter in row[0])
         return is_prose and (self._after_gap or len(row) == 1 or ": " in row[0] or len(row[0].split()) > 3)

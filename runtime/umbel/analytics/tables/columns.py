@@ -67,6 +67,8 @@ def _column(name: str, fields: Mapping[str, Any]) -> DeclaredColumn:
 
 def tidy(text: str) -> str:
     """Returns a cell without padding, and with one form of each space, accent and full-width letter."""
+    if text.isascii() and text.isprintable() and " " not in text and '"' not in text:
+        return text
     text = " ".join(unicodedata.normalize("NFC", text).translate(LOOKS).split())
     return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] == '"' else text
 

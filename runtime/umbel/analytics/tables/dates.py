@@ -23,6 +23,8 @@ DAY_FIRST, MONTH_FIRST = "DayFirst", "MonthFirst"
 _TIME = r"(?:[T ]\d\d?:\d\d(?::\d\d(?:\.\d+)?)?(?: ?[AP]M|Z|[-+]\d\d(?::?\d\d)?)?)?"
 _YEAR_FIRST = re.compile(rf"(\d{{4}})([-/.])(\d\d?)\2(\d\d?){_TIME}", re.ASCII)
 _YEAR_LAST = re.compile(rf"(\d\d?)([-/.])(\d\d?)\2(\d{{4}}){_TIME}", re.ASCII)
+_MONTH_NAME = re.compile(rf"(\d\d?)([- ]?)([A-Za-z]{{3}})\2(\d{{4}}){_TIME}", re.ASCII)  # as SAS and Stata export it
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 
 
 def day_number(date: datetime.date) -> float:
@@ -43,6 +45,8 @@ def date_readings(text: str) -> dict[str, datetime.date]:
         parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), match.group(1, 3, 4))
     elif match := _YEAR_LAST.fullmatch(text):
         parts = {DAY_FIRST: match.group(4, 3, 1), MONTH_FIRST: match.group(4, 1, 3)}
+    elif (match := _MONTH_NAME.fullmatch(text)) and match[3].lower() in _MONTHS:
+        parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), (match[4], str(_MONTHS.index(match[3].lower()) + 1), match[1]))
     else:
         return {}
     found = {}

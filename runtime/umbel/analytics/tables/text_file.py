@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, Self
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
@@ -23,6 +24,8 @@ from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
 
 CHUNK = 1 << 22
+HEAD = 1 << 17  # characters; no titles above a header are that long
+WIDE = 1000  # cells in a row, from which pyarrow's cost for each column outweighs its speed
 DELIMITERS = {",": "comma", ";": "semicolon", "\t": "tab", "|": "bar"}
 ONE_COLUMN = "\x1f"  # a delimiter that splits nothing
 SHOWN = {**DELIMITERS, " ": "space", ONE_COLUMN: "none"}
@@ -42,7 +45,7 @@ class TextFile:
         self._path = path
         self._encoding = settings.encoding or _encoding_of(path)
         with self._open() as file:
-            head = list(itertools.islice(file, 2 * HEADER_ROWS))
+            head = _head_of(file)
         if not any(line.strip() for line in head):
             raise TableError("TableUnreadable", "the file is empty")
         given = settings.delimiter or ("\t" if settings.format == "tsv" else None)
@@ -95,14 +98,16 @@ class TextFile:
         with self._open() as file:
             for _ in range(self._lines_above):
                 file.readline()
+            while self._width >= WIDE and (wide := self._wide_rows(file, number)):
+                yield _with_arrays(body.block(number, wide))
+                number += len(wide)
             while chunk := file.read(CHUNK):
                 chunk += file.readline()
                 chunk += "" if chunk.endswith("\n") else "\n"
                 table = self._plain_rows(chunk)
                 if table is None:
                     rows = self._any_rows(chunk, file, number)
-                    block = body.block(number, rows)
-                    yield Block(block.rows, {name: pa.array(cells, pa.string()) for name, cells in block.cells.items()})
+                    yield _with_arrays(body.block(number, rows))
                     number += len(rows)
                     continue
                 if body.wants_first_rows:
@@ -114,6 +119,18 @@ class TextFile:
                 number += len(table)
         body.end()
         self.facts["skipped rows"] = str(body.skipped)
+
+    def _wide_rows(self, file: IO[str], first: int) -> list[Sequence[str]]:
+        """Returns the next rows of a wide table. If few columns are wanted, a line without quotes is not split."""
+        rows: list[Sequence[str]] = []
+        size, few = 0, 10 * len(self._places) < self._width
+        while size < CHUNK and (line := file.readline()):
+            size += len(line)
+            if few and '"' not in line:
+                rows.append(_UnsplitRow(line, self._split))
+            else:
+                rows += self._any_rows(line.removesuffix("\n") + "\n", file, first + len(rows))
+        return rows
 
     def _plain_rows(self, chunk: str) -> pa.Table | None:
         """Returns the chunk's rows if each is one line of data. The empty line that is added shows an open quote."""
@@ -160,6 +177,42 @@ class TextFile:
     def _open(self) -> IO[str]:
         encoding = "utf-8-sig" if codecs.lookup(self._encoding).name == "utf-8" else self._encoding
         return io.TextIOWrapper(bytes_of(self._path), encoding)
+
+
+class _UnsplitRow(Sequence[str]):
+    """A line without quotes, whose cells are cut out only when they are used."""
+
+    def __init__(self, line: str, delimiter: str) -> None:
+        self._bytes = line.encode()
+        self._ends = np.flatnonzero(np.frombuffer(self._bytes, np.uint8) == ord(delimiter))
+
+    def __len__(self) -> int:
+        return len(self._ends) + 1
+
+    def __getitem__(self, index: Any) -> Any:
+        place = range(len(self))[index]
+        if isinstance(place, range):
+            return [self[each] for each in place]
+        start, end = self._ends[place - 1] + 1 if place else 0, self._ends[place] if place < len(self._ends) else None
+        return self._bytes[start:end].decode().strip(" \n")
+
+
+def _with_arrays(block: Block) -> Block:
+    return Block(block.rows, {name: pa.array(cells, pa.string()) for name, cells in block.cells.items()})
+
+
+def _head_of(file: IO[str]) -> list[str]:
+    """Returns the lines among which the header is. Of a wide table, these end with the first two rows after `HEAD`."""
+    head, size, further = [], 0, 2
+    for line in itertools.islice(file, 2 * HEADER_ROWS):
+        head.append(line)
+        content = line.strip(',;|\t" \n')
+        if len(content) >= WIDE and max(map(content.count, DELIMITERS)) >= WIDE:
+            further -= size >= HEAD
+            size += len(content)
+        if not further:
+            break
+    return head
 
 
 def _as_rows(table: pa.Table) -> list[tuple[str, ...]]:

@@ -132,3 +132,18 @@ def test_a_stray_cell_is_named_and_one_that_is_only_formatted_does_no_harm(tmp_p
     book.active["A1048576"] = " "
     book.save(tmp_path / "table.xlsx")
     assert "only 81 filled cells, but reaches row 1048576, column 40" in refusal(tmp_path)
+
+
+def test_a_wide_table_follows_the_same_rules(tmp_path):
+    names = [f"c{place}" for place in range(1500)]
+    header, rows = ";".join(names), [";".join(["é", *(f"{row},{at}" for at in range(1, 1500))]) for row in range(30)]
+    rows[3] = rows[3].replace("é", '"two;\nlines"')
+    lines = ["A title" + ";" * 1499, header, *rows[:20], "", header, *rows[20:]]
+    (path := tmp_path / "t.csv").write_bytes("\r\n".join(lines).encode())
+    with Table.open(path, {"c7": {}, "c1499": {}}) as table:
+        found = [values.tolist() for values in next(table.batches()).values()]
+    assert found == [[float(f"{row}.{at}") for row in range(30)] for at in (7, 1499)]
+    for last, message in (("1;2;3", "row 35 ends with cell 3"), (rows[0].replace("é", "Total"), "row 35 starts with")):
+        path.write_bytes("\n".join([*lines, last]).encode())
+        with pytest.raises(TableError, match=message):
+            Table.open(path, {"c7": {}})

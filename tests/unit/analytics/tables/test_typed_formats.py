@@ -98,3 +98,8 @@ def test_files_that_could_be_versions_are_parts_only_if_the_site_says_so(tmp_pat
     with pytest.raises(TableError, match="set `format: parquet`"):
         read(tmp_path, COLUMNS)
     assert read(tmp_path, COLUMNS, format="parquet")["dose"] == 2 * EXPECTED["dose"]
+
+
+def test_dates_as_sas_and_stata_export_them(tmp_path):
+    (tmp_path / "t.csv").write_text("id,seen\n1,03JAN1970\n2,1-feb-1970\n3,31 Dec 1969\n")
+    assert read(tmp_path, {"seen": {"date": True}}) == {"seen": [2, 31, -1]}
