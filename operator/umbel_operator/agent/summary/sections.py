@@ -97,6 +97,10 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     if terms is not None and terms.analysis is not None:
         yield from _columns(terms.analysis["columns"])
         yield from _models(Analysis.model_validate(terms.analysis))
+    if dataset.table and (mappings := "\n".join(dataset.table.mappings())):
+        yield Statement(
+            "Local coding", "Umbel's reader maps this silo's table to the study's terms as follows.", mappings
+        )
     if more := [
         *(volume.mount_path for volume in dataset.volumes),
         *(variable.name for variable in dataset.secret_env),
