@@ -38,7 +38,7 @@ CHAPTERS = (
     (
         "A client of your own",
         "write a client as a class, or look up `ctx`",
-        "Client Context Dataset Update Evaluation buffer Buffer Proximal",
+        "Client Context Dataset read_table Update Evaluation buffer Buffer Proximal",
     ),
     (
         "umbel.metrics",

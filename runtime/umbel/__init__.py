@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from umbel import transformers as transformers
     from umbel.aggregation.strategy import Strategy as Strategy
     from umbel.algorithms.algorithm import Algorithm as Algorithm
+    from umbel.analytics.reading import read_table as read_table
     from umbel.api import Comparison as Comparison
     from umbel.api import Run as Run
     from umbel.api import compare as compare
@@ -62,6 +63,7 @@ _WHERE = {
 _COMMANDS = {
     "Algorithm": "umbel.algorithms.algorithm",
     "Job": "umbel.manifest.built",
+    "read_table": "umbel.analytics.reading",
     "Strategy": "umbel.aggregation.strategy",
     **dict.fromkeys(("Comparison", "Run", "compare", "run", "simulate"), "umbel.api"),
 }

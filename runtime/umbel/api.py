@@ -136,7 +136,7 @@ def run(
     Args:
         job: The path of a manifest, or a `Job`.
         data: The path of each dataset that has one, by the dataset's name.
-        table: For an analysis, how the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
+        table: How the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
         out: The directory for the results. By default, a new one is made.
         quiet: Whether to leave out the lines that show the progress.
 
@@ -186,7 +186,7 @@ def simulate(
         job: The path of a manifest, or a `Job`.
         workers: The number of processes that train.
         engine: A Dask cluster that trains instead of this machine, as ``dask://host:port`` of its scheduler.
-        table: For an analysis, how the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
+        table: How the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
         out: The directory for the results. By default, a new one is made.
         quiet: Whether to leave out the lines that show the progress.
         settings: Fields of simulation.yaml, such as ``population``, ``cohort``, ``dataset``, ``data``, ``seed`` and
@@ -212,7 +212,7 @@ def simulate(
         directory = RunDirectory.create(_path(out, loaded), manifest, paths, text=text, tables=reading)
         simulate_program(directory, loaded, quiet=quiet)
         return Run(directory.facts.outcome, directory.facts.reason, directory.path)
-    plan = prepare(loaded, beside, settings, option="")
+    plan = prepare(loaded, tables.for_simulation(beside, reading), settings, option="")
     check_plan(plan, local=not machines.dask)
     directory = RunDirectory.create(_path(out, loaded), manifest, {}, text=text)
     with directory.held():

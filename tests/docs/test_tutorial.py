@@ -11,11 +11,10 @@ import numpy as np
 import pandas as pd
 import pytest
 import yaml
-from safetensors.numpy import load_file
 
 from .copy import shell
 from .text import ROOT
-from .tutorial import ON_ONE_MACHINE, PAGE, steps
+from .tutorial import ON_ONE_MACHINE, PAGE, steps, trained_classifier
 
 
 @pytest.mark.process
@@ -32,4 +31,6 @@ def test_the_steps_on_one_machine(tmp_path: Path) -> None:
     simulated, masked = map(float, re.findall(r"^Complete: 5 rounds.* accuracy ([\d.]+)", said, re.MULTILINE))
     assert simulated == masked > 0.95
     assert yaml.safe_load((tmp_path / "runs/penguins/job.yaml").read_text())["spec"]["privacy"]["secureAggregation"]
-    assert load_file(tmp_path / "runs/penguins/model.safetensors")["coef_"].shape == (3, 3)
+    x = rows[["bill_length_mm", "bill_depth_mm", "flipper_length_mm"]].to_numpy()
+    predicted = trained_classifier(tmp_path / "runs/penguins/model.safetensors").predict(x)
+    assert (np.array(["Adelie", "Chinstrap", "Gentoo"])[predicted] == rows["species"]).mean() > 0.96

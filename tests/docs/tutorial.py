@@ -3,6 +3,13 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
+
+from sklearn.linear_model import SGDClassifier
+from sklearn.pipeline import Pipeline, make_pipeline
+from sklearn.preprocessing import StandardScaler
+
+import umbel
 
 from .text import FENCE, ROOT, root_commands
 
@@ -22,3 +29,8 @@ def steps(text: str) -> list[str]:
         elif block[1] == "console":
             found += root_commands(block[2])
     return found
+
+
+def trained_classifier(model: Path) -> Pipeline:
+    pipeline = make_pipeline(StandardScaler(), SGDClassifier(loss="log_loss"))
+    return umbel.sklearn.load(pipeline, model, features=3, classes=[0, 1, 2])

@@ -5,6 +5,7 @@ They are no options, because the `umbel` of an older image would refuse an optio
 
 from __future__ import annotations
 
+from umbel.common import table_variable
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.resources import effective
@@ -18,6 +19,12 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     is named here. No code reads the digest: its purpose is to restart the client when the job's terms or the silo's
     privacy settings change."""
     found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
+    if table := site.datasets[client.dataset].table:
+        # What is on offer binds only analyses and programs, which get it with their terms.
+        reading = table.model_dump(
+            mode="json", by_alias=True, exclude_defaults=True, exclude={"columns", "allow_trees"}
+        )
+        found |= table_variable.encode(reading)
     if client.terms:
         own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
         privacy = site.policy.privacy

@@ -31,7 +31,7 @@ from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
-from umbel.common import exit_codes, kept_log
+from umbel.common import exit_codes, kept_log, table_variable
 from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
@@ -62,6 +62,9 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
 )
 @click.option("--dataset", default="", metavar="NAME", help="The dataset to train on, by its name in the job.")
 @click.option("--data", type=click.Path(path_type=Path), help="File or folder of the dataset on this machine.")
+@click.option(
+    "--table", type=click.Path(path_type=Path), metavar="FILE", help="YAML with the dataset's table settings."
+)
 @click.option(
     "--state",
     required=True,
@@ -129,6 +132,7 @@ def client_command(
     silo: str,
     dataset: str,
     data: Path | None,
+    table: Path | None,
     state: Path,
     paths: tuple[str, ...],
     in_pod: bool,
@@ -165,6 +169,7 @@ def client_command(
     os.environ.update(variables.from_files(secret_env))
     state, paths = state.absolute(), tuple(map(os.path.abspath, paths))  # the user's code may run in another directory
     setup = ClientSetup(reference, silo, str(state), dataset, str(data.absolute()) if data else None, paths)
+    setup = replace(setup, table=_table_settings(table))
     approved = None if privacy is None else privacy_file.read(privacy)
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
@@ -329,6 +334,14 @@ def _guard(eligibility: str) -> EligibilityGuard | None:
     from umbel.client.eligibility.from_option import make_guard  # imports pydantic, which other clients do not need
 
     return make_guard(eligibility)
+
+
+def _table_settings(file: Path | None) -> dict[str, Any] | None:
+    if file is None:
+        return table_variable.decode(os.environ) or None
+    from umbel.runner import tables  # other clients do not need the manifest's reader
+
+    return tables.from_file(file)
 
 
 def _readable(data: Path | None) -> Path | None:

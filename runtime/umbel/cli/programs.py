@@ -17,13 +17,13 @@ TABLE = click.option(
     "--table",
     multiple=True,
     metavar="[NAME=]FILE",
-    help="For an analysis: YAML with a site file's `table` settings, for all datasets or one; may be repeated.",
+    help="YAML with a site file's `table` settings, for all datasets or one; may be repeated.",
 )
 NAMES = click.option(
     "--names",
     multiple=True,
     metavar="[NAME=]A,B,…",
-    help="For an analysis: the columns of tables without a header, for all datasets or one; may be repeated.",
+    help="The columns of tables without a header, for all datasets or one; may be repeated.",
 )
 
 

@@ -49,7 +49,7 @@ def run_simulation(
         run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, paths, tables=settings)
         simulate_program(run, loaded, quiet=quiet)
         return print_result(run, loaded)
-    plan = prepare(loaded, read(job.resolve().parent), given)
+    plan = prepare(loaded, tables.for_simulation(read(job.resolve().parent), settings), given)
     check_plan(plan, local=not machines.dask)
     stop_as_at_ctrl_c()
     run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, {})

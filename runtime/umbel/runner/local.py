@@ -110,6 +110,7 @@ def run_job(
             fork_servers=fork_servers,
         )
 
+    tables.write_for_silos(run, job)
     forking = servers.started(run.facts.source, scheme, trains=not job.spec.app.program)
     try:
         with forking as fork_servers, debugging.terminal_kept(), measuring(run):

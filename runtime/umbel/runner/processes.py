@@ -12,6 +12,7 @@ from umbel.runner import variables
 from umbel.runner.directory import RunDirectory
 from umbel.runner.forking.servers import ForkServers
 from umbel.runner.identities import Identities
+from umbel.runner.tables import TABLE_FILE
 from umbel.wire.spawn import Command, Spawned, spawn
 
 MODULE = "umbel"  # what the processes run, as with `python -m`
@@ -59,6 +60,7 @@ class CommandLines:
             *(("--algorithm", self.strategy) if ":" in self.strategy else ()),
             *(("--privacy", str(self.run.silo_privacy(name))) if self.privacy else ()),
             *(("--data", data) if data else ()),
+            *(("--table", str(directory / TABLE_FILE)) if dataset in facts.tables else ()),
             *(("--eligibility", rules) if rules else ()),
             *(("--stop-seconds", "0") if name == self.debugged else ()),  # Ctrl-C must not wait for the debugger
             *("--path", self.run.facts.source),

@@ -6,12 +6,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import yaml
 from pydantic import ValidationError
 
+from umbel.common.files import replace
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.read import mapping
+from umbel.runner.directory import RunDirectory
 
+TABLE_FILE = "table.yaml"  # in a silo's folder
 Tables = dict[str, dict[str, Any]]  # by the name of the dataset
 
 
@@ -22,12 +26,22 @@ def from_options(job: FederatedJob, files: Sequence[str], names: Sequence[str]) 
         tables.setdefault(dataset, {}).update(mapping(Path(file)))
     for dataset, listed in _by_dataset(job, "--names", names):
         tables.setdefault(dataset, {})["names"] = [name.strip() for name in listed.split(",")]
-    return checked(job, tables, "--table")
+    return checked(tables, "--table")
+
+
+def from_file(file: Path) -> dict[str, Any]:
+    """Reads the settings of one table. Raises CliError and JobError."""
+    return checked({"": dict(mapping(file))}, f"--table {file}")[""]
+
+
+def for_simulation(beside: Mapping[str, Any], given: Tables) -> dict[str, Any]:
+    """Returns the settings of simulation.yaml, in which those of the options replace `tables`."""
+    return {**beside, "tables": given} if given else dict(beside)
 
 
 def for_all(job: FederatedJob, table: Mapping[str, Any] | None) -> Tables:
     """Reads the argument ``table`` of `umbel.run`. Raises CliError."""
-    return checked(job, {silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table")
+    return checked({silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table")
 
 
 def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
@@ -40,19 +54,26 @@ def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterat
         yield from [(dataset, rest)] if named else ((each, value) for each in known)
 
 
-def checked(job: FederatedJob, tables: Tables, option: str) -> Tables:
+def checked(tables: Tables, option: str) -> Tables:
     if not tables:
         return {}
-    if not job.spec.app.program:
-        raise CliError(f"{option}: settings of tables work only with spec.analysis or spec.app.program; omit them")
     from umbel.analytics.tables.settings import TableSettings  # other runs do not need the package
 
     try:
         read = {dataset: TableSettings.model_validate(table) for dataset, table in tables.items()}
     except ValidationError as error:
         first = error.errors()[0]
-        raise CliError(f"{option}: {'.'.join(map(str, first['loc']))}: {first['msg']}; see docs/tables.md") from None
+        place = f"{option}: {'.'.join(map(str, first['loc']))}".removesuffix(": ")
+        raise CliError(f"{place}: {first['msg']}; see docs/tables.md") from None
     return {dataset: table.model_dump(by_alias=True, exclude_unset=True) for dataset, table in read.items()}
+
+
+def write_for_silos(run: RunDirectory, job: FederatedJob) -> None:
+    """Writes the file for each silo's ``umbel client --table``."""
+    for silo in job.spec.silos:
+        if silo.dataset in run.facts.tables:
+            run.silo(silo.name).mkdir(parents=True, exist_ok=True, mode=0o700)
+            replace(run.silo(silo.name) / TABLE_FILE, yaml.safe_dump(run.facts.tables[silo.dataset]).encode())
 
 
 def of_dataset(tables: Tables, dataset: str) -> dict[str, Any]:

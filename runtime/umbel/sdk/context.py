@@ -43,6 +43,7 @@ class Dataset:
     Attributes:
         name: The dataset's name in the manifest.
         path: Where this silo keeps it, from the site file or from ``umbel run --data``. None if neither gives a path.
+        table: The site's settings for reading it as a table, which `read_table` applies.
 
     Example:
         To try your data loading without a job, make a context yourself:
@@ -55,6 +56,7 @@ class Dataset:
 
     name: str
     path: Path | None = None
+    table: Mapping[str, Any] | None = field(default=None, repr=False, hash=False)
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import Field
 
@@ -69,6 +69,9 @@ class SimulationSettings(Part):
     )
     data: dict[Text, FileName] | None = Field(
         default=None, description="Path of each dataset, by its name or by the pattern in `dataset`."
+    )
+    tables: dict[Text, dict[str, Any]] | None = Field(
+        default=None, description="Settings for `umbel.read_table`, for entries of `data`."
     )
     central: Text | None = Field(
         default=None, description="Name of the dataset that has all clients' data, for the baseline `central`."

@@ -123,11 +123,13 @@ class SimulationPlan:
         dataset, paths = self.dataset_of(name), self.settings.data
         if not paths:
             return Dataset(dataset)
-        path = paths.get(dataset)
+        tables = self.settings.tables or {}
+        path, table = paths.get(dataset), tables.get(dataset)
         numbered = not self.silos and name not in (CENTRAL, TEST)
         if path is None and numbered and (pattern := paths.get(self.settings.dataset or "")):
             path = pattern.replace(POPULATION, str(self.population)).replace(CLIENT, name.removeprefix("client-"))
-        return Dataset(dataset, Path(path) if path else None)
+            table = tables.get(self.settings.dataset or "")
+        return Dataset(dataset, Path(path) if path else None, table)
 
 
 def read(folder: Path) -> dict[str, Any]:
@@ -172,6 +174,9 @@ def prepare(
     except ValidationError as error:
         found = faults_of(error, SimulationSettings)
         raise JobError([Fault(field(fault.field), fault.fault, fault.remedy) for fault in found]) from None
+    if unused := sorted((settings.tables or {}).keys() - (settings.data or {}).keys()):
+        remedy = f"give it a path, or in {FILE} use the same names in `tables` as in `data`"
+        raise JobError([Fault("tables", f"there are settings for {unused[0]}, which has no path", remedy)])
     if settings.data:  # workers and resumed runs may have another working directory
         paths = {name: str(Path(path).expanduser().absolute()) for name, path in settings.data.items()}
         settings = settings.model_copy(update={"data": paths})

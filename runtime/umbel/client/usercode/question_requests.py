@@ -33,7 +33,9 @@ class QuestionRequests:
         """Takes the fields of `QuestionContext` that the job decides."""
         setup = self._setup
         dataset = Dataset(setup.dataset, Path(setup.data) if setup.data else None)
-        context = QuestionContext(setup.silo, dataset, state_dir=Path(setup.state), **request.fields["context"])
+        fields = request.fields["context"]
+        fields = fields | {"table": (setup.table or {}) | fields.get("table", {})}
+        context = QuestionContext(setup.silo, dataset, state_dir=Path(setup.state), **fields)
         self._respondent = Respondent(self._app, context)
 
     def answer(self, request: ChildMessage) -> bytes | list[Any]:

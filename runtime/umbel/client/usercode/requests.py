@@ -23,7 +23,7 @@ class ClientSetup:
     libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
     ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
     `umbel.client.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and does
-    not train.
+    not train. ``table``: the site's settings for reading the dataset.
     """
 
     client: str
@@ -38,6 +38,7 @@ class ClientSetup:
     algorithm: str = ""
     privacy: str = ""
     answers_questions: bool = False
+    table: dict[str, Any] | None = None
 
     def to_message(self) -> Message:
         return asdict(self)

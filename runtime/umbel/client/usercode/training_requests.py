@@ -30,7 +30,7 @@ class TrainingRequests:
     def __init__(self, setup: ClientSetup, shared: Shared, app: Client | None) -> None:
         self._setup = setup
         data = Path(setup.data) if setup.data else None
-        self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data), Path(setup.state))
+        self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data, setup.table), Path(setup.state))
         self._place = Place(*setup.place)
         self._shared = shared
         self._control = Control(shared.control)

@@ -1,0 +1,77 @@
+"""Clients and programs read their table as an analysis does."""
+
+from __future__ import annotations
+
+import pandas as pd
+import pytest
+
+import umbel
+
+TEXT = "Größe;sex;seen\n1,5;W;25.01.2020\n1,7;;\n"
+SITE = {"localNames": {"height": "Größe"}, "localValues": {"height": {"factor": 100}, "sex": {"codes": {"W": "f"}}}}
+COLUMNS = {"sex": {"levels": ["m", "f"]}, "seen": {"date": True}, "height": {}, "half": {"compute": "height / 2"}}
+CLIENT = """
+import numpy as np
+import umbel
+
+class Mean(umbel.Client):
+    def initial(self, ctx):
+        return {"mean": np.zeros(1, np.float32)}
+
+    def num_examples(self, ctx):
+        return 20
+
+    def fit(self, parameters, ctx):
+        return umbel.Update({"mean": np.float32([umbel.read_table(ctx).height.mean()])})
+
+app = Mean()
+"""
+JOB = """
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: heights}
+spec:
+  app: {client: "heights:app", config: {columns: {height: {}}}}
+  rounds: {total: 1}
+  evaluation: {everyRounds: 0}
+  privacy: {minCohort: 1, allowSmallCohort: true}
+  silos: [{name: a, dataset: rows}]
+"""
+
+
+@pytest.fixture
+def path(tmp_path):
+    (tmp_path / "t.csv").write_text(TEXT, "utf-8")
+    return tmp_path / "t.csv"
+
+
+def test_a_client_and_a_question_get_the_columns_of_the_job(path):
+    seen, sex = pd.to_datetime(["2020-01-25", None]).as_unit("s"), pd.Categorical(["f", None], ["m", "f"])
+    expected = pd.DataFrame({"half": [75.0, 85.0], "height": [150.0, 170.0], "seen": seen, "sex": sex})
+    for ctx in (
+        umbel.Context(dataset=umbel.Dataset("t", path, SITE), config={"columns": COLUMNS}),
+        umbel.QuestionContext(dataset=umbel.Dataset("t", path), table=SITE, analysis={"columns": COLUMNS}),
+    ):
+        pd.testing.assert_frame_equal(umbel.read_table(ctx), expected)
+
+
+@pytest.mark.parametrize(
+    ("columns", "message"),
+    [
+        (None, "no columns are declared"),
+        ({"sex": {"level": [1]}}, "columns.sex.level"),
+        ({"sex": {}, "x": {"compute": "sex +"}}, "columns.x.compute"),
+        ({"seen": {"date": True}}, "does not offer seen"),
+    ],
+)
+def test_columns_that_cannot_be_read(path, columns, message):
+    with pytest.raises(umbel.UmbelError, match=message):
+        umbel.read_table(umbel.QuestionContext(dataset=umbel.Dataset("t", path), table={"columns": ["sex"]}), columns)
+
+
+@pytest.mark.parametrize("command", ["simulate", pytest.param("run", marks=pytest.mark.process)])
+def test_the_settings_reach_a_client_that_trains(tmp_path, path, command):
+    (tmp_path / "heights.py").write_text(CLIENT)
+    (job := tmp_path / "job.yaml").write_text(JOB)
+    run = getattr(umbel, command)(job, data={"rows": str(path)}, table=SITE, out=tmp_path / "run", quiet=True)
+    assert run.model["mean"].tolist() == [160]
