@@ -58,8 +58,8 @@ def curves_of(counts: Counts, grid: TimeGrid, times: Sequence[float] | None, lea
     hidden = hidden_in_line(totals.sum(axis=1), least)
     moments = [round(time / grid.unit) for time in times] if times else _default_moments(counts[~hidden], grid, least)
     estimates = {int(group): _KaplanMeier(counts[group], grid, least) for group in np.flatnonzero(~hidden)}
-    for estimate in () if times else estimates.values():
-        estimate.reach_median(moments)
+    for each in () if times else estimates.values():
+        each.reach_median(moments)
     # Each of these cuts costs the curve some detail, so a time that the analyst did not ask for is used only if it
     # gives a number at risk too, or a bound of it.
     entries = {
@@ -150,8 +150,8 @@ class _Cuts:
 
 def _product_limit(events: Counts, at_risk: Counts) -> tuple[Floats, Floats]:
     """Returns the survival after each moment, and Greenwood's variance of its logarithm."""
-    hazard = events / np.maximum(at_risk, 1)
-    return np.cumprod(1 - hazard), np.cumsum(hazard / np.maximum(at_risk - events, 1))
+    hazard: Floats = events / np.maximum(at_risk, 1)
+    return np.cumprod(1 - hazard, dtype=np.float64), np.cumsum(hazard / np.maximum(at_risk - events, 1))
 
 
 def _band(survival: Floats, variance: Floats) -> tuple[Floats, Floats]:
