@@ -4,7 +4,7 @@
     python benchmarks/large_models.py limited                      # 220 MB and 2.2 GB, the server within 1 GiB
     python benchmarks/large_models.py pretrained                   # google/flan-t5-base, the server within 1 GiB
 
-It needs Linux. `limited` takes 16 GB of memory for the silos and 40 GB of disk, and kills the server before the last
+It needs Linux, 16 GB of memory and 40 GB of disk. `limited` also kills and restarts the server before the last
 round. The limit is a cgroup, which the benchmark makes below its own and removes; that needs root. With cgroup v2, name
 a parent that has no processes and offers the memory controller by --cgroup.
 
@@ -24,6 +24,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -164,13 +165,16 @@ def echoed(name: str, megabytes: int, rounds: int, spool: bool, **how: Any) -> f
 
 
 def compare(options: argparse.Namespace) -> None:
-    spooled, plain = (echoed(name, 400, 5, name == "spool") for name in ("spool", "no spool"))
-    if options.release:
-        archive = subprocess.check_output(["git", "archive", options.release, "runtime"], cwd=Path(__file__).parents[1])
-        with tempfile.TemporaryDirectory(prefix="umbel-release-") as folder:
+    """The jobs run at the same time, so that other work on the machine slows them alike."""
+    with tempfile.TemporaryDirectory(prefix="umbel-release-") as folder, ThreadPoolExecutor() as pool:
+        plain, spooled = (pool.submit(echoed, name, 400, 5, name == "spool") for name in ("no spool", "spool"))
+        if options.release:
+            archive = subprocess.check_output(
+                ["git", "archive", options.release, "runtime"], cwd=Path(__file__).parents[1]
+            )
             subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
             echoed(options.release, 400, 5, False, runtime=Path(folder) / "runtime")
-    print(f"\nWith the spool, a round takes {spooled / plain:.2f} × the CPU time.")
+        print(f"\nWith the spool, a round takes {spooled.result() / plain.result():.2f} × the CPU time.")
 
 
 def limited(options: argparse.Namespace) -> None:
@@ -190,7 +194,8 @@ def pretrained(options: argparse.Namespace) -> None:
         samples = run(home, work_from(Path(base), 3, True, app=app), group=group)
         result = result_in(home)
         print(samples.row(f"{PRETRAINED}, spool, 1 GiB", result.stat().st_size), end="\n\n")
-        print(*(line for line in (home / "server.log").read_text().splitlines() if line.startswith("umbel:")))
+        if "umbel:" in (log := (home / "server.log").read_text()):
+            raise SystemExit(f"the server has warned:\n{log}")
         shutil.copy(Path(base) / "config.json", result.parent)
         for name, place in (("before", base), ("after", result.parent)):
             model, loading = AutoModelForSeq2SeqLM.from_pretrained(place, output_loading_info=True)

@@ -55,13 +55,16 @@ class InitialModel(NamedTuple):
     private: frozenset[str]
 
 
-def make(app: Client, seed: int, config: Mapping[str, Any], local: Iterable[str] = ()) -> InitialModel:
+def make(
+    app: Client, seed: int, config: Mapping[str, Any], local: Iterable[str] = (), *, views: bool = False
+) -> InitialModel:
     """Calls the client's `initial`. Frozen weights that match ``local`` become private parameters.
 
+    ``views``: the client will not train, so the arrays may be its own memory.
     Raises InitialError, and whatever `initial` raises.
     """
     seed_globals(seed, 0, "")
-    returned = app.initial(Context(config=config, seed=seed))
+    returned = app.initial(Context(config=config, seed=seed, _only_initial=views))
     if not isinstance(returned, Mapping) or not returned:
         raise InitialError(f"`initial` returned {type(returned).__name__}; return a dict of arrays by name")
     patterns = list(local)
@@ -174,7 +177,7 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         with shared_imports.watched(given.path):
             app = load(given.client, given.path)
-        made = make(app, given.seed, given.config, given.local_parameters)
+        made = make(app, given.seed, given.config, given.local_parameters, views=given.names_only)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
         private = sum(array.nbytes for name, array in made.arrays.items() if name not in arrays)
         said = {

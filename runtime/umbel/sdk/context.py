@@ -113,6 +113,7 @@ class Context:
     _local_parameters: Sequence[str] = field(default=(), repr=False)  # patterns of the names that stay in the silo
     _weight: int = field(default=0, repr=False)  # the silo's weight in the mean of buffers; 0: its number of examples
     _single_updates: bool = field(default=False, repr=False)  # the strategy picks among updates, and takes no mean
+    _only_initial: bool = field(default=False, repr=False)  # nothing follows `initial`, so its arrays may be views
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "config", copied(self.config))

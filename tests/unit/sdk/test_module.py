@@ -157,6 +157,13 @@ def test_a_shared_view_of_a_private_tensor_is_refused():
         Silo(federate(model), ["head.*"])
 
 
+@pytest.mark.parametrize("views", [False, True])
+def test_the_weights_are_not_copied_for_a_server_that_needs_only_their_names(views):
+    model = nn.Linear(2, 2)
+    made = make(federate(lambda: model), 0, {}, views=views)
+    assert (made.arrays["weight"].ctypes.data == model.weight.data_ptr()) == views
+
+
 def test_one_mistyped_pattern_among_several_is_refused():
     with pytest.raises(InitialError, match=r"with 'heads\.\*'.*closest names: head\.weight"):
         Silo(federate(tied), ["body.*", "heads.*"])

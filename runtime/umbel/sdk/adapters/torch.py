@@ -173,7 +173,7 @@ class TorchClient(Adapter):
         return isinstance(self._source, torch.nn.Module) or not takes_context(self._source)
 
     def initial(self, ctx: Context) -> dict[str, Any]:
-        return self._module(self._same_context(ctx)).initial()
+        return self._module(self._same_context(ctx)).initial(views=ctx._only_initial)
 
     def check_dp_sgd(self, ctx: Context) -> str:
         """Returns a line on how this silo would train under ``ctx._dp_sgd``. Raises Unsupported."""

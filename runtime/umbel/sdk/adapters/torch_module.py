@@ -192,13 +192,14 @@ class ManagedModule:
             for key, tensor in tensors.items():
                 tensor.data.copy_(_as_received(arrays[key], tensor))
 
-    def initial(self) -> Tensors:
-        """Returns all values by name. Frozen weights are not copied, as they may be most of the model."""
+    def initial(self, *, views: bool = False) -> Tensors:
+        """Returns all values by name. Frozen weights are not copied, as they may be most of the model. With
+        ``views`` nothing is, so that weights which the factory has mapped from a file take no memory."""
         self._settle()
         marked: dict[str, Any] = {}
         for names in self._names:
             first, array = names[0], as_sent(self._tensors[names[0]])
-            value = Frozen(array) if first in self.frozen else array.copy()
+            value = Frozen(array) if first in self.frozen else array if views else array.copy()
             is_buffer = first in self.buffers and first not in self.frozen
             marked |= dict.fromkeys(names, Buffer(value) if is_buffer else value)
         tensors = Tensors(marked)
