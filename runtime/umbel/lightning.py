@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from umbel.sdk.adapters.lightning import federate
-from umbel.sdk.adapters.torch_loading import load
+from umbel.sdk.adapters.torch_api import load
 
 __all__ = ["federate", "load"]

@@ -1,7 +1,8 @@
-"""What a client asks of a batch scheduler: its tasks, what each task gets, and the total. Pure."""
+"""What a client asks of a batch scheduler or of a pod: its tasks, what each task gets, and the total. Pure."""
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -11,6 +12,7 @@ from umbel_operator.agent.settings.site import Pods
 from umbel_operator.quantity import parse
 
 GPU, NODES, TASKS = "nvidia.com/gpu", "umbel.dev/nodes", "umbel.dev/tasks"
+MAX_POD_TASKS = 64  # as for `umbel client --ranks`
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,30 @@ def allocation(client: FederatedClient, pods: Pods) -> Allocation:
         gpus_per_task=_whole(limits.get(GPU)),
         memory=parse(memory) if memory is not None else None,
     )
+
+
+def pod_resources(client: FederatedClient, pods: Pods) -> dict[str, dict[str, str]]:
+    """Returns the requests and limits of a pod that runs all tasks. As on Slurm, CPUs and GPUs are given per task."""
+    tasks = allocation(client, pods).tasks
+    return {
+        group: {
+            name: _times(amount, tasks) if tasks > 1 and name in ("cpu", GPU) else amount
+            for name, amount in amounts.items()
+            if name not in (TASKS, NODES)  # no node offers these two
+        }
+        for group, amounts in effective(client, pods).items()
+    }
+
+
+def over_in_pod(client: FederatedClient, pods: Pods) -> str | None:
+    """Returns the first resource of which the pod would get more than the site's ceiling; None if there is none."""
+    found = sorted(pod_resources(client, pods)["limits"].items())
+    return next((name for name, n in found if name in pods.ceilings and parse(n) > parse(pods.ceilings[name])), None)
+
+
+def _times(quantity: str, factor: int) -> str:
+    total = parse(quantity) * factor
+    return str(total) if total.denominator == 1 else f"{math.ceil(total * 1000)}m"
 
 
 def over_in_all(client: FederatedClient, pods: Pods) -> str | None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
 from umbel.analytics.thresholds import rules_on_sum, silo_minimum
-from umbel_operator.agent.allocation import allocation, over_in_all
+from umbel_operator.agent.allocation import MAX_POD_TASKS, allocation, over_in_all, over_in_pod
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.federatedclient import FederatedClient, JobReference
@@ -56,7 +56,7 @@ WORDS = {
     UNKNOWN_DATASET: "the silo has no dataset of this name",
     DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to see this dataset",
     OVER_CEILING: "the job asks for more than the silo gives one client",
-    SINGLE_TASK_ONLY: "the silo runs a client as one pod; take umbel.dev/tasks and umbel.dev/nodes out of the job",
+    SINGLE_TASK_ONLY: f"the silo runs a client as one pod; request one node, and at most {MAX_POD_TASKS} tasks",
     TOO_LONG: "the job may last longer than the silo's policy allows (spec.activeDeadlineSeconds)",
     TIME_USED_UP: "the client has had all the time that the silo's policy gives one job",
     PRIVACY_TOO_WEAK: "the silo's policy asks for stronger spec.privacy, or stricter thresholds in spec.analysis",
@@ -154,13 +154,15 @@ def _resources(client: FederatedClient, site: SiteFile) -> Decision | None:
         over = over_ceiling(client, site.pods.ceilings)
         if over is None and site.slurm is not None:
             over = over_in_all(client, site.pods)
-        tasks = allocation(client, site.pods).tasks
+        wanted, in_pod = allocation(client, site.pods), site.slurm is None and site.process is None
+        if over is None and in_pod and wanted.tasks > 1:
+            if (wanted.nodes or 1) > 1 or wanted.tasks > MAX_POD_TASKS:
+                return Decision(SINGLE_TASK_ONLY, f"tasks: {wanted.tasks}, nodes: {wanted.nodes or 1}")
+            over = over_in_pod(client, site.pods)
     except ValueError as error:
         return Decision(INVALID, f"resources: {error}")
     if over is not None:
         return Decision(OVER_CEILING, f"{over}: at most {site.pods.ceilings[over]}")
-    if tasks > 1 and site.slurm is None and site.process is None:
-        return Decision(SINGLE_TASK_ONLY, f"{tasks} tasks")
     return None
 
 

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import secrets
+import signal
 import tempfile
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
@@ -25,7 +26,8 @@ from umbel.client.environment import variables, workdir
 from umbel.client.protection import Protection
 from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
-from umbel.client.ranks.place import Place, place
+from umbel.client.ranks.local import local_ranks
+from umbel.client.ranks.place import MAX_LOCAL_RANKS, Place, place
 from umbel.client.session import RefusedError
 from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
@@ -95,6 +97,13 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     help="After TERM, the time that the client has to cut its training short and send the result.",
 )
 @click.option(
+    "--ranks",
+    type=click.IntRange(1, MAX_LOCAL_RANKS),
+    default=1,
+    envvar="UMBEL_RANKS",
+    help="The number of processes that train together on this machine, such as one for each GPU. Default: 1.",
+)
+@click.option(
     "--rank-host",
     default="",
     metavar="HOST",
@@ -140,6 +149,7 @@ def client_command(
     eligibility: str,
     report: Path | None,
     stop_seconds: float,
+    ranks: int,
     rank_host: str,
     secret_env: tuple[str, ...],
     algorithm: str,
@@ -163,7 +173,7 @@ def client_command(
     if in_pod and ending.MARK.exists():
         return asyncio.run(until_stopped(ending.wait_to_be_stopped()))
     reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
-    where = _place()
+    where = _place(ranks)
     silo, credentials = _identity(silo, _credentials(tls))
     guard = _guard(eligibility)
     os.environ.update(variables.from_files(secret_env))
@@ -176,7 +186,7 @@ def client_command(
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
     connect = _connector(server, credentials, server_name or urlsplit(server).hostname or "")
     rest = Rest(state, server_name or server)
-    options = _RunOptions(where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding)
+    options = _RunOptions(where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding, ranks)
     return _run(setup, algorithm, scratch, connect, credentials, approved, options)
 
 
@@ -224,6 +234,7 @@ class _RunOptions(NamedTuple):
     guard: EligibilityGuard | None
     rest: Rest
     old_encoding: bool
+    local_ranks: int
 
 
 def _connector(server: str, credentials: Credentials | None, server_name: str) -> Connect:
@@ -238,6 +249,8 @@ def _connector(server: str, credentials: Credentials | None, server_name: str) -
 async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: _RunOptions) -> int:
     if options.reports and await already_ended.ended_job(Path(setup.state), connect):
         return 0
+    for number in (signal.SIGTERM, signal.SIGINT):  # rank 0 handles them for all
+        asyncio.get_running_loop().add_signal_handler(number, lambda: None)
     return await follow(setup, options.place, _shared(credentials))
 
 
@@ -260,13 +273,17 @@ async def _take_part(
             notes_rounds=bool(options.reports),
             pod_messages=[path for path in options.reports if path == ending.MESSAGE],
         )
-        if options.place.size == 1:
+        if options.place.size == options.local_ranks == 1:
             code = UserCode(Process(setup), state)
             member = TrainingMember(code, connect, guard=options.guard, rest=options.rest, protection=protection)
             outcome = await member.run()
         else:
             shared = _shared(credentials)
-            async with leading(setup, options.place, shared, options.rank_host) as leader:
+            if options.local_ranks > 1:
+                ranks = local_ranks(setup, options.local_ranks, shared)
+            else:
+                ranks = leading(setup, options.place, shared, options.rank_host)
+            async with ranks as leader:
                 code = UserCode(leader, state)
                 member = TrainingMember(code, connect, guard=options.guard, rest=options.rest, protection=protection)
                 outcome = await leader.guard(member.run())
@@ -315,11 +332,14 @@ async def _fenced(work: Coroutine[Any, Any, None], token: tuple[str, str]) -> No
         await asyncio.gather(task, watch, return_exceptions=True)
 
 
-def _place() -> Place:
+def _place(ranks: int) -> Place:
     try:
-        return place(os.environ)
+        found = place(os.environ)
     except ValueError as error:
         raise CliError(str(error)) from None
+    if ranks > 1 and found.size > 1:
+        raise CliError(f"--ranks {ranks}: srun has already started {found.size} ranks; leave the option out")
+    return found
 
 
 def _shared(credentials: Credentials | None) -> Credentials:

@@ -10,6 +10,7 @@ from rich.console import Console
 
 from umbel.cli import streams
 from umbel.cli.programs import print_result, table_options
+from umbel.client.ranks.place import MAX_LOCAL_RANKS
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
@@ -44,6 +45,12 @@ from umbel.runner.supervisor import RunResult
     "--eligibility", multiple=True, metavar="SILO=FILE", help="Rules for when a silo takes part; may be repeated."
 )
 @click.option("--silo", metavar="NAME", default="", help="Debug this silo in the terminal; rounds wait for it.")
+@click.option(
+    "--ranks",
+    type=click.IntRange(1, MAX_LOCAL_RANKS),
+    metavar="N",
+    help="Processes that train together in each silo, such as one for each GPU; default: 1.",
+)
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="The server's port; default: any free one.")
 @click.option("--dry-run", is_flag=True, help="Only print the job with all defaults, an estimate and warnings.")
 @click.option("--link", type=link_speed, metavar="RATE", help="With --dry-run: speed of the silos' links, like 10Mbit.")
@@ -58,6 +65,7 @@ def run_command(
     names: tuple[str, ...],
     eligibility: tuple[str, ...],
     silo: str,
+    ranks: int | None,
     port: int,
     dry_run: bool,
     link: float | None,
@@ -81,10 +89,11 @@ def run_command(
         raise click.UsageError("--rounds works only with --resume; for a new run, set spec.rounds.total")
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
-        if job is not None or out is not None or dry_run or table or names:
+        if job is not None or out is not None or dry_run or table or names or ranks:
             raise click.UsageError(
                 "--resume DIR reads the job and its settings from DIR; omit JOB, --out and --dry-run"
                 + ", --table and --names" * bool(table or names)
+                + ", and --ranks" * bool(ranks)
             )
         return _resume(resume, rounds, data, eligibility, silo, port, quiet)
     if job is None:
@@ -103,7 +112,9 @@ def run_command(
     tables.check_given(loaded, paths)
     preflight.check_port(port)
     streams.keep_going()
-    run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, paths, rules, tables=settings)
+    run = RunDirectory.create(
+        out or fresh_path(loaded.metadata.name), job, paths, rules, tables=settings, ranks=ranks or 1
+    )
     with run.held():
         return _finish(run, loaded, _supervise(run, loaded, silo, port, quiet))
 

@@ -33,6 +33,7 @@ class RunFacts:
         source: The folder of the original manifest.
         data: The path of each dataset.
         eligibility: The eligibility file of each silo.
+        ranks: The number of processes that train together in each silo.
         versions: The versions of the software when the run began.
         partitions: In a simulation, the digests of the data's partitions.
         tables: The settings for each dataset's table.
@@ -46,6 +47,7 @@ class RunFacts:
     eligibility: dict[str, str] = field(default_factory=dict)
     outcome: str = ""
     reason: str = ""
+    ranks: int = 1
     versions: dict[str, str] = field(default_factory=dict)
     partitions: list[str] = field(default_factory=list)
     tables: dict[str, dict[str, Any]] = field(default_factory=dict)
@@ -71,6 +73,7 @@ class RunDirectory:
         eligibility: Mapping[str, Path] | None = None,
         text: bytes | None = None,
         tables: Mapping[str, dict[str, Any]] | None = None,
+        ranks: int = 1,
     ) -> Self:
         """Make the directory for a new run. Raises CliError if ``path`` is not empty or cannot be made, and JobError
         for an invalid energy.yaml beside the manifest.
@@ -95,7 +98,7 @@ class RunDirectory:
         files, rules = ({name: str(p.resolve()) for name, p in of.items()} for of in (data, eligibility or {}))
         run = cls(path.resolve(), RunFacts(str(uuid.uuid4()), str(manifest.resolve().parent), files, rules))
         run.facts.versions, run.facts.tables = _installed_versions(), dict(tables or {})
-        run.facts.sorted_config = True
+        run.facts.sorted_config, run.facts.ranks = True, ranks
         run.save()
         return run
 

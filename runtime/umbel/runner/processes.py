@@ -59,6 +59,7 @@ class CommandLines:
             *("--client", self.client, "--silo", name, "--dataset", dataset),
             *(("--algorithm", self.strategy) if ":" in self.strategy else ()),
             *(("--privacy", str(self.run.silo_privacy(name))) if self.privacy else ()),
+            *(("--ranks", str(facts.ranks)) if facts.ranks > 1 else ()),
             *(("--data", data) if data else ()),
             *(("--table", str(directory / TABLE_FILE)) if dataset in facts.tables else ()),
             *(("--eligibility", rules) if rules else ()),

@@ -85,4 +85,6 @@ def _window(loader: Iterable[Any], steps: int, round_: int) -> BatchWindow:
 
 def may_be_ordered(loader: Iterable[Any]) -> bool:
     """Whether each pass may begin with the same batches. Only a DataLoader's sampler shows that it does not."""
-    return type(getattr(loader, "sampler", None)).__name__ in IN_ORDER
+    sampler: Any = getattr(loader, "sampler", None)
+    kind = type(sampler).__name__
+    return kind in IN_ORDER or (kind == "DistributedSampler" and not getattr(sampler, "shuffle", True))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import signal
 from dataclasses import astuple, replace
 from pathlib import Path
 
@@ -78,12 +77,7 @@ class Follower:
 
 
 async def follow(setup: ClientSetup, place: Place, credentials: Credentials, start: Start = start) -> int:
-    """Takes part as another rank than the first. Returns the exit code: 0 if rank 0 ends, or STOPPED if it is lost.
-
-    Signals are ignored, because rank 0 handles them for all.
-    """
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, lambda: None)
+    """Takes part as a rank after the first. Returns the exit code: 0 if rank 0 ends, or STOPPED if it is lost."""
     writer = None
     try:
         addresses = await meeting.find(meeting.address_file(Path(setup.state), place))

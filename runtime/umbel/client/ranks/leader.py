@@ -55,6 +55,7 @@ class Leader:
         self._turn = asyncio.Lock()
         self._lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._model_bytes = 0
+        self._is_led = False  # the user's client is a `LedClient`
         self._running = 0  # the current call, once every rank knows it
         self._stopped = 0  # the last call that has to stop
         self._background: set[asyncio.Task[None]] = set()
@@ -145,7 +146,13 @@ class Leader:
                 if self._running and self._stopped >= self._running:
                     self._start(self._stop_all_ranks())
                 answer = await self._ask_own_process(request, keep)
-                faults = await self._faults()
+                if request["ask"] == "begin":
+                    self._is_led = bool(answer)
+                elif request["ask"] == "perform" and answer.pop("out_of_step", False):
+                    await self._end_processes()
+                    return answer
+                if (faults := await self._faults()) and self._is_led:
+                    await self._end_processes()
             except ChannelError as error:
                 raise Died(f"was given up: {error}") from None
             finally:
@@ -159,7 +166,7 @@ class Leader:
 
     async def _with_parameters(self, request: Message) -> tuple[Message, dict[str, Flat]]:
         """Returns the request and the buffers that the other ranks need for it."""
-        if request["ask"] not in ("perform", "finish"):
+        if self._is_led or request["ask"] not in ("perform", "finish"):
             return request, {}
         size = await self._process.ask({**request, "ask": "private"})
         buffers = {
@@ -179,11 +186,17 @@ class Leader:
             raise
         except CodeFault:
             self._failed("rank 0 failed")
-            await self._faults()
+            await (self._end_processes() if self._is_led else self._faults())
             raise
         if request["ask"] == "perform" and answer["kind"] == "declined":
             self._failed("rank 0 failed")
         return answer
+
+    async def _end_processes(self) -> None:
+        """Ends the user's process at every rank, since a process group cannot be used after a failure."""
+        self._process.kill()
+        await self._kill_others()
+        await self._faults()
 
     async def _faults(self) -> str:
         """Waits for the other ranks. Returns their faults as one text, or "". Raises ChannelError."""

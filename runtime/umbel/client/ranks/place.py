@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 MAX_RANKS = 4096
+MAX_LOCAL_RANKS = 64  # on one machine
 
 
 @dataclass(frozen=True, slots=True)

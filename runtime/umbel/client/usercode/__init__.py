@@ -18,6 +18,7 @@ remote              the session's calls, as ordinary methods
 request_loop        the loop in the user's process
 training_requests   what that loop does in a training job
 question_requests   what it does in a job with a program
+led_rank            one rank of a client that trains by DDP or FSDP
 private_parameters  passes private parameters between the ranks of a client
 shared_imports      lets the silos of a local run share one import of torch
 breakpoints         replaces `breakpoint()` where nobody can type

@@ -12,10 +12,12 @@ from umbel.client.ranks.points import Points
 from umbel.client.state import ClientFiles
 from umbel.client.usercode import private_parameters, requests
 from umbel.client.usercode.control import Control
+from umbel.client.usercode.led_rank import LedRank
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message, TaskRequest
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob
+from umbel.sdk.adapters.parallel.led_client import LedClient
 from umbel.sdk.api import Client
 from umbel.sdk.context import Dataset
 from umbel.wire.child import ChildMessage
@@ -36,13 +38,15 @@ class TrainingRequests:
         self._control = Control(shared.control)
         self._app = app
         self._client: CheckedClient | None = None
+        self._led: LedRank | None = None
 
-    def begin(self, _: ChildMessage) -> None:
-        """Imports the user's client."""
+    def begin(self, _: ChildMessage) -> bool:
+        """Imports the user's client. Returns whether its first rank leads the others by itself."""
         if self._app is None:
             workdir.enter(self._setup.workdir)
             self._app = load(self._setup.client, self._setup.paths)
             gpus.check(Path(self._setup.state))
+        return isinstance(self._app, LedClient)
 
     def join(self, request: ChildMessage) -> int:
         """Returns the receipt of the silo's last update."""
@@ -51,6 +55,10 @@ class TrainingRequests:
         if ":" in job.algorithm and job.algorithm != self._setup.algorithm:
             remedy = "allow it in the site file's policy, or start the client with --algorithm"
             raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}")
+        if isinstance(self._app, LedClient) and self._place.size > 1:
+            self._led = LedRank(self._app, self._info, job, self._place, self._setup.rendezvous)
+            if self._place.rank:
+                return 0
         files = None if self._place.rank else ClientFiles(self._info.state, job.uid)
         self._client = CheckedClient(
             self._app, self._info, job, self._shared.buffers(job), files, self._place, self._setup.rendezvous
@@ -58,15 +66,31 @@ class TrainingRequests:
         return files.receipt if files else 0
 
     def count(self, _: ChildMessage) -> int:
-        return self._joined.count()
+        if self._led is not None and self._place.rank:
+            self._led.follow()
+            return 0
+        examples = self._joined.count()
+        if self._led is not None and not self._led.release():
+            raise AppError("a rank was lost while the examples were counted; see the log")
+        return examples
 
     def perform(self, request: ChildMessage) -> Message:
+        if self._led is None:
+            return self._perform(request)
+        if self._place.rank:
+            self._led.follow()
+            return {}
+        return self._perform(request) | {"out_of_step": not self._led.release()}
+
+    def _perform(self, request: ChildMessage) -> Message:
         call = request.fields["call"]
         stopped = Points(self._control).stop_here if self._place.size > 1 else lambda: self._control.stopped(call)
         task, state = TaskRequest(**request.fields["assignment"]), self._state(request)
         return requests.to_message(self._joined.perform(task, state, stopped, lambda: self._control.dropped(call)))
 
     def finish(self, request: ChildMessage) -> str:
+        if self._led is not None and self._place.rank:
+            return ""
         return str(self._joined.finish(TaskRequest(**request.fields["assignment"]), self._state(request)))
 
     def private(self, request: ChildMessage) -> int:

@@ -33,6 +33,7 @@ class Examples:
         self._applies_hooks = applies_hooks  # of a LightningDataModule
         self.declared_count: Count = None
         self._returned: Any = None
+        self._ranks = 1
         self._examples, self._takes_context = examples, takes_positional(examples)
         self._loaded: tuple[Loader, Loader] | None = None
         self._counted: dict[int, int] = {}  # only for streams, by id; they are read once to be counted
@@ -54,6 +55,9 @@ class Examples:
         return self.declared_count(batches)
 
     def _inferred_count(self, batches: Loader) -> int:
+        is_training = self._loaded is not None and batches is self._loaded[0]
+        if self._ranks > 1 and is_training and (sampler := sampler_of_ranks(batches, self._ranks)) is not None:
+            return len(sampler.dataset)
         if isinstance(batches, tuple | Mapping) and is_whole(batches):
             parts = list(batches.values() if isinstance(batches, Mapping) else batches)
             return self.count(parts[0]) if _is_loader(parts[0]) else size_of(batches)
@@ -76,8 +80,16 @@ class Examples:
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if _is_iterator(train) or _is_iterator(test):
                 raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
-            self._returned, self._loaded = returned, (train, test)
+            self._returned, self._loaded, self._ranks = returned, (train, test), ctx.world_size
         return self._loaded
+
+
+def sampler_of_ranks(loader: Loader, ranks: int) -> Any:
+    """Returns the DistributedSampler that splits a loader's dataset among so many ranks, or None."""
+    torch = sys.modules.get("torch")
+    sampler: Any = getattr(getattr(loader, "batch_sampler", None), "sampler", None)
+    splits = torch is not None and isinstance(sampler, torch.utils.data.DistributedSampler)
+    return sampler if splits and sampler.num_replicas == ranks else None
 
 
 def _pair(returned: Any) -> tuple[Loader, Loader]:

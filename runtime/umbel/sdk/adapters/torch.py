@@ -19,7 +19,6 @@ from copy import copy, deepcopy
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
-import numpy as np
 import torch
 
 from umbel.common.imports import AfterImport
@@ -29,13 +28,13 @@ from umbel.sdk.adapters import lightning_hooks
 from umbel.sdk.adapters.arguments import takes_context
 from umbel.sdk.adapters.by_example.counting import by_example
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, until_deadline
-from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
+from umbel.sdk.adapters.examples import ExamplesOf, Loader
 from umbel.sdk.adapters.lasting import made_in_train, torch_optimizers
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.torch_dp import refusals
-from umbel.sdk.adapters.torch_module import ManagedModule, call_factory, in_training_mode, refuse_sharded
+from umbel.sdk.adapters.torch_module import ManagedModule, call_factory, in_training_mode
 from umbel.sdk.adapters.torch_optimizer import OptimizerSteps
-from umbel.sdk.api import Client, Evaluation, Unsupported, Update
+from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.batches import Batches
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import Remark
@@ -49,77 +48,16 @@ Source: TypeAlias = torch.nn.Module | Callable[..., torch.nn.Module]
 
 TRAINER = "transformers.trainer"
 NO_OPTIMIZER = "could not add its term to the gradients; use an optimizer, such as torch.optim.SGD"
+EACH_ALONE = Remark(
+    "each rank alone",
+    "this silo's ranks have no process group, and only the first rank's weights count; to train together, write "
+    'federate(…, parallel="ddp")',
+)
 SAME_SEED = Remark(
     "same seed",
     "`train` sets the same seed in each round, so it shuffles the same way each time; remove that line, because Umbel "
     "seeds each call",
 )
-
-
-def federate(
-    module: Source,
-    train: Train,
-    evaluate: Evaluate,
-    examples: ExamplesOf,
-    *,
-    steps: Steps = None,
-    num_examples: Count = None,
-    stops_early: bool | None = None,
-) -> Client:
-    """Makes a client from the functions of a PyTorch training script.
-
-    Umbel adds the proximal term of FedProx and FedNova to the gradients before each optimizer step. Under
-    ``differentialPrivacy: {unit: Example}`` the same functions train by DP-SGD, for which `federate_loss` accepts more
-    models and gives a stronger guarantee.
-
-    Args:
-        module: A function that makes the module, with random numbers seeded by the job. It gets ``ctx`` if it takes one
-            argument. It may also be a module, whose weights are then the initial ones.
-        train: ``train(module, batches)`` trains for one epoch, with a new optimizer or a kept one. It is called
-            ``config.epochs`` times a round (by default once), and its batches end early when the round is about to
-            close. It may return its loss or metrics, the module, or both. Hooks, wrappers and layers that a call adds
-            are removed before the next.
-        evaluate: ``evaluate(module, batches)`` returns metrics by name, as means over the examples. Like ``train``, it
-            also gets ``ctx`` if it takes a third argument.
-        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
-            None.
-        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
-            once a round instead of once an epoch.
-        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
-            first count is the silo's weight in the average. By default, Umbel infers it.
-        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
-            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
-
-    Example:
-        ```python
-        # torch_client.py
-        import torch
-        import umbel
-
-        def examples(ctx):
-            x = torch.randn(64, 1)
-            loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(x, 2 * x), batch_size=8)
-            return loader, loader
-
-        def train(model, batches):
-            optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
-            for x, y in batches:
-                optimizer.zero_grad()
-                torch.nn.functional.mse_loss(model(x), y).backward()
-                optimizer.step()
-
-        def evaluate(model, batches):
-            return {"loss": torch.cat([(model(x) - y) ** 2 for x, y in batches]).mean()}
-
-        app = umbel.torch.federate(lambda: torch.nn.Linear(1, 1), train, evaluate, examples)
-        ```
-
-        >>> run = umbel.simulate(umbel.Job("torch_client:app", rounds=5), quiet=True)
-        >>> round(run.model["weight"].item(), 1)
-        2.0
-    """
-    client = TorchClient(module, train, evaluate, examples, steps)
-    return client.declare(num_examples, stops_early)
 
 
 class TorchClient(Adapter):
@@ -257,13 +195,9 @@ class TorchClient(Adapter):
                     metrics = self._train_epoch(module, epoch, steps, ctx)
         if private is not None:
             private.finish()
-        arrays = made.arrays()
-        if (
-            (mu or terms.needed)
-            and not steps.done
-            and not all(np.array_equal(arrays[n], parameters[n]) for n in arrays)
-        ):
+        if (mu or terms.needed) and not steps.done and made.differs_from(parameters):
             raise Unsupported(f"`train` changed the weights itself, so {ctx.strategy} {NO_OPTIMIZER}")
+        arrays = made.arrays()
         if steps.done and (terms.plain_rate is not None or rules.has(ctx.strategy, Trait.STEP_COUNTS)):
             ctx._progress.recount(steps.deepest)
         terms.corrected.update(made.received_names(steps.corrected))
@@ -295,10 +229,10 @@ class TorchClient(Adapter):
     ) -> dict[str, float]:
         made, before, returned = self._module(ctx), steps.done, None
         steps.foreign.clear()
-        epoch.at_start = partial(refuse_sharded, module)
+        epoch.at_start = made.refuse_sharded
         with until_deadline(ctx, lambda: steps.done > before or not steps.foreign), self._trainers(module, ctx):
             returned = self._call_train(in_training_mode(module), epoch, ctx)
-        refuse_sharded(module)
+        made.refuse_sharded()
         trained, metrics = split(returned, made.is_model)
         epoch.other_steps = steps.done - before
         made.refuse_new_layers(module, steps.foreign)
@@ -330,6 +264,8 @@ class TorchClient(Adapter):
             if 0 < self._own_seed[0] < ctx.round and self._own_seed[1] == own:
                 yield SAME_SEED
             self._own_seed = ctx.round, own
+        if ctx.world_size > 1 and not torch.distributed.is_initialized():
+            yield EACH_ALONE
         if self._guest is not None and (names := made.snapshot.changed_numbers()):
             text = f"numbered clients share one module, so its attribute {names[0]} is put back after each training"
             yield Remark("attribute", f"{text}; make it a buffer, and name it in spec.model.localParameters")
@@ -372,14 +308,16 @@ class TorchClient(Adapter):
 
     def _module(self, ctx: Context) -> ManagedModule:
         if not self._made:
-            source = self._source
-            seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
-            made = source if isinstance(source, torch.nn.Module) else call_factory(source, ctx)
-            if not isinstance(made, torch.nn.Module):
-                raise TypeError(f"the model's factory returned a {type(made).__name__}; return the module alone")
-            self._made.append(ManagedModule(made))
+            self._made.append(ManagedModule(self._new_module(ctx)))
             seed_globals(ctx.seed, ctx.round, ctx.silo)
         return self._made[0]
+
+    def _new_module(self, ctx: Context) -> torch.nn.Module:
+        seed_globals(ctx.seed, 0, "")  # as at the server, because frozen weights do not travel and must be equal
+        made = self._source if isinstance(self._source, torch.nn.Module) else call_factory(self._source, ctx)
+        if not isinstance(made, torch.nn.Module):
+            raise TypeError(f"the model's factory returned a {type(made).__name__}; return the module alone")
+        return made
 
 
 class TrainerClient(TorchClient):

@@ -17,7 +17,7 @@ from torch.optim.swa_utils import AveragedModel
 
 from umbel.sdk.adapters.arguments import build
 from umbel.sdk.adapters.lasting.torch_optimizers import KeptOptimizers
-from umbel.sdk.adapters.torch_snapshot import ModuleSnapshot
+from umbel.sdk.adapters.torch_snapshot import FrozenSample, ModuleSnapshot, OriginalTensor, is_frozen
 from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
 from umbel.sdk.context import Context
 
@@ -29,8 +29,8 @@ CHANGED = {  # the key: whether the tensor is a parameter
     "begin with finite values",
 }
 SHARDED = (
-    "is sharded by FSDP or as a DTensor, and Umbel sends whole tensors only; use DistributedDataParallel, or shard a "
-    "copy in `train` and return its full state_dict"
+    'is sharded by FSDP or as a DTensor outside of `parallel`; write federate(…, parallel="fsdp"), or give '
+    "`parallel` the function that calls fully_shard"
 )
 
 
@@ -42,18 +42,21 @@ class ManagedModule:
     """
 
     def __init__(self, made: torch.nn.Module) -> None:
-        refuse_sharded(made)
         self._module = made
+        self.refuse_sharded()
         self._tensors = by_plain_name(made)
         self._wrapped = dict(zip(self._tensors, _tensors(made), strict=True))
         self._names = names_by_tensor(self._tensors)
         self._keys: dict[str, str | None] = {name: name for name in self._tensors}
-        self.frozen = {name: FrozenSample(t) for name, t in self._tensors.items() if _is_frozen(t)}
+        self.frozen = {name: FrozenSample(t) for name, t in self._tensors.items() if is_frozen(t)}
         self.snapshot = ModuleSnapshot(made)
         self._guest: object | None = None
         self._originals = [OriginalTensor(tensor) for tensor in (*made.parameters(), *made.buffers())]
         self.buffers = frozenset(_names_of_buffers(made))
         self._optimizers: KeptOptimizers | None = None
+
+    def refuse_sharded(self) -> None:
+        refuse_sharded(self._module)
 
     def optimizers(self, search: bool) -> KeptOptimizers:
         """Returns the optimizers that the script had made at the first call. ``search``: there may be some."""
@@ -78,7 +81,7 @@ class ManagedModule:
     def _settle(self) -> None:
         """Copies values that a call left in other tensors of the same names back into the module's own tensors. These
         move to the device of the others."""
-        refuse_sharded(self._module)
+        self.refuse_sharded()
         now = by_plain_name(self._module)
         with torch.no_grad():
             for name, own in self._tensors.items():
@@ -95,13 +98,19 @@ class ManagedModule:
                     f"the job's model has no tensor {names[0]!r}, but the module that the factory makes has one"
                 )
         with torch.no_grad():
-            for name, tensor in self._tensors.items():
-                if (key := self._keys[name]) is not None:
-                    value = _as_received(parameters[key], tensor)
-                    if value.shape != tensor.shape:
-                        here, there = tuple(tensor.shape), tuple(value.shape)
-                        raise ValueError(f"{name!r} has shape {there} in the job's model, but {here} in the module")
-                    tensor.copy_(value)
+            for name, key in self._keys.items():
+                if key is not None:
+                    self._set(name, parameters[key])
+
+    def _set(self, name: str, array: Any) -> None:
+        self._tensors[name].copy_(self._checked(name, array))
+
+    def _checked(self, name: str, array: Any) -> torch.Tensor:
+        value = as_received(array, tensor := self._tensors[name])
+        if value.shape != tensor.shape:
+            here, there = tuple(tensor.shape), tuple(value.shape)
+            raise ValueError(f"{name!r} has shape {there} in the job's model, but {here} in the module")
+        return value
 
     def _key(self, name: str, parameters: Mapping[str, Any]) -> str | None:
         """Returns the name of a tensor in the job's model, or None if it is frozen or sent under another name.
@@ -175,7 +184,7 @@ class ManagedModule:
     def by_tensor(self, arrays: Mapping[str, Any]) -> dict[torch.Tensor, torch.Tensor]:
         """Returns arrays that are named like the received ones by the module's tensors."""
         keys = ((tensor, self._keys[name]) for name, tensor in self._tensors.items())
-        return {t: _as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
+        return {t: as_received(arrays[key], t) for t, key in keys if key is not None and key in arrays}
 
     def received_names(self, tensors: set[torch.Tensor]) -> set[str]:
         """Returns the names under which these tensors of the module were received."""
@@ -190,7 +199,7 @@ class ManagedModule:
         arrays = {key: as_sent(tensor) for key, tensor in tensors.items()}
         if to(arrays):
             for key, tensor in tensors.items():
-                tensor.data.copy_(_as_received(arrays[key], tensor))
+                tensor.data.copy_(as_received(arrays[key], tensor))
 
     def initial(self, *, views: bool = False) -> Tensors:
         """Returns all values by name. Frozen weights are not copied, as they may be most of the model. With
@@ -214,68 +223,19 @@ class ManagedModule:
         for name in (names[0] for names in self._names if not self._is_received(names)):
             if self.frozen[name].changed(self._tensors[name]):
                 raise ValueError(f"{name!r} {CHANGED[isinstance(self._tensors[name], torch.nn.Parameter)]}")
+        return self._sent()
+
+    def _sent(self) -> dict[str, Any]:
         return {key: as_sent(self._tensors[name]) for name, key in self._keys.items() if key is not None}
+
+    def differs_from(self, parameters: Mapping[str, Any]) -> bool:
+        return not all(np.array_equal(array, parameters[key]) for key, array in self.arrays().items())
 
     def constants(self, parameters: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the received arrays that are in the module's `state_dict`, but are neither parameters nor buffers.
         Only a job that an older version has started has them."""
         others = parameters.keys() - self._keys.values()
         return {name: parameters[name] for name in others & self._module.state_dict().keys()} if others else {}
-
-
-class OriginalTensor:
-    """The properties that a tensor had when the module was made.
-
-    It also keeps the values of a frozen tensor. If a script converts them to another type, no received model would
-    restore them.
-    """
-
-    def __init__(self, tensor: torch.Tensor) -> None:
-        self._tensor, self._dtype, self._trained = tensor, tensor.dtype, tensor.requires_grad
-        self._attributes = dict(vars(tensor))
-        self._values = tensor.data if _is_frozen(tensor) else None
-
-    def restore(self) -> None:
-        """Removes the gradient, hooks and everything else that was added. The tensor stays on its current device."""
-        tensor = self._tensor
-        tensor.grad = None
-        if tensor.dtype != self._dtype:
-            values = tensor.data if self._values is None else self._values
-            tensor.data = values.to(tensor.device, self._dtype)
-        if tensor.is_inference():  # it was moved in inference mode, and could never be trained again
-            tensor.data = tensor.data.clone()
-        if self._values is not None:
-            self._values = tensor.data
-        for name in ("_backward_hooks", "_post_accumulate_grad_hooks"):
-            if hooks := getattr(tensor, name, None):
-                hooks.clear()
-        vars(tensor).clear()
-        vars(tensor).update(self._attributes)
-        if tensor.is_leaf:
-            tensor.requires_grad_(self._trained)
-
-
-class FrozenSample:
-    """A sample of a frozen tensor's values, which shows whether the script has changed the tensor."""
-
-    def __init__(self, tensor: torch.Tensor) -> None:
-        self._some = self._of(tensor)
-
-    def changed(self, tensor: torch.Tensor) -> bool:
-        return tensor.dtype == self._some.dtype and not torch.equal(self._of(tensor), self._some)
-
-    @staticmethod
-    def _of(tensor: torch.Tensor) -> torch.Tensor:
-        flat = tensor.detach().reshape(-1)
-        return flat[:: max(1, len(flat) // 1024)].cpu().clone()
-
-
-def _is_frozen(tensor: torch.Tensor) -> bool:
-    """Whether nobody trains the tensor. This includes buffers with infinities, such as a transformer's mask: they have
-    no mean."""
-    if isinstance(tensor, torch.nn.Parameter):
-        return not tensor.requires_grad
-    return tensor.is_floating_point() and bool(torch.isinf(tensor).any())
 
 
 def as_array(tensor: torch.Tensor) -> Any:
@@ -295,7 +255,7 @@ def as_sent(tensor: torch.Tensor) -> Any:
     return as_array(torch.view_as_real(tensor.detach().resolve_conj()) if tensor.is_complex() else tensor)
 
 
-def _as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
+def as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
     """Converts an array of the job's model for the module's ``own`` tensor."""
     value = as_tensor(array)
     return torch.view_as_complex(value) if own.is_complex() and value.shape[-1:] == (2,) else value

@@ -142,6 +142,61 @@ class SubmoduleSnapshot:
         return [name for name, value in numbers if name[0] != "_" and repr(value) != repr(made(name))]
 
 
+class OriginalTensor:
+    """The properties that a tensor had when the module was made.
+
+    It also keeps the values of a frozen tensor. If a script converts them to another type, no received model would
+    restore them.
+    """
+
+    def __init__(self, tensor: torch.Tensor) -> None:
+        self._tensor, self._dtype, self._trained = tensor, tensor.dtype, tensor.requires_grad
+        self._attributes = dict(vars(tensor))
+        self._values = tensor.data if is_frozen(tensor) else None
+
+    def restore(self) -> None:
+        """Removes the gradient, hooks and everything else that was added. The tensor stays on its current device."""
+        tensor = self._tensor
+        tensor.grad = None
+        if tensor.dtype != self._dtype:
+            values = tensor.data if self._values is None else self._values
+            tensor.data = values.to(tensor.device, self._dtype)
+        if tensor.is_inference():  # it was moved in inference mode, and could never be trained again
+            tensor.data = tensor.data.clone()
+        if self._values is not None:
+            self._values = tensor.data
+        for name in ("_backward_hooks", "_post_accumulate_grad_hooks"):
+            if hooks := getattr(tensor, name, None):
+                hooks.clear()
+        vars(tensor).clear()
+        vars(tensor).update(self._attributes)
+        if tensor.is_leaf:
+            tensor.requires_grad_(self._trained)
+
+
+class FrozenSample:
+    """A sample of a frozen tensor's values, which shows whether the script has changed the tensor."""
+
+    def __init__(self, tensor: torch.Tensor) -> None:
+        self._some = self._of(tensor)
+
+    def changed(self, tensor: torch.Tensor) -> bool:
+        return tensor.dtype == self._some.dtype and not torch.equal(self._of(tensor), self._some)
+
+    @staticmethod
+    def _of(tensor: torch.Tensor) -> torch.Tensor:
+        flat = getattr(tensor, "to_local", tensor.detach)().detach().reshape(-1)  # of a DTensor, this rank's part
+        return flat[:: max(1, len(flat) // 1024)].cpu().clone()
+
+
+def is_frozen(tensor: torch.Tensor) -> bool:
+    """Whether nobody trains the tensor. This includes buffers with infinities, such as a transformer's mask: they have
+    no mean."""
+    if isinstance(tensor, torch.nn.Parameter):
+        return not tensor.requires_grad
+    return tensor.is_floating_point() and bool(torch.isinf(tensor).any())
+
+
 def _trainable(tensor: torch.Tensor | None) -> torch.Tensor | None:
     """Returns a normal copy of a tensor that was made in inference mode, which autograd would refuse."""
     return tensor.clone() if tensor is not None and tensor.is_inference() else tensor

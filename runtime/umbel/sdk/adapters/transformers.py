@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import gc
 from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -13,15 +15,17 @@ from umbel.sdk.adapters import trainers
 from umbel.sdk.adapters.arguments import gets_context
 from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.lasting import trainer_counters
+from umbel.sdk.adapters.parallel.client import Parallel, ParallelClient
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.adapters.torch_dp.trainer_rows import evaluate_rows
 from umbel.sdk.adapters.torch_module import ManagedModule
 from umbel.sdk.adapters.transformers_reference import ReferenceWeights
-from umbel.sdk.api import Client, Evaluation, ReturnError, Update
+from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of
 
 NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_input_tokens_seen")  # ends of names
+OWN_SHARDS = "is_distributed_loading_by_transformers"  # a Trainer neither moves nor wraps a model with this mark
 
 _references: WeakKeyDictionary[ManagedModule, ReferenceWeights] = (
     WeakKeyDictionary()
@@ -35,6 +39,7 @@ def federate(
     *,
     num_examples: Count = None,
     stops_early: bool | None = None,
+    parallel: Parallel | None = None,
 ) -> Client:
     """Makes a client from a script that trains with the ``Trainer`` of Hugging Face's transformers.
 
@@ -52,6 +57,8 @@ def federate(
             first count is the silo's weight in the average. By default, Umbel infers it.
         stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
             cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+        parallel: How a silo with several ranks trains: ``"ddp"``, ``"fsdp"``, or a function ``parallel(model, ctx)``
+            that applies ``fully_shard``. The trainer splits the data among the ranks.
 
     Example:
         ```python
@@ -80,7 +87,8 @@ def federate(
         >>> run.history[-1]["loss"] < 0.1
         True
     """
-    client = TransformersClient(model, trainer, examples)
+    given = (model, trainer, examples)
+    client = TransformersClient(*given) if parallel is None else ParallelTrainerClient(*given).across_ranks(parallel)
     return client.declare(num_examples, stops_early)
 
 
@@ -177,4 +185,38 @@ class TransformersClient(TrainerClient):
             raise ReturnError(
                 "the Trainer has a model of its own; give it the one that `trainer` gets: Trainer(model, …)"
             )
+        if ctx.world_size > 1 and (trainer.args.fsdp or trainer.args.deepspeed):
+            raise Unsupported(
+                "the Trainer would shard the model itself; remove `fsdp` or `deepspeed` from its "
+                'arguments, and write federate(…, parallel="fsdp")'
+            )
+        return trainer
+
+
+class ParallelTrainerClient(ParallelClient, TransformersClient):
+    """A client whose `Trainer` runs at several ranks. Each call has a new trainer, but the model is sharded once."""
+
+    def _wrap(self, module: torch.nn.Module, ctx: Context) -> object:
+        from torch.distributed.fsdp import FSDPModule, register_fsdp_forward_method
+
+        wrapped = super()._wrap(module, ctx)
+        if isinstance(module, FSDPModule):
+            setattr(type(module), OWN_SHARDS, True)  # FSDP's subclass, since the model's own property is read-only
+            if hasattr(module, "generate"):
+                register_fsdp_forward_method(module, "generate")
+        return wrapped
+
+    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+        if ctx.world_size == 1:
+            return super()._trainer(module, ctx)
+        gc.collect()  # frees the last trainer's optimizer and DDP wrapper, which are in reference cycles
+        trainer = super()._trainer(module, ctx)
+        if trainer.args.world_size != ctx.world_size:
+            raise Unsupported("the TrainingArguments do not know of the other ranks; make them inside `trainer`")
+        if getattr(module, OWN_SHARDS, False):
+            if hasattr(trainer, "ref_model"):
+                raise Unsupported('a trainer with a reference model is incompatible with FSDP; use parallel="ddp"')
+            if trainer.args.save_strategy != "no":
+                raise Unsupported('the Trainer cannot save a model that `parallel` shards; set save_strategy="no"')
+            trainer._defer_fsdp_gradient_reduction = contextlib.nullcontext  # accumulated gradients stay sharded
         return trainer

@@ -101,8 +101,23 @@ def test_affinity_and_priority() -> None:
     assert (made["affinity"], made["priorityClassName"]) == (affinity, "low")
 
 
-def test_a_pod_is_one_task() -> None:
-    one, two = (client(resources={"limits": {"umbel.dev/tasks": number}}) for number in "12")
+def test_a_pod_has_a_rank_for_each_task_and_the_cpus_and_gpus_of_all() -> None:
+    limits = {"umbel.dev/tasks": 3, "cpu": "2", "nvidia.com/gpu": 1, "memory": "8Gi"}
+    asked = client(resources={"limits": limits, "requests": {"cpu": "500m"}})
+    ceilings = {"cpu": "6", "nvidia.com/gpu": "3", "memory": "8Gi"}
+    site = site_file(pods={"ceilings": ceilings})
+    assert decide(asked, site, {}).allowed
+    (container,) = pod_of(asked, site)["containers"]
+    assert container["resources"]["limits"] == ceilings
+    assert container["resources"]["requests"]["cpu"] == "1500m"
+    assert "--ranks=3" in container["args"]
+    assert {"name": "OMP_NUM_THREADS", "value": "2"} in container["env"]
+    for lower in ({"cpu": "5"}, {"nvidia.com/gpu": "2"}, {"umbel.dev/tasks": "2"}):
+        assert decide(asked, site_file(pods={"ceilings": ceilings | lower}), {}).reason == "OverCeiling"
+
+
+def test_a_pod_is_on_one_node() -> None:
+    one, two = (client(resources={"limits": {"umbel.dev/nodes": number}}) for number in "12")
     assert decide(two, SITE, {}).reason == "SingleTaskOnly"
     assert decide(one, SITE, {}).allowed
     assert pod_of(one, SITE) == pod_of(client(), SITE)

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from umbel.wire import proxies
 from umbel_operator import restricted
 from umbel_operator.agent import client_variables
-from umbel_operator.agent.allocation import NODES, TASKS
+from umbel_operator.agent.allocation import allocation, pod_resources
 from umbel_operator.agent.backends.kubernetes import datasets
 from umbel_operator.agent.federatedclient import CLIENT, FederatedClient, ServerAddress
 from umbel_operator.agent.managed_client import GPU_MISSING, PRIVACY
@@ -217,10 +217,7 @@ def _pod(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Obje
 
 
 def _container(client: FederatedClient, site: SiteFile, server: ServerAddress) -> Object:
-    resources = {  # a pod is one task on one node, and no node offers these two as resources
-        group: {name: amount for name, amount in amounts.items() if name not in (TASKS, NODES)}
-        for group, amounts in effective(client, site.pods).items()
-    }
+    per_task = effective(client, site.pods)["limits"]
     mounts: list[Object] = [
         {"name": "tls", "mountPath": TLS, "readOnly": True},
         {"name": "state", "mountPath": STATE},
@@ -234,10 +231,8 @@ def _container(client: FederatedClient, site: SiteFile, server: ServerAddress) -
         "imagePullPolicy": site.pods.image_pull_policy,
         "command": ["umbel"],
         "args": _arguments(client, site, server, data=datasets.data_path(dataset)),
-        "env": datasets.environment(
-            dataset, _environment(site, resources["limits"]) | client_variables.of_job(client, site)
-        ),
-        "resources": resources,
+        "env": datasets.environment(dataset, _environment(site, per_task) | client_variables.of_job(client, site)),
+        "resources": pod_resources(client, site.pods),
         # The client writes there why it ended. Its log is not used, because the user's code may have written to it.
         "terminationMessagePath": "/dev/termination-log",
         "terminationMessagePolicy": "File",
@@ -256,6 +251,7 @@ def _arguments(client: FederatedClient, site: SiteFile, server: ServerAddress, *
         **({"--data": data} if data else {}),
         "--state": STATE,
         **({"--privacy": f"{TLS}/{PRIVACY}"} if client.terms else {}),
+        **({"--ranks": str(tasks)} if (tasks := allocation(client, site.pods).tasks) > 1 else {}),
     }
     # Each option and its value are one word, because a value may begin with a dash.
     words = [f"{option}={value}" for option, value in options.items()]

@@ -1,0 +1,87 @@
+"""Connects the ranks of a client through torch.distributed."""
+
+from __future__ import annotations
+
+import io
+import os
+import socket
+import sys
+from typing import Any
+from urllib.parse import urlsplit
+
+import torch
+import torch.distributed as dist
+from torch.distributed.tensor import DTensor, distribute_tensor
+
+from umbel.sdk.context import Context
+
+LOOPBACK = "127.0.0.1"
+
+
+class RankGroup:
+    """The ranks of one client. All of them have to call each method, in the same order.
+
+    It initializes the default process group, and sets the variables that libraries expect from torchrun. Umbel's own
+    messages use a second group on the CPU, so they never wait for a GPU.
+    """
+
+    def __init__(self, ctx: Context) -> None:
+        self.rank, self.size, self.device = ctx.rank, ctx.world_size, torch.device(ctx.device)
+        address = urlsplit(ctx.rendezvous)
+        host, port = address.hostname or "", address.port or 0
+        os.environ.update(RANK=str(self.rank), WORLD_SIZE=str(self.size), MASTER_ADDR=host, MASTER_PORT=str(port))
+        os.environ["LOCAL_RANK"] = str(ctx.local_rank)
+        if self.device.type == "cpu":
+            os.environ["ACCELERATE_USE_CPU"] = "true"  # or each rank's Trainer would train alone
+        else:
+            torch.cuda.set_device(self.device)
+        if not dist.is_initialized():
+            backend = "gloo" if self.device.type == "cpu" else "cpu:gloo,cuda:nccl"
+            dist.init_process_group(backend, store=self._store(host, port), rank=self.rank, world_size=self.size)
+        self._messages = dist.new_group(backend="gloo")
+
+    def _store(self, host: str, port: int) -> dist.Store:
+        """Ranks on one machine listen only on loopback. By default, torch would listen on all interfaces."""
+        listening = None
+        if host == LOOPBACK:
+            for name in ("GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME"):
+                os.environ.setdefault(name, "lo0" if sys.platform == "darwin" else "lo")
+            listening = None if self.rank else socket.create_server((host, port)).detach()
+        return dist.TCPStore(host, port, self.size, not self.rank, dist.default_pg_timeout, master_listen_fd=listening)
+
+    def number(self, own: int, source: int = 0) -> int:
+        """Returns the number that the rank ``source`` has given."""
+        dist.broadcast(held := torch.tensor([int(own)]), source, self._messages)
+        return int(held)
+
+    def message(self, own: Any = None, source: int = 0) -> Any:
+        """Returns the plain values and tensors that the rank ``source`` has given. Unlike torch's collectives for
+        objects, it runs no code that arrives over the network."""
+        if self.rank == source:
+            torch.save(own, file := io.BytesIO())
+            self.number(file.tell(), source)
+            dist.broadcast(torch.frombuffer(file.getbuffer(), dtype=torch.uint8), source, self._messages)
+            return own
+        dist.broadcast(data := torch.empty(self.number(0, source), dtype=torch.uint8), source, self._messages)
+        return torch.load(io.BytesIO(data.numpy().tobytes()), weights_only=True)
+
+    def from_each(self, own: Any) -> list[Any]:
+        """Returns the message of each rank."""
+        return [self.message(own, source) for source in range(self.size)]
+
+    def scatter(self, value: torch.Tensor | None, into: torch.Tensor) -> torch.Tensor:
+        """Sets each rank's part of a tensor, and returns the tensor. Only rank 0 needs to have the ``value``."""
+        full = torch.empty(into.shape, dtype=into.dtype, device=self.device)
+        if not self.rank and value is not None:
+            full.copy_(value)
+        if isinstance(into, DTensor):
+            into.detach().to_local().copy_(distribute_tensor(full, into.device_mesh, into.placements).to_local())
+        elif full.numel():
+            dist.broadcast(full.view(-1).view(torch.uint8), 0)
+            into.detach().copy_(full)
+        return into
+
+    def gather(self, tensor: torch.Tensor) -> torch.Tensor:
+        """Returns all values of a tensor that may be sharded."""
+        moved = tensor.detach().to(self.device)
+        return moved.full_tensor() if isinstance(moved, DTensor) else moved
