@@ -46,6 +46,7 @@ nav:
           - flower.md
           - metrics.md
           - medical-images.md
+          - large-models.md
           - custom-algorithms.md
           - model.md
           - running.md

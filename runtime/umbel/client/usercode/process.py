@@ -145,7 +145,9 @@ class Process:
 
     async def _count_death(self, child: Child) -> str:
         """Returns how the process ended. Raises CodeFault if too many have died in a row."""
-        how = await child.end(END_SECONDS)
+        on_purpose, how = child.killed, await child.end(END_SECONDS)
+        if on_purpose and self._setup.place:
+            how = "was ended together with the other ranks"
         if self._closed:
             return "was ended with the client"
         self._child = None
