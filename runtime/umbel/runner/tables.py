@@ -26,7 +26,7 @@ def from_options(job: FederatedJob, files: Sequence[str], names: Sequence[str]) 
         tables.setdefault(dataset, {}).update(mapping(Path(file)))
     for dataset, listed in _by_dataset(job, "--names", names):
         tables.setdefault(dataset, {})["names"] = [name.strip() for name in listed.split(",")]
-    return checked(tables, "--table")
+    return _offering(job, checked(tables, "--table"))
 
 
 def from_file(file: Path) -> dict[str, Any]:
@@ -41,7 +41,7 @@ def for_simulation(beside: Mapping[str, Any], given: Tables) -> dict[str, Any]:
 
 def for_all(job: FederatedJob, table: Mapping[str, Any] | None) -> Tables:
     """Reads the argument ``table`` of `umbel.run`. Raises CliError."""
-    return checked({silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table")
+    return _offering(job, checked({silo.dataset: dict(table) for silo in job.spec.silos} if table else {}, "table"))
 
 
 def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterator[tuple[str, str]]:
@@ -66,6 +66,17 @@ def checked(tables: Tables, option: str) -> Tables:
         place = f"{option}: {'.'.join(map(str, first['loc']))}".removesuffix(": ")
         raise CliError(f"{place}: {first['msg']}; see docs/tables.md") from None
     return {dataset: table.model_dump(by_alias=True, exclude_unset=True) for dataset, table in read.items()}
+
+
+def _offering(job: FederatedJob, tables: Tables) -> Tables:
+    """Raises CliError if the analysis declares a column that is not on offer, as a silo's agent would."""
+    if tables and (analysis := job.spec.analysis_json()):
+        from umbel.analytics.tables.settings import TableSettings  # other runs do not need the package
+
+        for dataset in tables:
+            if refusal := TableSettings.model_validate(tables[dataset]).refusal({"columns": analysis["columns"]}):
+                raise CliError(f"the table of {dataset}: {refusal}")
+    return tables
 
 
 def write_for_silos(run: RunDirectory, job: FederatedJob) -> None:

@@ -78,6 +78,10 @@ def test_a_bound_of_the_number_at_risk_is_the_same_for_any_small_count(few):
     counts = np.array([[[0, few, 30 - few, 0], [0, 20, 50, 0]]])
     (entry,) = curves_of(counts, TimeGrid(1), [1], 11)[0]["times"]
     assert (entry["atRisk"], entry["atRiskAtLeast"]) == (None, 100 - 20 - 10)
+    counts[0, 0] = 0, 30 - few, few, 0
+    assert curves_of(counts, TimeGrid(1), [1], 11)[0]["times"][0]["atRiskAtLeast"] == 50 + 1
+    counts[0, 1] = 0, 0, 10, 0
+    assert "atRiskAtLeast" not in curves_of(counts, TimeGrid(1), [1], 11)[0]["times"][0]
 
 
 def test_a_silo_gives_no_finer_counts_than_it_has_approved(tmp_path):

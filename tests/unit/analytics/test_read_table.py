@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pandas as pd
 import pytest
 
@@ -75,3 +77,12 @@ def test_the_settings_reach_a_client_that_trains(tmp_path, path, command):
     (job := tmp_path / "job.yaml").write_text(JOB)
     run = getattr(umbel, command)(job, data={"rows": str(path)}, table=SITE, out=tmp_path / "run", quiet=True)
     assert run.model["mean"].tolist() == [160]
+
+
+def test_a_column_that_is_not_on_offer_is_refused_before_a_run_begins(tmp_path, path):
+    job = Path(__file__).parents[3] / "examples/analysis/survival.yaml"
+    with pytest.raises(umbel.UmbelError, match="does not offer time"):
+        umbel.run(
+            job, data=dict.fromkeys(["one", "two", "three"], path), table={"columns": ["age"]}, out=tmp_path / "run"
+        )
+    assert not (tmp_path / "run").exists()

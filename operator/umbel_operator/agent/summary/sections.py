@@ -97,6 +97,9 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     if terms is not None and terms.analysis is not None:
         yield from _columns(terms.analysis["columns"])
         yield from _models(Analysis.model_validate(terms.analysis))
+        if any("resolution" in (step.get("survival") or ()) for step in terms.analysis["steps"]):
+            words = "With `resolution`, the hub sees how many rows of each group end at each time, often a single one."
+            yield Statement("Survival times", words)
     if dataset.table and (mappings := "\n".join(dataset.table.mappings())):
         yield Statement(
             "Local coding", "Umbel's reader maps this silo's table to the study's terms as follows.", mappings

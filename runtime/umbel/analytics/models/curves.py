@@ -136,16 +136,18 @@ class _Cuts:
         return allowed
 
     def slack(self, moment: int) -> int | None:
-        """If only a few were counted since the previous cut, returns how many more would still be only a few.
+        """If this moment is only a few from a cut, returns how much higher its count could be with that still true.
 
-        So a bound can be published that says no more than a suppressed cell does. Returns None if the next cut is so
-        near that the bound would say more.
+        So a bound can be published that says no more than a suppressed cell does. Returns None if the cut on the other
+        side is so near that the bound would say more.
         """
         count = self._running[moment]
         previous, following = self._cuts[self._cuts <= count].max(), self._cuts[self._cuts >= count].min()
-        if small(count - previous, self._least) and following - previous >= 2 * self._least - 1:
+        if following - previous < 2 * self._least - 1:
+            return None
+        if small(count - previous, self._least):
             return int(previous + self._least - 1 - count)
-        return None
+        return int(following - 1 - count) if small(following - count, self._least) else None
 
 
 def _product_limit(events: Counts, at_risk: Counts) -> tuple[Floats, Floats]:
@@ -167,6 +169,7 @@ class _KaplanMeier:
     def __init__(self, counts: Counts, grid: TimeGrid, least: int) -> None:
         self._grid, self._least = grid, least
         self._censored, self._events = counts
+        self._has_few_events = bool(small(self._events.sum(), least))
         self._at_risk = at_risk_of(counts)
         self._remaining = self._at_risk - counts.sum(axis=0)  # after each moment
         self._last = int(np.count_nonzero(self._remaining >= least)) - 1
@@ -231,7 +234,8 @@ class _KaplanMeier:
         if moment > self._last:
             return point | {"atRisk": 0} if self._least == 1 else point
         moment = min(moment, len(self._events) - 1)
-        slack = self._censored_cuts.slack(moment)
+        # A bound can tell the number of all censored rows, from which that of the events follows.
+        slack = None if self._has_few_events else self._censored_cuts.slack(moment)
         useful = not needs_at_risk or slack is not None or self._censored_cuts.allows(moment)
         if not useful or not self._event_cuts.add(moment):
             return point

@@ -21,6 +21,7 @@ SIGNATURES = {
     "dta": rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01",
     "sav": rb"\$FL[23]",
 }
+XPORT_RECORD = 80  # bytes
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
 
 
@@ -34,6 +35,8 @@ class ReadstatFile:
     delimiter: str | None = None
 
     def __init__(self, path: Path, kind: str, wanted: Sequence[str], settings: TableSettings) -> None:
+        if kind == "xport" and path.stat().st_size % XPORT_RECORD:  # it does not state its number of rows
+            raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
         _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
         self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
         stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}

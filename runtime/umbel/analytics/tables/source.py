@@ -48,7 +48,7 @@ class TableFile(Protocol):
 def find_header(rows: Iterable[Sequence[Any]], wanted: Sequence[str]) -> tuple[tuple[int, int], int]:
     """Returns a score and the index of the header: the row with the most wanted names, and among those the widest. The
     score is these two numbers. If no row has such a name, it is the row with the most text above the numbers."""
-    keys, named = {key(name) for name in wanted}, [[key(name) for name in names_in(row) if name] for row in rows]
+    keys, named = {key(name) for name in wanted}, [_keys_in(row) for row in rows]
     scores = [(len(keys.intersection(names)), len(names)) for names in named]
     if max(scores)[0]:
         return max(scores), scores.index(max(scores))
@@ -59,6 +59,13 @@ def find_header(rows: Iterable[Sequence[Any]], wanted: Sequence[str]) -> tuple[t
             break
     found = texts.index(max(texts))
     return scores[found], found
+
+
+def _keys_in(row: Sequence[Any]) -> list[str]:
+    """Returns the keys of a row's filled cells. A row of plain words and numbers is converted at once, for speed."""
+    if {*map(type, row)} == {str} and re.fullmatch(r"[!#-~]*", "".join(row)):
+        return " ".join(row).lower().split()
+    return [key(name) for name in names_in(row) if name]
 
 
 def is_numeral(text: str) -> bool:

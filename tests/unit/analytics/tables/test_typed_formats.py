@@ -63,9 +63,10 @@ WRITERS = {
 def test_sas_stata_and_spss(tmp_path, monkeypatch, name):
     WRITERS[name](path := tmp_path / name)
     assert read(tmp_path, COLUMNS) == EXPECTED
-    path.write_bytes(path.read_bytes()[:200])
+    path.write_bytes(path.read_bytes()[: -30 if name == "t.xpt" else 200])
     with pytest.raises(TableError, match="cannot be read"):
         read(path, COLUMNS)
+    WRITERS[name](path)
     monkeypatch.setitem(sys.modules, "pyreadstat", None)
     with pytest.raises(TableError) as caught:
         read(path, COLUMNS)
