@@ -144,6 +144,7 @@ AT_APPLY: list[dict[str, Any]] = [
     step("survival", time="x", event="y"),
     step("survival", time="y", event="x"),
     step("survival", time="y", event="sex", by="x"),
+    step("survival", time="y", event="sex", formula="age", weights="x"),
     step("trees", target="x"),
     step("trees", target="y", features=["age", "x"]),
     step("trees", target="y", features=["age", "age"]),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from umbel.report.analysis.wording import Json
@@ -117,4 +117,9 @@ def _trees(step: Json) -> Iterator[Part]:
     yield ".curve", ["trees"], [{"trees": number} | loss for number, loss in enumerate(losses, 1)]
 
 
-PARTS = {"describe": _describe, "glm": _model, "survival": _survival, "trees": _trees}
+PARTS: dict[str, Callable[[Json], Iterator[Part]]] = {
+    "describe": _describe,
+    "glm": _model,
+    "survival": _survival,
+    "trees": _trees,
+}
