@@ -154,7 +154,7 @@ AT_APPLY: list[dict[str, Any]] = [
     {"analysis": {"columns": {"y": {}, "ill": {"from": "y", "above": 0}}, "steps": [{"trees": {"target": "ill"}}]}},
 ]
 
-# CEL cannot check these: they depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
+# The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
 BY_OPERATOR: list[dict[str, Any]] = [
     {"app__config": {"a": ["x" * 4096] * 5}},
     column(levels=[1], above=0),
@@ -181,6 +181,19 @@ BY_OPERATOR: list[dict[str, Any]] = [
     step("glm", formula="y ~ many * cp * sex"),
     *(step("survival", time="y", event="sex", formula=it) for it in ("age +", "y ~ age", "y")),
     step("trees", target="one"),
+    step("describe", tests=True),
+    step("glm", formula="y ~ age", auc=True),
+    step("survival", time="y", event="sex", robust=True),
+    step("survival", time="y", event="sex", interval=3, resolution=2),
+    column(compute="predict(model)"),
+    step("describe", name="all", where="age > mean(all, age)"),
+    {"analysis": {"columns": COLUMNS, "steps": [{"describe": {"name": "twice"}}] * 2}},
+    {
+        "analysis": {
+            "columns": {"a": {"compute": "mean(own, a)"}},
+            "steps": [{"describe": {"name": "own", "columns": ["a"]}}],
+        }
+    },
 ]
 
 # Each kind of job is tried with each of the settings.
