@@ -3,6 +3,9 @@
 # The global values of a parent chart. This chart reads none of them.
 global: {}
 
+# For the `condition` of a parent chart that has this chart as a dependency. This chart does not read it.
+enabled: true
+
 # The image of the operator, and of the test and the uninstall hook.
 image:
   # Registry and name, without tag.

@@ -3,6 +3,9 @@
 # The global values of a parent chart. This chart reads none of them.
 global: {}
 
+# For the `condition` of a parent chart that has this chart as a dependency. This chart does not read it.
+enabled: true
+
 # The site file: the silo's name, what may run here, its data sets. docs/site.md explains it.
 site: {}
   # silo: Name of the silo, as the hub knows it.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -139,7 +140,7 @@ SPECIAL: dict[str, Any] = {
     "servers.affinity": {"nodeAffinity": {}},
     "servers.tolerations": [{"key": "some"}],
 }
-NOT_READ = {"global"}
+NOT_READ = {"global", "enabled"}
 
 
 @pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
@@ -261,3 +262,33 @@ def test_the_variables_of_a_site_file_keep_their_released_order() -> None:
     made = charts.rendered(charts.SILO, *SITE, *(f"--set=site.pods.env.{name}=x" for name in sorted(released)))
     (found,) = (obj for obj in made if obj["kind"] == "ConfigMap")
     assert list(yaml.safe_load(found["data"]["site.yaml"])["pods"]["env"]) == released
+
+
+@pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
+def test_names_that_look_like_numbers_or_booleans_stay_text(chart: Path) -> None:
+    names = "--set-string=serviceAccount.name=4711,priorityClassName=4711,env.NO=a"
+    text = json.dumps(charts.rendered(chart, *EVERYTHING[chart], names, release="4711", namespace="4711"))
+    assert '"namespace": "4711"' in text
+    assert '"name": "NO"' in text
+    assert re.findall(r'"[^"]+": 4711', text) == []
+
+
+@pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
+def test_a_version_with_build_metadata_gives_a_valid_label(chart: Path, tmp_path: Path) -> None:
+    """Flux appends a commit or a digest to the version. A label has no plus sign, and at most 63 characters."""
+    charts.helm("package", chart, f"--version=1.2.3+{'a.' * 32}a", f"--destination={tmp_path}")
+    (package,) = tmp_path.glob("*.tgz")
+    (made,) = charts.rendered(package, "--show-only=templates/deployment.yaml", *EVERYTHING[chart])
+    assert re.fullmatch(r"umbel[-\w.]{,57}a", made["metadata"]["labels"]["helm.sh/chart"])
+
+
+@pytest.mark.parametrize("chart", EVERYTHING, ids=lambda chart: chart.name)
+def test_a_parent_chart_can_switch_the_chart_on_and_off(chart: Path, tmp_path: Path) -> None:
+    shutil.copytree(chart, tmp_path / "charts" / chart.name)
+    dependency = {"name": chart.name, "version": "*", "condition": f"{chart.name}.enabled"}
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    values = [value.replace("--set=", f"--set={chart.name}.") for value in EVERYTHING[chart]]
+    made = charts.rendered(tmp_path, *values, f"--set={chart.name}.enabled=true")
+    assert "Deployment" in {obj["kind"] for obj in made}
+    assert charts.rendered(tmp_path, f"--set={chart.name}.enabled=false") == []

@@ -3,10 +3,10 @@
 
 {{- define "umbel-hub.labels" -}}
 app.kubernetes.io/part-of: umbel
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
 {{/* Merges labels or annotations: the text `own` takes precedence over the map `more`. Each key appears once,
@@ -28,7 +28,7 @@ app.kubernetes.io/name: umbel-hub-hook
 {{/* The labels by which NetworkPolicies recognise the operator's pod. */}}
 {{- define "umbel-hub.selector" -}}
 app.kubernetes.io/name: umbel-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "umbel-hub.serviceAccount" -}}
@@ -80,7 +80,7 @@ affinity:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with .Values.priorityClassName }}
-priorityClassName: {{ . }}
+priorityClassName: {{ . | quote }}
 {{- end }}
 {{- end }}
 
@@ -115,7 +115,7 @@ annotations:
 
 {{- define "umbel-hub.test" -}}
 name: umbel-hub-test
-namespace: {{ .context.Release.Namespace }}
+namespace: {{ .context.Release.Namespace | quote }}
 {{- $values := .context.Values }}
 labels:
   {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.hookLabels" .context) "more" (ternary $values.podLabels dict (hasKey . "pod"))) | nindent 2 }}

@@ -5,7 +5,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: umbel-dashboard-{{ base $path | trimSuffix ".json" }}
-  namespace: {{ $.Values.dashboards.namespace | default $.Release.Namespace }}
+  namespace: {{ $.Values.dashboards.namespace | default $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.labels" $) "more" $.Values.dashboards.labels) | nindent 4 }}
   {{- with $.Values.dashboards.annotations }}

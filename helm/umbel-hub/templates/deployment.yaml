@@ -2,7 +2,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "umbel-hub.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.operatorLabels" . | nindent 4 }}
 spec:
@@ -27,7 +27,7 @@ spec:
         {{- include "umbel-hub.together" (dict "own" $own "more" .Values.podAnnotations) | nindent 8 }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "umbel-hub.serviceAccount" . }}
+      serviceAccountName: {{ include "umbel-hub.serviceAccount" . | quote }}
       automountServiceAccountToken: true
       terminationGracePeriodSeconds: 30
       {{- include "umbel-hub.podSecurity" . | nindent 6 }}
@@ -81,7 +81,7 @@ spec:
           {{- with .Values.env }}
           env:
             {{- range $name, $value := . }}
-            - name: {{ $name }}
+            - name: {{ $name | quote }}
               value: {{ $value | quote }}
             {{- end }}
           {{- end }}

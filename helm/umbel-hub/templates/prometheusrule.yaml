@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: umbel
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.labels" .) "more" .Values.prometheusRule.labels) | nindent 4 }}
 spec:

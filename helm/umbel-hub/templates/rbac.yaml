@@ -74,14 +74,14 @@ roleRef:
   name: {{ include "umbel-hub.name" . }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "umbel-hub.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "umbel-hub.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "umbel-hub.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.labels" . | nindent 4 }}
 rules:
@@ -98,7 +98,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "umbel-hub.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.labels" . | nindent 4 }}
 roleRef:
@@ -107,6 +107,6 @@ roleRef:
   name: {{ include "umbel-hub.name" . }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "umbel-hub.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "umbel-hub.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}

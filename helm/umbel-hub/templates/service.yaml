@@ -2,7 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "umbel-hub.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.operatorLabels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
@@ -22,7 +22,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: umbel-join
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.labels" $ | nindent 4 }}
   {{- with .service.annotations }}

@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "umbel-hub.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "umbel-hub.serviceAccount" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

@@ -4,7 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "umbel-hub.name" $ }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.labels" $) "more" .labels) | nindent 4 }}
 spec:
@@ -20,7 +20,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: umbel-servers
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-hub.together" (dict "own" (include "umbel-hub.labels" $) "more" .labels) | nindent 4 }}
 spec:

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   {{- include "umbel-hub.hook" (dict "context" . "weight" -1) | nindent 2 }}
 automountServiceAccountToken: false
 ---
@@ -39,12 +39,12 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: umbel-hub-uninstall
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   {{- include "umbel-hub.hook" (dict "context" . "weight" -1) | nindent 2 }}
 rules:
   - apiGroups: [apps]
@@ -78,7 +78,7 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   {{- include "umbel-hub.hook" (dict "context" . "weight" -1) | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -87,12 +87,12 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: umbel-hub-uninstall
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   {{- include "umbel-hub.hook" (dict "context" . "weight" 0) | nindent 2 }}
 spec:
   backoffLimit: 2

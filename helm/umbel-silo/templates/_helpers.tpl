@@ -4,10 +4,10 @@
 
 {{- define "umbel-silo.labels" -}}
 app.kubernetes.io/part-of: umbel
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
 {{/* Merges labels or annotations: the text `own` takes precedence over the map `more`. Each key appears once,
@@ -23,7 +23,7 @@ app.kubernetes.io/name: umbel-agent
 
 {{- define "umbel-silo.selector" -}}
 app.kubernetes.io/name: umbel-agent
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "umbel-silo.serviceAccount" -}}
@@ -93,7 +93,7 @@ umbel.dev/hub: {{ . | sha256sum }}
 
 {{/* The pod settings that the agent, the test and the hook share. */}}
 {{- define "umbel-silo.pod" -}}
-serviceAccountName: {{ include "umbel-silo.serviceAccount" . }}
+serviceAccountName: {{ include "umbel-silo.serviceAccount" . | quote }}
 automountServiceAccountToken: true
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}
@@ -122,14 +122,14 @@ affinity:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with .Values.priorityClassName }}
-priorityClassName: {{ . }}
+priorityClassName: {{ . | quote }}
 {{- end }}
 volumes:
   - name: site
     configMap: {name: {{ include "umbel-silo.name" . }}}
   # Once the agent has its access, this Secret may be deleted, because a bundle works only once.
   - name: hub
-    secret: {secretName: {{ include "umbel-silo.hubSecret" . }}, defaultMode: 0440, optional: true}
+    secret: {secretName: {{ include "umbel-silo.hubSecret" . | quote }}, defaultMode: 0440, optional: true}
   - name: tmp
     emptyDir: {}
 {{- end }}
@@ -142,7 +142,7 @@ env:
   - name: UMBEL_AGENT_IMAGE
     value: {{ dict "name" (include "umbel-silo.image" .) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.imagePullSecrets | toJson | quote }}
   {{- range $name, $value := .Values.env }}
-  - name: {{ $name }}
+  - name: {{ $name | quote }}
     value: {{ $value | quote }}
   {{- end }}
 resources:
@@ -161,7 +161,7 @@ volumeMounts:
 
 {{- define "umbel-silo.hook" -}}
 name: {{ include "umbel-silo.name" .context }}-{{ .name }}
-namespace: {{ .context.Release.Namespace }}
+namespace: {{ .context.Release.Namespace | quote }}
 {{- $values := .context.Values }}
 labels:
   {{- include "umbel-silo.together" (dict "own" (include "umbel-silo.labels" .context) "more" (ternary $values.podLabels dict (hasKey . "pod"))) | nindent 2 }}

@@ -4,7 +4,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "umbel-silo.name" $ }}-dashboard
-  namespace: {{ .namespace | default $.Release.Namespace }}
+  namespace: {{ .namespace | default $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.together" (dict "own" (include "umbel-silo.labels" $) "more" .labels) | nindent 4 }}
   {{- with .annotations }}

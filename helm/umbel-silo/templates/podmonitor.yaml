@@ -4,7 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "umbel-silo.name" $ }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.together" (dict "own" (include "umbel-silo.labels" $) "more" .labels) | nindent 4 }}
 spec:

@@ -4,7 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "umbel-silo.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.labels" . | nindent 4 }}
 rules:
@@ -39,7 +39,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "umbel-silo.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.labels" . | nindent 4 }}
 roleRef:
@@ -48,6 +48,6 @@ roleRef:
   name: {{ include "umbel-silo.name" . }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "umbel-silo.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "umbel-silo.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}

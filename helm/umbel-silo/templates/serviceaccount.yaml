@@ -2,8 +2,8 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "umbel-silo.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "umbel-silo.serviceAccount" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

@@ -2,7 +2,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "umbel-silo.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.labels" . | nindent 4 }}
 data:
@@ -13,8 +13,8 @@ data:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ include "umbel-silo.hubSecret" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "umbel-silo.hubSecret" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "umbel-silo.labels" . | nindent 4 }}
 type: Opaque

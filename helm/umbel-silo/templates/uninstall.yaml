@@ -27,8 +27,8 @@ roleRef:
   name: {{ $name }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "umbel-silo.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "umbel-silo.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: batch/v1
 kind: Job

@@ -30,7 +30,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: umbel-hub-test
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: v1
 kind: ConfigMap
