@@ -5,6 +5,7 @@ from __future__ import annotations
 import yaml
 
 from umbel.errors import CliError
+from umbel.manifest.notation import Loader
 
 
 def with_image(text: str, image: str) -> str:
@@ -20,11 +21,11 @@ def with_image(text: str, image: str) -> str:
 
 
 def _content(text: str) -> dict[str, dict[str, dict[str, object]]]:
-    return dict(next(filter(None, yaml.safe_load_all(text))))
+    return dict(next(filter(None, yaml.load_all(text, Loader))))
 
 
 def _edited(text: str, value: str) -> str:
-    root = next(node for node in yaml.compose_all(text, yaml.SafeLoader) if isinstance(node, yaml.MappingNode))
+    root = next(node for node in yaml.compose_all(text, Loader) if isinstance(node, yaml.MappingNode))
     app = _fields(_fields(root)["spec"])["app"]
     if (old := _fields(app).get("image")) is not None:
         start, end = old.start_mark.index, old.end_mark.index

@@ -6,24 +6,56 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable
 from typing import Any
 
 import yaml
 from yaml.composer import ComposerError
 from yaml.constructor import ConstructorError
 
+MERGE = "tag:yaml.org,2002:merge"  # of the key <<
+
 
 class UniqueKeyLoader(yaml.SafeLoader):
     """A safe loader that refuses a key given twice. Otherwise the second value would replace the first unnoticed."""
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
+    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+        """Lets an anchor's name be used again, as kubectl does. An alias refers to the latest one."""
+        event = self.peek_event()  # type: ignore[no-untyped-call]
+        if not isinstance(event, yaml.AliasEvent):
+            self.anchors.pop(event.anchor, None)
+        return super().compose_node(parent, index)
+
+    def compose_mapping_node(self, anchor: Any) -> yaml.MappingNode:
+        """Checks the keys as they are written, before `<<` adds those that the mapping overrides."""
+        node = super().compose_mapping_node(anchor)
         seen: set[str] = set()
         for key in (key for key, _ in node.value if isinstance(key, yaml.ScalarNode)):
             if key.value in seen:
-                raise ConstructorError(None, None, f"the key {key.value} is given twice", key.start_mark)
+                raise ComposerError(None, None, f"the key {key.value} is given twice", key.start_mark)
             seen.add(key.value)
-        return super().construct_mapping(node, deep)
+        return node
+
+    def flatten_mapping(self, node: yaml.MappingNode) -> None:
+        """Resolves `<<`. The mapping's own keys win, and then those of the first mapping in `<<: [*first, *second]`.
+
+        PyYAML 6.0.4 lets the last one win, and can lose the overrides of a merged mapping that has a `<<` itself.
+        """
+        merge = next((value for key, value in node.value if key.tag == MERGE), None)
+        if merge is None:
+            return
+        node.value = [(key, value) for key, value in node.value if key.tag != MERGE]
+        entries = []
+        for source in reversed(merge.value) if isinstance(merge, yaml.SequenceNode) else [merge]:
+            if not isinstance(source, yaml.MappingNode):
+                raise ConstructorError(None, None, "<< takes a mapping or a list of mappings", source.start_mark)
+            self.flatten_mapping(source)
+            entries += source.value
+        # Each key stays once. Otherwise, merges of merges would grow exponentially.
+        winners = {
+            (key.tag, key.value) if isinstance(key, yaml.ScalarNode) else key: (key, value)
+            for key, value in entries + node.value
+        }
+        node.value = list(winners.values())
 
     def get_single_node(self) -> yaml.Node | None:
         """Skips empty documents, such as the one after a last `---`, as kubectl does."""
@@ -46,7 +78,7 @@ class Loader(UniqueKeyLoader):
         first: [
             (tag, pattern)
             for tag, pattern in resolvers
-            if tag not in ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
+            if tag not in ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float", "tag:yaml.org,2002:value")
         ]
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
