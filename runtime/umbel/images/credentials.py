@@ -30,8 +30,12 @@ OBJECTS = {
     "a kubeconfig": (b"Config", b"client-key-data|token|password"),
 }
 MANIFESTS = (".yaml", ".yml", ".json")  # only there is a Secret more than an example, and only outside templates
-TEXT_TABLES = (".csv", ".tsv", ".csv.gz", ".tsv.gz", ".csv.zip", ".tsv.zip", ".data")
-TABLES = (*TEXT_TABLES, ".parquet", ".xlsx", ".xls", ".ods", ".feather", ".sas7bdat", ".sav", ".dta")
+PACKINGS = ("", ".gz", ".zip", ".bz2", ".xz", ".zst")
+FORMATS = (
+    *(".csv", ".tsv", ".data", ".parquet", ".feather", ".xlsx", ".xlsm", ".xlsb", ".xls", ".ods"),
+    *(".sas7bdat", ".xpt", ".sav", ".zsav", ".dta", ".rds", ".rda", ".rdata"),
+)
+TABLES = tuple(suffix + packing for suffix in FORMATS for packing in PACKINGS)
 WEIGHTS = ".onnx.data"  # no table, although it ends like one
 DATA_FOLDER = "data"
 TABLE, DATA = "a table", "data"
@@ -122,12 +126,12 @@ def _kind_by_name(path: Path) -> str:
     if name.endswith(TABLES) and not name.endswith(WEIGHTS):
         return TABLE
     is_code = path.suffix in (".py", ".pyc")
-    return DATA if path.parts[:-1][:1] == (DATA_FOLDER,) and not is_code else ""
+    return DATA if len(path.parts) > 1 and path.parts[0].lower() == DATA_FOLDER and not is_code else ""
 
 
 def _names_data(pattern: Parts, path: Path) -> bool:
     """Whether ``!pattern`` publishes data on purpose, as ``!data/public`` and ``!*.csv`` do, but not ``!src``."""
-    on_purpose = bool(pattern) and (pattern[0] == DATA_FOLDER or pattern[-1].lower().endswith(TABLES))
+    on_purpose = bool(pattern) and (pattern[0].lower() == DATA_FOLDER or pattern[-1].lower().endswith(TABLES))
     return on_purpose and _covers(pattern, path.parts)
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import umbel
+from umbel.analytics.tables.table import READSTAT_SUFFIXES, SUFFIXES
 from umbel.cli.main import run
 from umbel.errors import CliError
 from umbel.images import check, credentials, pinning, probe, recipe, requirements
@@ -247,7 +248,12 @@ def test_files_that_only_speak_of_credentials_go_into_the_image(tmp_path: Path) 
     [
         ("data/patients.csv", "*.tmp", "a table"),
         ("src/Patients.CSV", "*\n!src", "a table"),
+        *((f"ward{suffix}", "", "a table") for suffix in (*SUFFIXES, *READSTAT_SUFFIXES) if suffix != ".gz"),
+        *((name, "", "a table") for name in ("ward.data.gz", "ward.csv.xz", "ward.xlsm", "ward.RData")),
+        ("vocabulary.txt.gz", "", ""),
         ("data/scans/1.png", "", "data"),
+        ("Data/scans/1.png", "data", "data"),
+        ("Data/public/1.png", "!Data/public", ""),
         (".env", "!.*", "a file for passwords"),
         (".env.example", "", ""),
         ("data/loader.py", "", ""),
