@@ -68,6 +68,13 @@ def test_lint(chart: Path) -> None:
             "site.datasets.ct.volumes[0].mountPath=/cache,site.datasets.ct.volumes[0].readOnly=false",
             "site.datasets.ct.volumes makes nas writable, which holds a dataset",
         ),
+        (
+            charts.SILO,
+            "site.datasets.ct.volumes[0].volumeClaim=nas,site.datasets.ct.volumes[0].mountPath=/scans,"
+            "site.datasets.ct.volumes[1].volumeClaim=nas,site.datasets.ct.volumes[1].mountPath=/cache,"
+            "site.datasets.ct.volumes[1].subPath=cache,site.datasets.ct.volumes[1].readOnly=false",
+            "site.datasets.ct.volumes makes nas writable, which holds a dataset",
+        ),
         (charts.SILO, "hub.existingSecret=", "how is the hub reached?"),
         (charts.SILO, "hub.kubeconfig=x", "hub.kubeconfig and hub.existingSecret are given: give one"),
     ],

@@ -43,6 +43,25 @@
 {{- range .Values.site.datasets }}
 {{- $data = append $data (. | default dict).volumeClaim }}
 {{- end }}
+{{- /* A claim also holds data if it has a part that clients only read. */}}
+{{- $parts := list }}
+{{- range .Values.site.datasets }}
+{{- range (. | default dict).volumes }}
+{{- if .volumeClaim }}
+{{- $path := printf "%v/%v" .volumeClaim (.subPath | default "") | clean | printf "%s/" }}
+{{- $parts = append $parts (dict "claim" .volumeClaim "path" $path "writable" (eq (toString .readOnly) "false")) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $part := $parts }}
+{{- $written := false }}
+{{- range $parts }}
+{{- $written = or $written (and .writable (hasPrefix .path $part.path)) }}
+{{- end }}
+{{- if not $written }}
+{{- $data = append $data $part.claim }}
+{{- end }}
+{{- end }}
 {{- range $name, $dataset := .Values.site.datasets }}
 {{- range ($dataset | default dict).volumes }}
 {{- if and .volumeClaim (has .volumeClaim $data) (eq (toString .readOnly) "false") }}

@@ -163,13 +163,27 @@ class SiteDataset(Part):
 def writable_data(datasets: Mapping[str, SiteDataset]) -> Iterator[Fault]:
     """Yields the writable volumes on a claim that holds a dataset. The kubelet gives every file of a writable claim to
     the pod's group and makes it writable for that group, whatever the `subPath`."""
-    holding_data = {dataset.volume_claim for dataset in datasets.values()} - {None}
+    holding_data = _claims_with_data(datasets)
     for name, dataset in datasets.items():
         for number, volume in enumerate(dataset.volumes):
             if not volume.read_only and volume.volume_claim in holding_data:
                 harm = "Kubernetes would change group and mode of all its files"
                 fault = f"makes {volume.volume_claim} writable, which holds a dataset, and {harm}"
                 yield Fault(f"datasets.{name}.volumes[{number}]", fault, f"give {volume.mount_path} a claim of its own")
+
+
+def _claims_with_data(datasets: Mapping[str, SiteDataset]) -> set[str]:
+    """Returns the datasets' own claims, and those with a part that clients only read. A cache that one dataset writes
+    and another reads is not among them."""
+    parts = [
+        (volume.volume_claim, PurePosixPath(volume.volume_claim, volume.sub_path or ""), volume.read_only)
+        for dataset in datasets.values()
+        for volume in dataset.volumes
+        if volume.volume_claim
+    ]
+    written = [path for _, path, read_only in parts if not read_only]
+    only_read = {claim for claim, path, _ in parts if not any(map(path.is_relative_to, written))}
+    return only_read | {dataset.volume_claim for dataset in datasets.values() if dataset.volume_claim}
 
 
 def unusable(name: str, dataset: SiteDataset, backend: str, *, contained: bool) -> Iterator[Fault]:

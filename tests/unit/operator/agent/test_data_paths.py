@@ -29,6 +29,14 @@ def pod_for(**dataset: Any) -> Any:
     return checked["spec"]["template"]["spec"]
 
 
+def test_a_claim_with_a_part_that_is_only_read_is_not_writable() -> None:
+    scans = {"mountPath": "/scans", "volumeClaim": "cache", "subPath": "newborns"}
+    with pytest.raises(SiteError, match=r"datasets\.a\.volumes\[1\]: makes cache writable"):
+        site_file(datasets={"a": {"volumeClaim": "labels", "volumes": [scans, CACHE]}})
+    shared = site_file(datasets={"a": {"volumes": [CACHE]}, "b": {"volumes": [scans | {"subPath": "new/models"}]}})
+    assert shared.datasets["b"].claims == ["cache"], "one dataset may read the cache of another"
+
+
 def test_the_claim_of_another_dataset_is_not_writable_either() -> None:
     with pytest.raises(SiteError, match=r"datasets\.a\.volumes\[0\]: makes cache writable, which holds a dataset"):
         site_file(datasets={"a": {"volumes": [CACHE]}, "b": {"volumeClaim": "cache"}})
