@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from umbel.algorithms import strategy_of
 from umbel.algorithms.algorithm import Algorithm
+from umbel.common.process_start import start_or_undo
 from umbel.conformance import listeners
 from umbel.conformance.played_server import PlayedServer
 from umbel.conformance.stage import UID, ClientFault, Scenario, Subject
@@ -129,14 +131,8 @@ async def _scenario(
     )
     command = [_filled(word, values) for word in of.command]
     try:
-        with (folder / "output").open("wb") as output:
-            process = await asyncio.create_subprocess_exec(
-                *command, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-            )
-        try:
+        async with client_process(command, folder / "output") as process:
             yield Scenario(subject, server, process, of.patience, folder / "output")
-        finally:
-            await _end(process)
     finally:
         server.close()
         await listener.stop(0)
@@ -160,12 +156,25 @@ def _filled(word: str, values: Sequence[object]) -> str:
     return word
 
 
+@contextlib.asynccontextmanager
+async def client_process(command: Sequence[str], output: Path) -> AsyncIterator[asyncio.subprocess.Process]:
+    """Runs the client in a process group of its own, and ends that group afterwards."""
+    with output.open("wb") as file:
+        start = asyncio.create_subprocess_exec(
+            *command, stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
+        )
+        process = await start_or_undo(start, _end)
+    try:
+        yield process
+    finally:
+        await _end(process)
+
+
 async def _end(process: asyncio.subprocess.Process) -> None:
-    """End the client, and everything that it has started."""
-    for number in (15, 9):
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, number)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(END_SECONDS):
-                    await process.wait()
+    """Signals the client's group. Its workers may still run even if the client has ended."""
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        with contextlib.suppress(ProcessLookupError, PermissionError):  # the latter on macOS, for a group of zombies
+            os.killpg(process.pid, number)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(process.wait(), END_SECONDS)
+            return

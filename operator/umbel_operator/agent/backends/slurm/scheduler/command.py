@@ -9,6 +9,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from umbel.common.process_start import start_or_undo
 from umbel.errors import UmbelError
 
 # The variables with which a scheduler's commands find their configuration, their libraries and the user. SLURM_* and
@@ -65,20 +66,12 @@ async def run(argv: Sequence[str], *, environment: Mapping[str, str], input: str
 
 
 async def _start(argv: Sequence[str], environment: Mapping[str, str]) -> asyncio.subprocess.Process:
-    """Starts the command in a session of its own. If asyncio is canceled while it connects the pipes, it kills only the
-    first process, and waits until the others have closed them. So the start is completed, and then undone."""
+    """Starts the command in a session of its own."""
     pipe = asyncio.subprocess.PIPE
-    starting = asyncio.ensure_future(
-        asyncio.create_subprocess_exec(
-            *argv, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, cwd="/", start_new_session=True
-        )
+    start = asyncio.create_subprocess_exec(
+        *argv, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, cwd="/", start_new_session=True
     )
-    try:
-        return await asyncio.shield(starting)
-    except asyncio.CancelledError:
-        with contextlib.suppress(OSError):  # the command could not be started
-            await _end(await starting)
-        raise
+    return await start_or_undo(start, _end)
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
