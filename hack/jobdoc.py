@@ -75,6 +75,9 @@ value is null, unless you add `--server-side`.
 - A whole number in `config` is an integer, even if you write `1.0`. Call `float()` where the type matters.
 - kubectl and Helm read `y`, `Y`, `n` and `N` as booleans, also as keys. A local run keeps them as text. Put them in
   quotes. `umbel agent check` gives the same warning for a site file.
+- For kubectl and Helm, a merge like `<<: *defaults` replaces the keys above it. A local run keeps them. Write `<<`
+  first.
+- A local run keeps a key of `config` whose value is null.
 - A code like `010` among a column's `levels` or `missing` is refused until it is in quotes, because YAML reads it as 8.
 
 ```yaml

@@ -44,6 +44,15 @@ def value(draw: random.Random, texts: list[str], depth: int) -> str:
     return "{" + ", ".join(f"{key}: {one}" for key, one in zip(draw.sample(KEYS, len(inner)), inner, strict=True)) + "}"
 
 
+def merging(draw: random.Random, depth: int) -> str:
+    """A mapping with `<<` at any place among its keys."""
+    entries = [f"{key}: {draw.randrange(100)}" for key in draw.sample(("a", "b", "rate", "depth"), draw.randint(0, 3))]
+    if depth:
+        first, second = (merging(draw, draw.randrange(depth)) for _ in range(2))
+        entries.insert(draw.randint(0, len(entries)), "<<: " + draw.choice([first, f"[{first}, {second}]"]))
+    return "{" + ", ".join(entries) + "}"
+
+
 def sent_by_kubectl(path: Path) -> Any:
     command = [kubernetes("kubectl"), "annotate", "--local", "--kubeconfig=/dev/null", "-f", path, "a=b", "-o", "json"]
     return json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)["spec"]
@@ -68,7 +77,7 @@ def comparable(stored: Any) -> list[str]:
 
 def test_it_is_what_kubectl_and_helm_make_of_a_file(tmp_path: Path) -> None:
     texts, draw = scalars(seed=1, count=3000), random.Random(2)
-    entries = [*texts, *(value(draw, texts, 3) for _ in range(200))]
+    entries = [*texts, *(value(draw, texts, 3) for _ in range(200)), *(merging(draw, 3) for _ in range(50))]
     path = tmp_path / "job.yaml"
     path.write_text(HEAD + "spec:\n" + "".join(f"- [{entry}]\n" for entry in entries), "utf-8")
     ours = list(zip(entries, comparable(as_stored(path)["spec"]), strict=True))

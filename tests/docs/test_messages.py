@@ -34,6 +34,7 @@ FOREIGN_OPTIONS = {
     "--replicas",
     "--install",
     "--no-cache",
+    "--server-side",
 }
 NO_FIELDS = {"silo.fit"}
 

@@ -19,7 +19,7 @@ import yaml
 
 from umbel.manifest import document
 from umbel.manifest.errors import Fault, path_of
-from umbel.manifest.notation import Loader, UniqueKeyLoader, scalar
+from umbel.manifest.notation import MERGE, Loader, UniqueKeyLoader, scalar
 
 Location = tuple[str | int, ...]
 
@@ -35,8 +35,8 @@ LEADING_ZERO = re.compile(r"[-+]?0[0-9][0-9_.]*")
 ADVICE = "name a YAML file"
 
 
-class ClusterLoader(UniqueKeyLoader):
-    """A loader that returns what the API server would store: values as JSON has them, and mappings sorted by key."""
+class _JsonLoader(UniqueKeyLoader):
+    """A loader that returns values as kubectl's JSON has them, and mappings sorted by key."""
 
     def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
         if kind is yaml.ScalarNode and implicit[0] and value != "<<":
@@ -49,7 +49,20 @@ class ClusterLoader(UniqueKeyLoader):
         return {key: named[key] for key in sorted(named)}
 
 
-ClusterLoader.add_constructor(PLAIN, lambda _, node: _plain_scalar(node.value))
+_JsonLoader.add_constructor(PLAIN, lambda _, node: _plain_scalar(node.value))
+
+
+class ClusterLoader(_JsonLoader):
+    """A loader that returns what the API server would store.
+
+    In YAML, a mapping's own keys win over those that `<<` merges into it. For kubectl and Helm, the later one wins.
+    """
+
+    def flatten_mapping(self, node: yaml.MappingNode) -> None:
+        place = next((number for number, (key, _) in enumerate(node.value) if key.tag == MERGE), 0)
+        earlier, node.value = node.value[:place], node.value[place:]
+        super().flatten_mapping(node)
+        node.value = earlier + node.value
 
 
 def as_stored(path: Path) -> Any:
@@ -59,7 +72,8 @@ def as_stored(path: Path) -> Any:
 
 def changes(path: Path) -> list[Fault]:
     """Returns the keys and values of a valid file that change on their way into a cluster. Raises JobError."""
-    return list(_changes(document.read(path, ADVICE, Loader), as_stored(path), (), set()))
+    local, converted = (document.read(path, ADVICE, loader) for loader in (Loader, _JsonLoader))
+    return [*_changes(local, converted, (), set()), *_lost_in_merges(converted, as_stored(path), (), set())]
 
 
 def warn_of_changes(path: Path) -> None:
@@ -126,8 +140,29 @@ def _changes(local: Any, stored: Any, location: Location, seen: set[int]) -> Ite
                 yield Fault(path_of(location), fault, f"write '{key}' in quotes")
 
 
+def _lost_in_merges(meant: Any, stored: Any, location: Location, seen: set[int]) -> Iterator[Fault]:
+    """Yields the values that a later `<<` replaces in a cluster."""
+    if _outline(meant) != _outline(stored):
+        fault = "kubectl and Helm replace this value with the one that a later << merges in"
+        yield Fault(path_of(location), fault, "make << the first key of its mapping")
+    elif isinstance(meant, Mapping | list) and id(meant) not in seen:
+        seen.add(id(meant))
+        for key, value in meant.items() if isinstance(meant, Mapping) else enumerate(meant):
+            yield from _lost_in_merges(value, stored[key], (*location, key), seen)
+
+
+def _outline(value: Any) -> object:
+    """Returns a mapping's keys, a list's length, or a scalar's text."""
+    if isinstance(value, Mapping):
+        return set(value)
+    return len(value) if isinstance(value, list) else repr(value)
+
+
 def _changed_scalar(local: Any, stored: Any, location: Location) -> Iterator[Fault]:
-    if isinstance(local, str) and local != stored:
+    if local is None and isinstance(location[-1], str) and _is_config(location[:-1]):
+        fault = "is null, so `kubectl apply` drops the key"
+        yield Fault(path_of(location), fault, "write another value, such as false, or apply with --server-side")
+    elif isinstance(local, str) and local != stored:
         fault = f"{local} is text here, but kubectl and Helm read it as {scalar(stored)}"
         yield Fault(path_of(location), fault, f"write '{local}' in quotes, or {scalar(stored)}")
     elif isinstance(local, int | float) and isinstance(stored, str):

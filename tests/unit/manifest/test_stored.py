@@ -43,6 +43,9 @@ def test_a_stored_run_keeps_the_order_with_which_it_began(tmp_path: Path) -> Non
         ("{a: Y}", {"a": "Y"}, ".a: Y is text here, but kubectl and Helm read it as true; write 'Y' in quotes"),
         ("{a: [0X1F]}", {"a": ["0X1F"]}, ".a[0]: 0X1F is text here, but kubectl and Helm read it as 31; write"),
         ("{n: 3}", {"n": 3}, ": kubectl and Helm read the key n as false; write 'n' in quotes"),
+        ("{depth: null, a: [null]}", {"a": [None], "depth": None}, ".depth: is null, so `kubectl apply` drops the key"),
+        ("{rate: 1, <<: {rate: 2}}", {"rate": 1}, ".rate: kubectl and Helm replace this value with the one that"),
+        ("{a: [1, 2], b: 1, <<: [{a: {c: 1}}, {b: 1}]}", {"a": [1, 2], "b": 1}, ".a: kubectl and Helm replace this"),
         ("{maxDf: 1.0}", {"maxDf": 1}, ".maxDf: 1.0 becomes the integer 1, because Kubernetes"),
     ],
 )
@@ -63,6 +66,8 @@ def test_an_empty_document_is_skipped_as_by_kubectl(tmp_path: Path) -> None:
 
 def test_what_arrives_as_it_is_written_gets_no_warning(tmp_path: Path) -> None:
     assert changes(written(tmp_path, "{a: 'Y', 'n': 1, b: 0.5, c: yes}", more="rounds: {graceSeconds: 1.0}")) == []
+    assert changes(written(tmp_path, "&common {a: 1, b: 2}", "{c: 1, <<: *common, a: 3}")) == []
+    assert changes(written(tmp_path, own="null", more="rounds: null")) == []
 
 
 @pytest.mark.parametrize("field", ["levels", "missing"])
