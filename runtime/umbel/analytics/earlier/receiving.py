@@ -19,7 +19,7 @@ from umbel.analytics.tables.later_columns import KnownResult
 from umbel.analytics.tables.table import table_of
 from umbel.common.files import write_private
 from umbel.manifest.expressions.earlier_steps import all_results
-from umbel.manifest.expressions.grammar import StepResult
+from umbel.manifest.expressions.grammar import EarlierResult
 from umbel.sdk.questions import QuestionContext, Refusal, question, questions_of
 
 
@@ -45,14 +45,14 @@ class ResultQuestions:
         return dict(getattr(self, name)(ctx, **payload))
 
 
-def _known(ctx: QuestionContext, result: StepResult, value: Any) -> KnownResult:
+def _known(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
     if result.function == "predict":
         return prediction(ctx, analysis_of(ctx).named_steps[result.step], value)
     number = checked(np.array(value, np.float64), ())
     return KnownResult((), lambda _, rows: np.full(rows, number))
 
 
-def _keep_unchanged(ctx: QuestionContext, result: StepResult, value: Any) -> None:
+def _keep_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) -> None:
     """Raises Refusal if the result had another value earlier in this job, also before a restart."""
     given = json.dumps(value, sort_keys=True)
     if result not in ctx.cache:

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.earlier.prediction import fitted_model
 from umbel.manifest.expressions.earlier_steps import all_results, results_used
-from umbel.manifest.expressions.grammar import StepResult
+from umbel.manifest.expressions.grammar import EarlierResult
 from umbel.manifest.fields.analysis import Analysis
 from umbel.sdk.questions import ProgramError, Silos, SilosRefused
 
@@ -55,7 +55,7 @@ def required_results(analysis: Analysis, done: Outcomes) -> dict[str, Any]:
     return {"uses": uses} if uses else {}
 
 
-def _value(analysis: Analysis, done: Outcomes, result: StepResult) -> float | dict[str, Any] | None:
+def _value(analysis: Analysis, done: Outcomes, result: EarlierResult) -> float | dict[str, Any] | None:
     index = analysis.named_steps[result.step]
     if index >= len(done) or "failed" in done[index]:
         return None

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from umbel.analytics.tables.columns import Label
 from umbel.analytics.tables.dates import FIRST_DAY, LAST_DAY, day_number
 from umbel.errors import UmbelError
-from umbel.manifest.expressions.grammar import ColumnName, Constant, Expression, Operation, StepResult
+from umbel.manifest.expressions.grammar import ColumnName, Constant, EarlierResult, Expression, Operation
 
 Values = NDArray[np.float64]
 Mask = NDArray[np.bool_]
@@ -45,7 +45,7 @@ def evaluate(
     expression: Expression,
     batch: Mapping[str, Values],
     levels: Mapping[str, Sequence[Label]],
-    results: Mapping[StepResult, Values] | None = None,
+    results: Mapping[EarlierResult, Values] | None = None,
 ) -> Values:
     """Returns the value in each row. Raises UndefinedValue.
 
@@ -64,7 +64,7 @@ class _Evaluator:
         self,
         batch: Mapping[str, Values],
         levels: Mapping[str, Sequence[Label]],
-        results: Mapping[StepResult, Values],
+        results: Mapping[EarlierResult, Values],
         rows: int,
     ) -> None:
         self._batch, self._levels, self._results, self._rows = batch, levels, results, rows
@@ -73,7 +73,7 @@ class _Evaluator:
         match expression:
             case ColumnName(name):
                 return self._batch[name]
-            case StepResult():
+            case EarlierResult():
                 return self._results[expression]
             case Constant(value):
                 return np.full(self._rows, day_number(value) if isinstance(value, datetime.date) else float(value))
@@ -138,7 +138,7 @@ def intermediate_values(
     expression: Expression,
     batch: Mapping[str, Values],
     levels: Mapping[str, Sequence[Label]],
-    results: Mapping[StepResult, Values],
+    results: Mapping[EarlierResult, Values],
 ) -> dict[int, Values]:
     """Returns the values of the expression's parts, by their `id`. A value is NaN in the rows that do not use it."""
     rows = len(next(iter(batch.values())))

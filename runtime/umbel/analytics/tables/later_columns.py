@@ -12,7 +12,7 @@ from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.expressions import UndefinedValue, Values, evaluate
 from umbel.analytics.tables.store import Batch, Store
 from umbel.analytics.tables.values import categorized
-from umbel.manifest.expressions.grammar import Expression, StepResult, columns_in, parse_expression, results_in
+from umbel.manifest.expressions.grammar import EarlierResult, Expression, columns_in, parse_expression, results_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class LaterColumns:
             if any(results_in(parsed[name])) or self._expressions.keys() & columns_in(parsed[name]):
                 self._expressions[name] = parsed[name]
         self.stored = {name: column for name, column in columns.items() if name not in self._expressions}
-        self.known: dict[StepResult, KnownResult] = {}
+        self.known: dict[EarlierResult, KnownResult] = {}
 
     def batches(self, store: Store, names: Sequence[str]) -> Iterator[Batch]:
         """Yields the columns ``names``, of either kind. Raises TableError."""

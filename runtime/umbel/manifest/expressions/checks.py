@@ -16,9 +16,9 @@ from umbel.manifest.expressions.grammar import (
     MEMBERSHIPS,
     ColumnName,
     Constant,
+    EarlierResult,
     Expression,
     Operation,
-    StepResult,
     columns_in,
     parse_expression,
     results_in,
@@ -78,7 +78,7 @@ class _Kinds:
                     remedy = nearest(name, list(self._columns))
                     raise NotationError(f"{shown(name)} is not in spec.analysis.columns", remedy)
                 return "levels" if self._columns[name].categories else "date" if self._columns[name].date else "number"
-            case StepResult():
+            case EarlierResult():
                 return "number"
             case Operation(operator, operands):
                 return self._operation(operator, operands)

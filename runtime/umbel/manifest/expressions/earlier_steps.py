@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from umbel.manifest.errors import Fault, nearest, path_of, shown
-from umbel.manifest.expressions.grammar import StepResult, columns_in, parse_expression, results_in
+from umbel.manifest.expressions.grammar import EarlierResult, columns_in, parse_expression, results_in
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.manifest.formula import parse_formula
 
@@ -29,12 +29,12 @@ def _columns_used(analysis: Analysis, index: int) -> list[str]:
     return list(dict.fromkeys(filter(None, names)))
 
 
-def results_used(analysis: Analysis, index: int) -> list[StepResult]:
+def results_used(analysis: Analysis, index: int) -> list[EarlierResult]:
     """Returns the results from which the columns of a valid step are computed."""
     return sorted({result for name in _columns_used(analysis, index) for result in analysis.results(name)})
 
 
-def all_results(analysis: Analysis) -> list[StepResult]:
+def all_results(analysis: Analysis) -> list[EarlierResult]:
     """Returns the results that the columns of a valid analysis use, in the order of their steps."""
     results = {result for column in analysis.columns.values() for result in column.results}
     return sorted(results, key=lambda result: (analysis.named_steps[result.step], result))
@@ -58,7 +58,7 @@ def faults(analysis: Analysis) -> Iterator[Fault]:
                 yield Fault(path, fault, f"use that column only after the step {shown(result.step)}")
 
 
-def _unavailable(analysis: Analysis, result: StepResult) -> tuple[str, str] | None:
+def _unavailable(analysis: Analysis, result: EarlierResult) -> tuple[str, str] | None:
     """Returns a fault and its remedy if no step gives this result."""
     named, name = analysis.named_steps, shown(result.step)
     if result.step not in named:

@@ -53,7 +53,7 @@ class Operation:
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class StepResult:
+class EarlierResult:
     """A reference to a result of the step with the name ``step``: a column's mean or SD, or a model's prediction."""
 
     function: str
@@ -64,7 +64,7 @@ class StepResult:
         return f"{self.function}({self.step}, {self.column})" if self.column else f"{self.function}({self.step})"
 
 
-Expression = ColumnName | Constant | Operation | StepResult
+Expression = ColumnName | Constant | Operation | EarlierResult
 
 
 @functools.lru_cache(maxsize=1024)  # a silo evaluates the same text for every batch of rows
@@ -81,9 +81,9 @@ def columns_in(expression: Expression) -> Iterator[str]:
     return (part.name for part in parts_of(expression) if isinstance(part, ColumnName))
 
 
-def results_in(expression: Expression) -> Iterator[StepResult]:
+def results_in(expression: Expression) -> Iterator[EarlierResult]:
     """Yields each result of a step that the expression uses, as often as it occurs."""
-    return (part for part in parts_of(expression) if isinstance(part, StepResult))
+    return (part for part in parts_of(expression) if isinstance(part, EarlierResult))
 
 
 def parts_of(expression: Expression) -> Iterator[Expression]:
@@ -185,7 +185,7 @@ class _Parser:
             self._tokens.need(",", remedy=remedy)
             column = self._tokens.name()
         self._tokens.need(")")
-        return StepResult(function, step, column)
+        return EarlierResult(function, step, column)
 
     def _nested(self) -> Expression:
         self._nesting += 1

@@ -15,7 +15,7 @@ from pydantic import Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
 from umbel.manifest.errors import kind, shown
-from umbel.manifest.expressions.grammar import StepResult, columns_in, parse_expression, results_in
+from umbel.manifest.expressions.grammar import EarlierResult, columns_in, parse_expression, results_in
 from umbel.manifest.fields.scalars import Flag, Integer, Part, Real, ShortKey, tidy
 from umbel.manifest.formula import NotationError, parse_factor, parse_formula
 
@@ -120,7 +120,7 @@ class Column(Part):
         return ()
 
     @property
-    def results(self) -> tuple[StepResult, ...]:
+    def results(self) -> tuple[EarlierResult, ...]:
         """The results of steps that `compute` names. Empty if it cannot be parsed."""
         with contextlib.suppress(NotationError):
             return tuple(dict.fromkeys(results_in(parse_expression(self.compute)))) if self.compute else ()
@@ -333,7 +333,7 @@ class Analysis(Part):
     def _default_columns(self) -> list[str]:
         return [name for name, own in self.columns.items() if not (own.date or (own.compute and self.results(name)))]
 
-    def results(self, name: str) -> set[StepResult]:
+    def results(self, name: str) -> set[EarlierResult]:
         """Returns the results of steps from which a declared column is computed, directly or through others."""
         return {result for own in (name, *self.ancestors(name)) for result in self.columns[own].results}
 
