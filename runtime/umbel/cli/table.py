@@ -13,6 +13,7 @@ import yaml
 from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.settings import LocalValues, TableSettings
 from umbel.errors import CliError
+from umbel.manifest.notation import Loader
 from umbel.manifest.read import load
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ def _columns(path: Path) -> Mapping[str, Any]:
 
 def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSettings:
     try:
-        fields = (yaml.safe_load(path.read_bytes()) if path else None) or {}
+        fields = (yaml.load(path.read_bytes(), Loader) if path else None) or {}  # noqa: S506 - a SafeLoader
     except yaml.YAMLError as error:
         raise CliError(f"{path} is not YAML: {' '.join(str(error).split())}") from None
     if not isinstance(fields, dict):
