@@ -39,7 +39,10 @@ TABLES = tuple(suffix + packing for suffix in FORMATS for packing in PACKINGS)
 WEIGHTS = ".onnx.data"  # no table, although it ends like one
 DATA_FOLDER = "data"
 TABLE, DATA = "a table", "data"
-PASSWORD_FILES = (".netrc", ".git-credentials", ".pypirc", ".pgpass")
+PASSWORD_FILES = (  # by name, or by folder and name
+    *(".netrc", ".git-credentials", ".pypirc", ".pgpass", ".s3cfg", "kaggle.json", "huggingface/token"),
+    *(".aws/credentials", ".docker/config.json", "containers/auth.json", "application_default_credentials.json"),
+)
 SAMPLES = {"example", "sample", "template"}  # as in .env.example
 GIT_INDEX = (".git", "index")  # stands for the whole repository, whose history may have any file
 INSTALLED = ("site-packages", "dist-packages")  # of a virtual environment in the folder; the image may have them too
@@ -119,7 +122,7 @@ def _has_content(path: Path) -> bool:
 def _kind_by_name(path: Path) -> str:
     name = path.name.lower()
     has_variables = (name.endswith(".env") or name.startswith(".env.")) and SAMPLES.isdisjoint(name.split("."))
-    if has_variables or name in PASSWORD_FILES:
+    if has_variables or name in PASSWORD_FILES or f"{path.parent.name}/{name}" in PASSWORD_FILES:
         return "a file for passwords"
     if path.parts[-2:] == GIT_INDEX:
         return "part of a Git repository, whose history may have data"
