@@ -150,7 +150,7 @@ def test_the_persons_of_a_subset_are_those_of_its_rows():
     nested = silo(Subset(Subset(Patients(*DATA.tensors), range(2, 48, 2)), [0, 1, 2, 9]))  # rows 2, 4, 6 and 20
     assert nested.app.num_examples(nested.context()) == 3
     with pytest.raises(umbel.Unsupported, match=r"`persons` failed on a ConcatDataset .*patient_ids"):
-        silo(ConcatDataset([Patients(*DATA.tensors)])).check()
+        silo(ConcatDataset([Patients(*DATA.tensors), Patients(*DATA.tensors)])).check()
 
 
 @pytest.mark.parametrize("first", [0, 1])

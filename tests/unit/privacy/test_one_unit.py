@@ -12,6 +12,7 @@ from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset, r
 
 import umbel
 from umbel.sdk.adapters.by_example.counting import by_example
+from umbel.sdk.adapters.torch_dp.units import units_of
 
 from .scripts import DATA, Silo, mean, script
 from .test_declared import declared
@@ -134,3 +135,32 @@ def test_an_auc_that_its_bins_spoil_gets_a_notice():
     for scores, notices in ((SCORES, []), (SCORES / 1000, ["auc is 1 on all held-out data, but 0.5"])):
         found = by_example(lambda batches: scoring(None, batches), loader(scores, LABELS), ["auc"])
         assert [it.text[:38] for it in found.remarks] == notices
+
+
+@pytest.mark.parametrize("held", [lambda it: it[1], lambda it: it[0].requires_grad_(False) and it])
+def test_data_cannot_change_a_parameter_that_is_sent_but_not_trained(held):
+    """Reading the last word shortens its vector, which would show that some row has that word."""
+
+    def model():
+        words = nn.Embedding.from_pretrained(torch.tensor([[0.5], [3.0]]), freeze=False, max_norm=1)
+        return nn.Sequential(words, nn.Linear(1, 1))
+
+    rows = DataLoader(torch.tensor([0, 0, 0, 1]), 4)
+    silo = declared(model, lambda it, x: it(x), rows, lambda it: torch.optim.SGD(held(it).parameters(), 0.1))
+    silo.check()
+    with pytest.raises(umbel.Unsupported, match=r"'0\.weight' changed outside .* `max_norm`"):
+        silo.fit()
+
+
+@pytest.mark.parametrize("form", [list, np.array, torch.tensor])
+def test_a_held_out_row_counts_once_although_a_batch_sampler_repeats_it(form):
+    held_out = DataLoader(TensorDataset(SCORES, LABELS), batch_sampler=[form([0, 5]), form([1, 5]), form([2, 5])])
+    found = by_example(lambda batches: scoring(None, batches), held_out, ["recall"])
+    assert (found.examples, found["recall"].shares.tolist()) == (4, [3 / 4, 0])  # the recall of class 0
+
+
+def test_oversampled_rows_keep_their_persons():
+    table = TensorDataset(*DATA.tensors)
+    table.patients = np.arange(48) // 4
+    rows = ConcatDataset([Subset(table, [0, 1, 4]), Subset(table, [4, 0, 47])])
+    assert units_of(rows, range(6), lambda it: it.patients) == [[0, 1, 4], [2, 3], [5]]

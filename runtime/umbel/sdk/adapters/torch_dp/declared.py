@@ -46,6 +46,7 @@ class DeclaredTraining:
         self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
         self._clip = math.inf if terms is None else terms.clip
         self._gradients = ClippedGradients(module, loss, self._clip)
+        self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
         self._module, self._loss, self._loader = module, loss, loader
 
     def compare_with_batches(self, ctx: Context) -> list[Remark]:
@@ -65,14 +66,13 @@ class DeclaredTraining:
     def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
         """Leaves out the parameters that the round's optimizer does not train, since their gradients would use up the
         clip. Raises Unsupported."""
-        trainable = set(self._gradients.parameters)
         for name, parameter in self._module.named_parameters():
-            if parameter.requires_grad and parameter not in trainable:
+            if parameter.requires_grad and parameter not in self._trainable:
                 raise refusals.refusal(refusals.THAWED, repr(name))
         held = {p for group in optimizer.param_groups for p in group["params"] if p.requires_grad}
-        if not held & trainable:
+        if not held & self._trainable:
             raise refusals.refusal(refusals.NOTHING_TRAINED)
-        for parameter in trainable - held:
+        for parameter in self._trainable - held:
             parameter.requires_grad_(False)
         self._gradients = ClippedGradients(self._module, self._loss, self._clip)
 
@@ -94,7 +94,7 @@ class DeclaredTraining:
 
     @contextlib.contextmanager
     def _guarded(self) -> Iterator[None]:
-        guard = ModuleGuard(self._module)
+        guard = ModuleGuard(self._module, self._trainable)
         with guard.attached(), torch.enable_grad():
             yield
         guard.check()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -45,13 +45,18 @@ def _examples_of(held_out: Any) -> Iterator[Example]:
 def _indices(loader: Any) -> list[Any]:
     """Returns each example once, also if the loader draws with replacement or drops its last batch."""
     if type(loader.batch_sampler) is not data.BatchSampler:
-        return list(dict.fromkeys(index for batch in loader.batch_sampler for index in batch))
+        return _distinct(index for batch in loader.batch_sampler for index in batch)
     sampler = loader.batch_sampler.sampler
     if isinstance(sampler, data.WeightedRandomSampler):
         return [int(index) for index in sampler.weights.nonzero()]
     if isinstance(sampler, data.RandomSampler):
         return list(range(len(sampler.data_source)))
-    return list(dict.fromkeys(int(index) if hasattr(index, "item") else index for index in sampler))
+    return _distinct(sampler)
+
+
+def _distinct(indices: Iterable[Any]) -> list[Any]:
+    """Compares indices by their values, since a tensor hashes by identity."""
+    return list(dict.fromkeys(index.item() if hasattr(index, "item") else index for index in indices))
 
 
 class _Repeated(data.Dataset):  # type: ignore[misc]

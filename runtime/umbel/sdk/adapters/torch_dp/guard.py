@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from functools import partial
 from typing import Any
 from unittest.mock import patch
@@ -20,13 +20,14 @@ from umbel.sdk.adapters.torch_dp.refusals import refusal
 class ModuleGuard:
     """A check that the script does not change the module's trained parameters and buffers.
 
-    It keeps a copy of them, since a change through ``.data`` leaves no other trace.
+    It keeps a copy of them, since a change through ``.data`` leaves no other trace. ``sent``: parameters that are
+    checked even if they are frozen now, because they leave the silo.
     """
 
-    def __init__(self, module: nn.Module) -> None:
+    def __init__(self, module: nn.Module, sent: Set[Tensor] = frozenset()) -> None:
         self._module = module
         self._own = set(module.parameters())
-        trained = [(name, p) for name, p in module.named_parameters() if p.requires_grad]
+        trained = [(name, p) for name, p in module.named_parameters() if p.requires_grad or p in sent]
         self._kept = {name: tensor.detach().clone() for name, tensor in (*trained, *module.named_buffers())}
         self._names = {parameter: name for name, parameter in trained}
         self._frozen = {p: name for name, p in module.named_parameters() if not p.requires_grad}

@@ -48,7 +48,10 @@ FEWER_STEPS = (
     "`train` trained the module on {found} batches, and a number that depends on the data would reveal it; remove "
     "`break` and `continue`, and limit the steps with `federate(…, steps=…)`"
 )
-CHANGED = "{found} changed outside an optimizer's step; change the module only by `optimizer.step()` of torch.optim"
+CHANGED = (
+    "{found} changed outside an optimizer's step; change the module only by `optimizer.step()` of torch.optim, and "
+    "avoid layers that change themselves, such as an Embedding with `max_norm`"
+)
 FOREIGN = "`train` trains parameters outside the module, which get no noise; make them part of the module"
 THAWED = "the script trains {found}, which was frozen and gets no noise; set `requires_grad` where the module is made"
 LINE_SEARCH = "LBFGS reads the loss, which has no noise; use SGD or Adam"

@@ -40,20 +40,31 @@ def units_of(dataset: Any, indices: Sequence[Any], persons: Persons | None) -> S
 
 
 def _persons_of(dataset: Any, persons: Persons) -> list[Any]:
-    """Returns the person of each row. A `Subset` lacks the attributes of its dataset, so that one is asked instead."""
+    """Returns the person of each row. A `Subset` or `ConcatDataset` lacks the attributes of its dataset, so that one
+    is asked instead. Several datasets are not, because each may number its persons in its own way."""
     try:
         given = persons(dataset)
     except AttributeError as error:
-        if not isinstance(dataset, data.Subset):
+        if isinstance(dataset, data.ConcatDataset) and len(_sources(dataset)) == 1:
+            given = [name for part in dataset.datasets for name in _persons_of(part, persons)]
+        elif isinstance(dataset, data.Subset):
+            of_all = _persons_of(dataset.dataset, persons)
+            given = [of_all[index] for index in dataset.indices]
+        else:
             raise refusal(refusals.NO_ATTRIBUTE, f"a {type(dataset).__name__} ({error})") from error
-        of_all = _persons_of(dataset.dataset, persons)
-        given = [of_all[index] for index in dataset.indices]
     if isinstance(given, Mapping):  # its keys would make each row a person
         raise refusal(refusals.PERSONS, f"a {type(given).__name__} in place of a list")
     names: list[Any] = given.tolist() if hasattr(given, "tolist") else list(given)
     if len(names) != len(dataset):
         raise refusal(refusals.PERSONS, f"{len(names)} values for {len(dataset)} rows")
     return names
+
+
+def _sources(dataset: Any) -> set[int]:
+    """Returns the ids of the datasets that hold the rows."""
+    if isinstance(dataset, data.ConcatDataset):
+        return {source for part in dataset.datasets for source in _sources(part)}
+    return _sources(dataset.dataset) if isinstance(dataset, data.Subset) else {id(dataset)}
 
 
 class _Singles(Sequence[Sequence[Any]]):
