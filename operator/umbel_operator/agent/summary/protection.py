@@ -94,7 +94,8 @@ def guarantee(terms: JobTerms | None, spending: str) -> Iterator[Statement]:
         return
     protected, unit = UNITS[noise.unit]
     yield Statement("Unit", protected)
-    budget = f"ε = {noise.epsilon:g} and δ = {noise.delta:g} for the whole job, with its {noise.rounds} rounds."
+    rounds = f"{noise.rounds} round{'s' * (noise.rounds != 1)}"
+    budget = f"ε = {noise.epsilon:g} and δ = {noise.delta:g} for the whole job, with its {rounds}."
     yield Statement("Budget", f"{budget} A smaller ε protects more.")
     yield Statement(
         "Neighboring datasets",
