@@ -12,6 +12,7 @@ import click
 from rich.console import Console
 
 from umbel.cli.programs import print_result
+from umbel.client.notices import NEW_PROCESS
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
@@ -66,6 +67,8 @@ def resume_simulation(path: Path, quiet: bool, machines: Machines) -> int:
     plan = plan_to_resume(run)
     check_plan(plan, local=not machines.dask)
     stop_as_at_ctrl_c()
+    if not quiet:
+        click.echo(f"Note: {NEW_PROCESS}")
     ended = simulate_visibly(run, plan, plan.job.metadata.name, quiet, machines)
     _print_result(run, ended)
     return EXIT_CODES[ended.outcome]

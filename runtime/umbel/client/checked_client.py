@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from umbel.client import initial, notices
+from umbel.client import initial, notices, sent_rounds
 from umbel.client.notices import Notices
 from umbel.client.ranks.place import ALONE, Place
 from umbel.client.state import ClientFiles
@@ -90,6 +90,7 @@ class CheckedClient(UserCodeCaller):
         self._stopped: Callable[[], bool] = bool
         self._checked_for = 0  # the number of examples with which DP-SGD was checked
         self.files = files
+        self._trained_before = files is not None and bool(files.receipt or sent_rounds.summary(info.state, job.uid))
         try:
             self._participant = Participant(self, buffers.reply)
         except UmbelError as error:
@@ -141,6 +142,8 @@ class CheckedClient(UserCodeCaller):
         self._stopped, self._task = stopped, task
         if self.files is not None and self.files.is_lost(task):
             self.remark(self._info.silo, notices.MODEL, LOST + (BIASES if self.job.replies else ""), LOST)
+        if task.train and task.round > 1 and self._trained_before:
+            self.remark(self._info.silo, notices.MODEL, notices.NEW_PROCESS, notices.NEW_PROCESS)
         result, state = self._attempt(task, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
             return replace(result, receipt=self.files.propose(task, state))

@@ -24,6 +24,11 @@ MODEL = "model"  # the training may not give the model that was meant
 ROUND = "round"  # the silo's work was lost, and a change of the manifest could prevent it
 DEBUG = "debug"  # a breakpoint was passed over, since nobody can type there
 
+NEW_PROCESS = (
+    "a new process continues the training, so global variables, a GradScaler and a module's plain attributes start "
+    "over; if the result depends on one, keep it in ctx.state"
+)
+
 
 class Notice(NamedTuple):
     """One line for the people of a silo. ``about`` is the same for all notices about one problem, in every silo."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from copy import deepcopy
 from functools import partial
 
@@ -65,6 +66,15 @@ def delayed_scheduler():
         Lightning(schedules=[(SCHEDULERS["StepLR"], "step")]),
         lr_scheduler_step=lambda module, scheduler, metric: module.global_step > 8 and scheduler.step(),
     )
+
+
+def side_effects_of_a_scheduler_step():
+    def lr_scheduler_step(module, scheduler, metric):
+        scheduler.step()
+        module.calls += 1
+        module.head.weight.data *= 1 - 0.1 * module.calls
+
+    return hooked(Lightning(schedules=[(HALVING, "epoch")]), calls=0, lr_scheduler_step=lr_scheduler_step)
 
 
 def two_optimizers():
@@ -215,6 +225,26 @@ def count(callback, *_):
     return 0.01 * callback.steps
 
 
+def anneal(callback, *_):
+    callback.beta += 0.1
+
+
+def start_clock(callback, *_):
+    callback.start = time.monotonic()
+
+
+def with_hook(hook):
+    return Lightning(lambda shipped: [type("Own", (shipped.Callback,), {"beta": 0.0, "on_train_epoch_start": hook})()])
+
+
+def with_a_progress_bar():
+    from tqdm.keras import TqdmCallback
+
+    script = Keras()
+    script.callbacks = [TqdmCallback(verbose=0, disable=True)]
+    return script
+
+
 def counting_callback(shipped):
     return [type("Counter", (shipped.Callback,), {"steps": 0, "on_train_batch_start": count})()]
 
@@ -237,6 +267,7 @@ class KerasDecayInTrain(Keras):
         (partial(Lightning, counting_callback), "Counter.steps"),
         (partial(keras_rate_by_step, count), "ByStep.steps"),
         (partial(keras_rate_by_step, lambda callback: 0.1 / callback.params["epochs"]), "total epochs"),
+        (partial(with_hook, anneal), "Own.beta"),
         (accumulation_by_a_hook, "own accumulation"),
         (with_a_second_optimizer, "other optimizer"),
         (KerasDecayInTrain, "rate of train"),
@@ -246,3 +277,60 @@ def test_what_is_not_carried_gets_a_notice(script, notice):
     silo = Silo(script().app(), rounds=ROUNDS, state={})
     silo.train()
     assert silo.notices == [notice]
+
+
+@pytest.mark.parametrize(
+    "make", [partial(with_hook, start_clock), with_a_progress_bar, side_effects_of_a_scheduler_step]
+)
+def test_harmless_hooks_give_the_plain_result_without_a_notice(make):
+    silo = Silo((script := make()).app(), rounds=ROUNDS, state={})
+    for _ in range(ROUNDS):
+        contract.one_round(silo, script)
+    assert_plain(silo, make().plain())
+
+
+def test_a_scheduler_step_may_use_what_the_training_sets_up():
+    script = hooked(
+        Lightning(schedules=[(HALVING, "epoch")]),
+        on_train_start=lambda module: setattr(module, "rates", []),
+        lr_scheduler_step=lambda module, scheduler, _: (module.rates.append(scheduler.get_last_lr()), scheduler.step()),
+    )
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    for _ in range(ROUNDS):
+        silo.app = script.app()
+        silo.train()
+    assert silo.notices == ["own scheduler step"]
+    assert_plain(silo, script.plain())
+
+
+def test_the_iterations_include_a_fit_without_callbacks():
+    seen = []
+    script = keras_rate_by_step(lambda callback: seen.append(int(callback.model.optimizer.iterations.numpy())) or 0.05)
+
+    def fit_twice(model, data):
+        Keras.fit(script, model, data)
+        model.fit(*data, batch_size=2, verbose=0)
+
+    script.fit = fit_twice
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    silo.train()
+    silo.train()
+    assert seen == [0, 1, 2, 6, 7, 8]
+
+
+def test_an_evaluation_sees_its_own_rate_without_reading_the_state_of_the_optimizer():
+    script = Torch(torch.optim.Adam)
+
+    def train(model, batches, ctx):
+        script.optimizer.param_groups[0]["lr"] = ctx.config["rate"]
+        script.epoch(model, batches, ctx.round)
+
+    def evaluate(model, batches):
+        return {"rate": script.optimizer.param_groups[0]["lr"]}
+
+    app = umbel.torch.federate(script.model, train, evaluate, lambda: (contract.LOADER, contract.LOADER))
+    silos = [Silo(deepcopy(app), config={"rate": rate}, state={}) for rate in (0.5, 0.25)]
+    for silo in silos:
+        silo.train()
+        silo.settings["state"]["umbel/adapter/optimizer/0"] = object()  # cannot be hashed as bytes, or loaded
+    assert [silo.evaluate()["rate"] for silo in silos] == [0.5, 0.25]

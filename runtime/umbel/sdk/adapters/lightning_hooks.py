@@ -41,6 +41,11 @@ OWN_ACCUMULATION = Remark(
     "a hook has changed trainer.accumulate_grad_batches, which the next round's trainer does not know; use a "
     "GradientAccumulationScheduler",
 )
+OWN_STEP = Remark(
+    "own scheduler step",
+    "`lr_scheduler_step` failed when Umbel replayed the earlier rounds, so each such call counts as scheduler.step(); "
+    "if the hook decides on the rate, let it use only self.global_step, self.current_epoch and what __init__ has set",
+)
 BATCHES = "batches"  # in the silo's state: those of an epoch, if the loader has no length
 MANUAL_STEPS = "manual-steps"  # in the silo's state: the last whole round, and the global step at its end
 WITHIN_A_ROUND = ("EarlyStopping", "StochasticWeightAveraging", "WeightAveraging")  # callbacks that Lightning ships
@@ -155,6 +160,8 @@ class RoundHooks:
         self.undo.enter_context(course.rewound_afterwards(module))
         changes = HookChanges(trainer, module, self._ctx, self._state)
         course.replay(past, module)
+        if course.hook_failed:
+            self._progress.remarks += (OWN_STEP,)
         if not any(
             isinstance(callback, package_of(module).callbacks.StochasticWeightAveraging)
             for callback in trainer.callbacks

@@ -54,11 +54,12 @@ class JobCounters:
     def __init__(self, optimizer: Any, state: dict[str, Any], ctx: Context, knows_round: bool) -> None:
         self._optimizer, self._state, self._ctx, self._knows_round = optimizer, state, ctx, knows_round
         self._earlier = int(state[STEPS]) - self._steps() if STEPS in state else 0
-        self._in_hook = self._read = False
+        self._in_hook = self._read = self._shown = False
 
     @contextlib.contextmanager
     def shown_to(self, callbacks: list[Any]) -> Iterator[None]:
         """Applies to one call of `fit` with these callbacks of the script's own."""
+        callbacks = [callback for callback in callbacks if not _is_progress_bar(callback)]
         with contextlib.ExitStack() as undo, callback_counters.watched(callbacks, self._ctx, "optimizer.iterations"):
             for callback in callbacks:
                 _wrap(callback, "set_params", lambda method, params: method(FitParameters(params)), undo)
@@ -69,7 +70,11 @@ class JobCounters:
             self._ctx._progress.remarks += (TOTAL_EPOCHS,)
         if self._read and self._knows_round:
             self._ctx._progress.remarks += (OWN_ITERATIONS,)
-        if callbacks and self._optimizer is not None:
+        self._shown |= bool(callbacks)
+
+    def store(self) -> None:
+        """Stores the count at the round's end, so that it includes the steps that no callback has seen."""
+        if self._optimizer is not None and (self._shown or STEPS in self._state):
             self._state[STEPS] = self._earlier + self._steps()
 
     def _steps(self) -> int:
@@ -93,6 +98,10 @@ class JobCounters:
         if optimizer is not self._optimizer or self._knows_round:
             return own
         return keras.Variable(own + self._earlier, dtype="int", trainable=False, name="iteration")
+
+
+def _is_progress_bar(callback: Any) -> bool:
+    return isinstance(callback, keras.callbacks.ProgbarLogger) or type(callback).__module__ == "tqdm.keras"
 
 
 def overrides(callback: Any, name: str) -> bool:

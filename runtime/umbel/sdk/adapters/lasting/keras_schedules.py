@@ -66,6 +66,7 @@ def carried(model: Any, optimizer: Any, state: dict[str, Any], ctx: Context, kno
     others = _other_optimizers(model)
     with _continued_fit(model, state, ctx, knows_round, counters) as of_callbacks:
         yield
+    counters.store()
     if others & _other_optimizers(model):
         ctx._progress.remarks += (OTHER_OPTIMIZER,)
     if not variables or model.optimizer is not optimizer:

@@ -45,6 +45,7 @@ class Epochs:
 
     def __init__(self, trainer: Any, package: Any, batches: int = 0) -> None:
         self._trainer, self._batches = trainer, batches or trainer.num_training_batches
+        self.hook_failed = False  # the module's `lr_scheduler_step` could not be replayed
         self._plain_step = package.LightningModule.lr_scheduler_step
         kinds = package.callbacks
         self._accumulation = [
@@ -110,8 +111,11 @@ class Epochs:
 
     def replay(self, past: Position, module: Any) -> None:
         """Leaves the trainer's counters at ``past``. The weights stay as they were received, even if a callback
-        initializes a layer when it unfreezes it."""
-        tensors = [*module.parameters(), *module.buffers()] if self.finetuning and past.epochs else []
+        initializes a layer when it unfreezes it, or the module's `lr_scheduler_step` updates a moving average."""
+        own_step = type(module).lr_scheduler_step is not self._plain_step
+        runs_script = (self.finetuning and past.epochs) or (own_step and any(past))
+        tensors = [*module.parameters(), *module.buffers()] if runs_script else []
+        numbers = {name: value for name, value in vars(module).items() if own_step and type(value) in (int, float)}
         received = [tensor.detach().to("cpu", copy=True) for tensor in tensors]
         configs = [config for config in self._trainer.lr_scheduler_configs if is_replayed(config, module)]
         ahead = {id(config): self._steps_made(config.scheduler, module) for config in configs}
@@ -125,11 +129,22 @@ class Epochs:
                 for config in self._due(configs, epoch, None if epoch < past.epochs else past.rest):
                     ahead[id(config)] -= 1
                     if ahead[id(config)] < 0:
-                        module.lr_scheduler_step(config.scheduler, None)
+                        self._step(config.scheduler, module)
+        vars(module).update(numbers)  # the hook has counted these steps before
         self.set_step(past.steps)
         with torch.no_grad():
             for tensor, values in zip(tensors, received, strict=True):
                 tensor.copy_(values)
+
+    def _step(self, scheduler: LRScheduler, module: Any) -> None:
+        """The module's hook may need what exists only during a training, such as a logged metric."""
+        before = optimizer_state.position(scheduler)
+        try:
+            module.lr_scheduler_step(scheduler, None)
+        except (AttributeError, LookupError, TypeError):
+            self.hook_failed = True
+            if optimizer_state.position(scheduler) == before:
+                scheduler.step()
 
     def _steps_made(self, scheduler: LRScheduler, module: Any) -> float:
         """Returns how many of the replayed steps a kept scheduler has behind it. If the module's own hook decides on

@@ -35,6 +35,7 @@ from umbel.sdk.adapters.lasting.state import PREFIX
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
+SUMMARY = "-summary"  # after an optimizer's name in the silo's state
 NO_FOLDER = (
     "`evaluate` steps a scheduler, and a client without ctx.state_dir cannot keep that; set clientState.folders to "
     "true in the simulation's settings, or step the scheduler in `train`"
@@ -90,6 +91,22 @@ class KeptOptimizer:
         data = self._serialized()
         self._record.holds, self._record.positions = hashlib.sha256(data).digest(), self._positions()
         return None if data == self._record.initial else np.frombuffer(data, np.uint8)
+
+    def summary(self) -> Any:
+        """Returns the digest and the settings of the state that was just saved, as a small array of bytes."""
+        return np.frombuffer(saving.to_bytes((self._record.holds, self.settings())), np.uint8)
+
+    def prepare_evaluation(self, saved: Any | None, summary: Any | None) -> tuple[bytes, Any]:
+        """Sets a silo's settings. Returns the digest of ``saved``, and the settings to put back afterward.
+
+        With a summary, ``saved`` is not read. For Adam it has twice the size of the model.
+        """
+        if summary is not None:
+            (digest, settings), present = saving.from_bytes(summary.data), self.settings()
+            if len(settings[0]) == len(present[0]):  # else `train` has added a group of parameters
+                self.apply(settings)
+                return digest, present
+        return self.restore(saved), self.settings()
 
     def settings(self) -> Any:
         """Returns all that a scheduler's step changes. It is small: the state of the parameters is no part of it."""
@@ -197,7 +214,8 @@ class KeptOptimizers:
         ``counts``: the next training is to begin with these steps."""
         before = {}
         for name, kept in self._named(ctx).items():
-            base, committed = kept.restore(ctx.state.get(PREFIX + name)), kept.settings()
+            saved, summary = ctx.state.get(PREFIX + name), ctx.state.get(PREFIX + name + SUMMARY)
+            base, committed = kept.prepare_evaluation(saved, summary)
             if (entry := evaluation_steps.latest(name, ctx)) and entry.base == base:
                 kept.apply(entry.settings)
             before[name] = kept, base, committed, kept.schedule()
@@ -229,12 +247,15 @@ class KeptOptimizers:
 
     def _store(self, kept: KeptOptimizer, name: str, state: dict[str, Any], ctx: Context) -> None:
         state.pop(name, None)
+        state.pop(name + SUMMARY, None)
         scheduled = any("initial_lr" in group for group in kept.optimizer.param_groups)
         if ctx._dp_sgd is not None and scheduled and not kept.schedulers:  # `train` has made a scheduler
             ctx._progress.remarks += (IN_PROCESS,)
         try:
             if (saved := kept.save()) is not None:
                 state[name] = saved
+                if not (kept.schedulers or kept.outside.parameters):
+                    state[name + SUMMARY] = kept.summary()
         except UNSTORABLE:
             kept.is_stored = False
             ctx._progress.remarks += (IN_PROCESS,)
