@@ -31,6 +31,8 @@ class Body:
         self._header, self._first_key = header, key(header[0])
         self._after_gap = False
         self._note: tuple[int, Any] | None = None
+        self._adjacent = 0  # records that follow no empty row; a double-spaced file has at most one
+        self._stray: Numbered | None = None
         self._first: list[Numbered] = []
         self._last: list[Numbered] = []
         self.skipped = 0
@@ -55,13 +57,25 @@ class Body:
         return Block([number for number, _ in kept], cells)
 
     def end(self) -> None:
-        """Refuses totals in a footer or in the first row, which would count as more records."""
+        """Refuses totals in a footer or in the first row, and a stray cell, which would count as more records."""
         for at in range(max(1, len(self._last) - FOOTER_ROWS), len(self._last)):
             row, above = self._last[at][1], [row for _, row in self._last[:at]]
             if self._sums_up(at, _start_of(row)) and not _is_surname(row, above):
                 raise _totals(*self._last[at])
         if len(self._first) > 1 and self._begins_with_totals():
             raise _totals(*self._first[0])
+        # In a table whose records often have a single value, another such row is no sign of anything.
+        if self._stray and sum(sum(map(_filled, row)) == 1 for at, row in self._last if at < self._stray[0]) < 2:
+            number, row = self._stray
+            place = _start_of(row)
+            fault = f"row {number} lies apart from the table, and has only {quoted(row[place])} in column {place + 1}"
+            raise TableError("TableAmbiguous", f"{fault}; delete it, or the empty rows above it if it is a record")
+
+    def _track_stray_cell(self, number: int, row: Sequence[Any], last: int) -> None:
+        """Remembers a row with a single cell below an empty row, until a fuller row shows that the table goes on."""
+        self._adjacent += not self._after_gap
+        if self._stray or (self._after_gap and self._named > 1 and self._adjacent > 1):
+            self._stray = (self._stray or (number, row)) if _start_of(row) == last else None
 
     def _begins_with_totals(self) -> bool:
         (number, row), place = self._first[0], _start_of(self._first[0][1])
@@ -95,6 +109,7 @@ class Body:
         if self._note:
             text = f"row {self._note[0]} has only {quoted(self._note[1])}, and more rows follow; complete or remove it"
             raise TableError("TableAmbiguous", text)
+        self._track_stray_cell(number, row, last)
         self._after_gap = False
         if len(row) < min(self._width, self._named) or last >= self._named:
             cause = "is a delimiter inside a value not quoted?" if len(row) > self._named else "is the row cut off?"

@@ -9,7 +9,8 @@ from typing import Any
 
 import pyarrow as pa
 
-from umbel.analytics.tables.errors import TableError
+from umbel.analytics.tables.columns import DeclaredColumn, key
+from umbel.analytics.tables.errors import TableError, quoted
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import BLOCK_ROWS, Block, given_names, names_in, positions
 
@@ -20,6 +21,11 @@ SIGNATURES = {
     "xport": rb"HEADER RECORD\*{7}LIB",
     "dta": rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01",
     "sav": rb"\$FL[23]",
+}
+# Display formats of dates, by the option that declares them to pyreadstat, which knows only their common spellings.
+DATE_FORMATS = {
+    "extra_date_formats": r"%-?t?d.*|(WORDDAT[EX]|EURDFD[DE]|NLDATE|MONYY)[\d.]*",
+    "extra_datetime_formats": r"%-?t[cC].*(YY|yy).*",
 }
 XPORT_RECORD = 80  # bytes
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
@@ -40,7 +46,10 @@ class ReadstatFile:
         _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
         self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
         stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
-        values, _ = _read(path, kind, encoding=settings.encoding, usecols=sorted({*stored.values()}))
+        formats = {about.original_variable_types[field] or "" for field in stored.values()}
+        dates = {option: [it for it in formats if re.fullmatch(form, it)] for option, form in DATE_FORMATS.items()}
+        values, _ = _read(path, kind, encoding=settings.encoding, usecols=sorted({*stored.values()}), **dates)
+        self._labels = {name: about.variable_value_labels.get(field, {}) for name, field in stored.items()}
         columns = {}
         for name, field in stored.items():
             cells = pa.array(values[field], from_pandas=True)
@@ -48,6 +57,22 @@ class ReadstatFile:
             columns[name] = cells.cast(pa.float32()) if is_narrow else cells  # Stata's default type
         self._rows = pa.record_batch(columns)
         self.facts = {"format": FORMATS[kind]}
+
+    def check_labels(self, column: DeclaredColumn, settings: TableSettings) -> None:
+        """Raises TableError if the file labels a code with the job's name for another code.
+
+        A site that maps its codes has stated what they mean, and a job that merges levels gives names a new meaning.
+        """
+        local = settings.values_of(column)
+        if (local and local.codes) or column.levels != column.group_names:
+            return
+        names = dict(zip(names_in(column.declared), names_in(column.group_names), strict=False))  # without `other`
+        known, labels = {*map(key, names.values())}, self._labels[settings.local_name(column)]
+        for code, label in zip(names_in([*labels]), labels.values(), strict=True):
+            if code in names and key(label) in known and key(label) != key(names[code]):
+                fault = f"the code {code} means {quoted(label)} in the file, but {quoted(names[code])} in the job"
+                remedy = f"map the file's codes to the job's `levels` in `localValues.{column.source}.codes`"
+                raise TableError("TableAmbiguous", f"column {column.source}: {fault}; {remedy}", column.source)
 
     def blocks(self) -> Iterator[Block]:
         for start in range(0, len(self._rows), BLOCK_ROWS):

@@ -123,6 +123,9 @@ class Table:
             absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
         check_mapped_columns(self.settings, source.header)
+        if isinstance(source, ReadstatFile):
+            for column in read.values():
+                source.check_labels(column, self.settings)
         numeric = [local[name] for name, column in read.items() if self._is_stored_as_numbers(column)]
         notation = notation_of(source, numeric, self.settings)
         totals = TotalsRowCheck()

@@ -54,9 +54,11 @@ class Workbook:
                     row[place] = text
 
     def blocks(self) -> Iterator[Block]:
-        body = Body(self.header, self._places, len(self.header))
+        # Notes to the right of the last named column must not turn an empty row into a record.
+        width = max((place + 1 for place, name in enumerate(self.header) if name), default=len(self.header))
+        body = Body(self.header[:width], self._places, width)
         for start in range(self._above, len(self._rows), BLOCK_ROWS):
-            yield body.block(start + 1, self._rows[start : start + BLOCK_ROWS])
+            yield body.block(start + 1, [row[:width] for row in self._rows[start : start + BLOCK_ROWS]])
         body.end()
         self.facts["skipped rows"] = str(body.skipped)
 

@@ -1,0 +1,69 @@
+"""Stray cells, value labels and date formats, as the centers of a study export them."""
+
+from __future__ import annotations
+
+import datetime
+
+import pandas as pd
+import pyreadstat
+import pytest
+
+from umbel.analytics.tables.errors import TableError
+from umbel.analytics.tables.table import Table
+
+RECORDS = [["id", "x", "ward"], [1, 50, "a"], [2, 70, "b"], [3, 63, "a"]]
+
+
+def read(path, column, **settings):
+    with Table.open(path, {"x": column}, settings) as table:
+        return [value for batch in table.batches() for value in batch["x"].tolist()]
+
+
+def written(path, rows):
+    frame = pd.DataFrame([dict(enumerate(row)) for row in rows])
+    (frame.to_csv if path.suffix == ".csv" else frame.to_excel)(path, header=False, index=False)
+    return path
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+@pytest.mark.parametrize("stray", [[3], [None, 61], [None, None, "checked"]])
+def test_a_single_cell_below_the_table_is_refused(tmp_path, name, stray):
+    with pytest.raises(TableError) as caught:
+        read(written(tmp_path / name, [*RECORDS, [], stray, stray]), {})
+    assert "row 6 lies apart" in caught.value.text
+    assert f"in column {len(stray)};" in caught.value.text
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+def test_a_record_can_have_a_single_cell(tmp_path, name):
+    rows = [*RECORDS, [None, 61]]
+    double_spaced = [line for row in rows for line in (row, [])]
+    sparse = [*RECORDS[:2], [None, 70], [None, 63], [], [None, 61]]
+    for layout in rows, sparse, double_spaced, [*RECORDS[:3], [], [None, 63], [4, 61]]:
+        assert read(written(tmp_path / name, layout), {}) == [50, 70, 63, 61]
+
+
+def test_notes_beside_a_sheets_table_are_not_records(tmp_path):
+    note = [None] * 5 + ["a", "north"]
+    assert read(written(tmp_path / "t.xlsx", [*RECORDS, note, [], note]), {}) == [50, 70, 63]
+
+
+@pytest.mark.parametrize("write", [pyreadstat.write_sav, pyreadstat.write_dta])
+def test_value_labels_must_not_contradict_the_job(tmp_path, write):
+    write(pd.DataFrame({"x": [1, 1, 2]}), path := tmp_path / "t", variable_value_labels={"x": {1: "Female", 2: "Male"}})
+    swapped = {"levels": [1, 2], "labels": ["male", "female"]}
+    with pytest.raises(TableError) as caught:
+        read(path, swapped)
+    assert "the code 1 means 'Female' in the file, but 'male' in the job" in caught.value.text
+    assert read(path, swapped, localValues={"x": {"codes": {"1": 2, "2": 1}}}) == [1, 1, 0]
+    for labels in ["female", "male"], ["f", "m"], None:
+        assert read(path, {"levels": [1, 2], "labels": labels}) == [0, 0, 1]
+
+
+@pytest.mark.parametrize("display", ["%tdDD/NN/CCYY", "%-td", "%dD_m_Y", "%tcDDmonCCYY_HH:MM", "EURDFDD10.", "MONYY7."])
+def test_a_date_is_read_however_it_is_displayed(tmp_path, display):
+    day = datetime.date(2020, 3, 4)
+    stored = (day - datetime.date(1960, 1, 1)).days * (86_400_000.0 if "%tc" in display else 1.0)
+    write = pyreadstat.write_dta if "%" in display else pyreadstat.write_xport
+    write(pd.DataFrame({"x": [stored]}), path := tmp_path / "t", variable_format={"x": display})
+    assert read(path, {"date": True}) == [(day - datetime.date(1970, 1, 1)).days]
