@@ -187,3 +187,17 @@ def test_cross_tables_of_several_steps_are_suppressed_as_those_of_one(tmp_path) 
     together = tables(pairs)
     assert tables(*([it] for it in pairs)) == together
     assert [tables([it])[0] for it in pairs] != together
+
+
+@pytest.mark.parametrize("term", ["b", "x"])
+def test_a_refusal_for_missing_values_has_a_filter_that_works(tmp_path, term) -> None:
+    rows, few = table_of(1, 3)
+    rows[term] = rows[term].mask(few)
+
+    def crude_model(**where):
+        steps = {"describe": {"by": "a", "columns": ["y", term], **where}}, {"glm": {"formula": f"y ~ {term}", **where}}
+        return analyse(tmp_path, rows, COLUMNS, *steps)["steps"][1]
+
+    condition = crude_model()["failed"].split('"')[1]
+    assert condition == f"{term} is not missing"
+    assert crude_model(where=condition)["rows"] == len(rows) - 3

@@ -6,7 +6,7 @@ both give a column's mean or counts, the difference gives those of the few rows.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -35,7 +35,7 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
         if len(sets) > 1 and _set_few_apart(silos, subject[0], sets, least):
             named = " and ".join(f"steps[{index}]" for index in list(sets)[:-1])
             fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
-            remedy = "give these steps the same rows by `where`, which also drops missing values, or leave one out"
+            remedy = _remedy(_incomplete_columns(analysis, subject[0], {index: results[index] for index in sets}))
             raise ProgramError(f"{fault}; {remedy}. If a silo has very few values of {subject[0]}, leave that out")
     for index in range(len(results)) if least > 1 else ():
         means = {
@@ -50,6 +50,25 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
             and not _same_rows(analysis, results, involved)
         ):
             _check_regression_line(silos, index, means, least)
+
+
+def _incomplete_columns(analysis: Analysis, column: str, results: Mapping[int, Result]) -> list[str]:
+    """Returns the columns whose missing values can explain why these steps' rows differ. It asks the silos nothing."""
+    needed = {at: {*StepCells.of(analysis, analysis.steps[at].settings, column).needed} for at in results}
+    where = {at: analysis.steps[at].settings.where for at in results}
+    whole = [at for at in results if results[at]["dropped"] == 0]
+    few = [at for at in results if results[at]["dropped"] is None]  # a suppressed count is a small one
+    found: set[str] = set()
+    for at in few or results:
+        found |= needed[at].difference(*(needed[other] for other in whole if where[other] in (None, where[at])))
+    return sorted(name for name in found if not all(name in names for names in needed.values()))
+
+
+def _remedy(incomplete: Iterable[str]) -> str:
+    names = (name if name.isidentifier() else f"`{name}`" for name in incomplete)
+    if condition := " and ".join(f"{name} is not missing" for name in names):
+        return f'give all these steps the same `where`, with "{condition}", or leave one out'
+    return "give all these steps the same `where`, or leave one out"
 
 
 def _linked_means(analysis: Analysis, index: int, result: Result) -> list[str]:
@@ -87,7 +106,7 @@ def _check_regression_line(silos: Silos, index: int, means: Mapping[str, Mapping
     for name, sets in unknown.items():
         if _set_few_apart(silos, name, sets, least):
             fault = f"the model of steps[{index}] and its columns' means give the {name} of fewer than {least} rows"
-            raise ProgramError(f"{fault}; give the steps the same rows, with `where: … is not missing`")
+            raise ProgramError(f"{fault}; {_remedy(other for other in means if other != name)}")
 
 
 def _set_few_apart(silos: Silos, column: str, sets: Mapping[int, Floats], least: int) -> bool:
