@@ -65,6 +65,8 @@ def as_crd(found: Mapping[str, Any], path: str) -> Iterator[tuple[str, dict[str,
         said.setdefault("description", one["description"])
         said |= {"type": "object", "required": one.get("required", [])}
     said |= {key: one[key] for key in KEYWORDS if key in one}
+    if "const" in one:  # a choice with only one value
+        said["enum"] = [one["const"]]
     if found.get("default") is not None:
         said["default"] = found["default"]
     if "exclusiveMinimum" in one:
