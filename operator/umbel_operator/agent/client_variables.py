@@ -19,12 +19,6 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     is named here. No code reads the digest: its purpose is to restart the client when the job's terms or the silo's
     privacy settings change."""
     found = {"UMBEL_ALGORITHM": client.algorithm} if client.algorithm else {}
-    if table := site.datasets[client.dataset].table:
-        # What is on offer binds only analyses and programs, which get it with their terms.
-        reading = table.model_dump(
-            mode="json", by_alias=True, exclude_defaults=True, exclude={"columns", "allow_trees"}
-        )
-        found |= table_variable.encode(reading)
     if client.terms:
         own = site.datasets[client.dataset].model_dump(mode="json", include={"budget", "table"}, exclude_none=True)
         privacy = site.policy.privacy
@@ -34,6 +28,29 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
         if privacy.allow_old_encoding:
             found["UMBEL_ALLOW_OLD_ENCODING"] = "1"
     return found
+
+
+def table(client: FederatedClient, site: SiteFile) -> dict[str, str]:
+    """Returns the variable that says how the dataset's table is read. It has its own digest; see `table_changed`."""
+    if (settings := site.datasets[client.dataset].table) is None:
+        return {}
+    offer = {"columns", "allow_trees"}  # binds only analyses and programs, which get it with their terms
+    return table_variable.encode(settings.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=offer))
+
+
+def table_digest(client: FederatedClient, site: SiteFile) -> str:
+    return digest(table(client, site))
+
+
+def table_changed(client: FederatedClient, site: SiteFile, started_with: str) -> bool:
+    """Whether a client must restart to get the table's settings. ``started_with``: the `table_digest` of its start.
+
+    Agents of Umbel 0.2 recorded none. Their clients go on after an upgrade, until the site sets `localValues`.
+    """
+    if started_with:
+        return started_with != table_digest(client, site)
+    settings = site.datasets[client.dataset].table
+    return bool(settings and settings.local_values)
 
 
 def earlier_state(client: FederatedClient, folder: object) -> dict[str, str]:

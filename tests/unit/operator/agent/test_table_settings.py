@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
+import pytest
 import yaml
 from click.testing import CliRunner
-from unit.operator.agent.silo import NAME, client, site_file
+from unit.operator.agent.bench import Machine, Queue
+from unit.operator.agent.silo import NAME, World, client, site_file
 
 from umbel.common import table_variable
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.approvals.request import request_of, requests_text
+from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.cli.at_silo.agent import agent
 
 OFFER = {"columns": ["sex", "chol"], "allowTrees": True}
@@ -19,12 +23,47 @@ READING = {"localNames": {"sex": '$(Sex) "1"'}, "localValues": {"sex": {"codes":
 
 def test_a_client_gets_the_settings_in_a_variable_that_nothing_expands() -> None:
     plain, mapped = (
-        client_variables.of_job(client(), site_file(datasets={"named": {"table": it}}))
+        client_variables.table(client(), site_file(datasets={"named": {"table": it}}))
         for it in (OFFER, OFFER | READING)
     )
     assert plain == {}
     assert table_variable.decode(mapped) == READING
     assert re.fullmatch(r"[\w%.]+", mapped[table_variable.NAME])
+
+
+def set_table(silo: Machine | Queue | World, reading: dict) -> None:
+    datasets = site_file(datasets={"named": {"table": OFFER | reading}}).datasets
+    silo.site = silo.site.model_copy(update={"datasets": datasets})
+
+
+@pytest.mark.parametrize("backend", [Machine, Queue, World])
+def test_new_settings_restart_a_client_and_an_upgrade_does_not(backend: type, tmp_path) -> None:
+    silo, names = backend(tmp_path), {"localNames": READING["localNames"]}
+
+    def started(reading: dict) -> object:
+        set_table(silo, reading)
+        silo.settle()
+        return repr(silo.one("Deployment")["spec"]) if backend is World else silo.only.start.token
+
+    set_table(silo, {})
+    silo.settle()
+    silo.sign()
+    first = started({})
+    if backend is World:  # as an agent of 0.2 has left it
+        del silo.one("Deployment")["metadata"]["annotations"][manifests.TABLE_DIGEST]
+    else:
+        start = replace(silo.only.start, digest=silo.only.start.digest.partition("/")[0])
+        silo.folders[silo.only.folder] = replace(silo.only, start=start)
+    assert started(names) == first
+    assert first != started(READING) != started({}) != started(names)
+
+
+@pytest.mark.parametrize("backend", [Machine, Queue])
+def test_a_process_and_a_batch_job_get_the_variable(backend: type, tmp_path) -> None:
+    silo = backend(tmp_path, datasets={"named": {"table": OFFER | READING}})
+    silo.settle()
+    silo.sign()
+    assert table_variable.encode(READING)[table_variable.NAME] in repr(silo.plan().actions)
 
 
 def test_the_approval_shows_the_mappings(tmp_path) -> None:

@@ -26,6 +26,7 @@ from umbel_operator.names import DIGEST
 Object = dict[str, Any]
 
 SERVER = "umbel.dev/server"
+TABLE_DIGEST = "umbel.dev/table-digest"
 RETAINED = "umbel.dev/retained"
 TMP_SIZE = "10Gi"
 GRACE_SECONDS = 15  # so that 30 s after a job's deletion nothing of it is left
@@ -169,9 +170,25 @@ def with_gpu_check(made: Object, client: FederatedClient, site: SiteFile) -> Obj
     return made
 
 
+def with_table(made: Object, client: FederatedClient, site: SiteFile) -> Object:
+    """Gives the client of a Deployment its table's settings. They have their own digest, so that they restart no client
+    that an earlier version has started."""
+    made = copy.deepcopy(made)
+    made["metadata"]["annotations"][TABLE_DIGEST] = client_variables.table_digest(client, site)
+    (container,) = made["spec"]["template"]["spec"]["containers"]
+    given, variables = {entry["name"] for entry in container["env"]}, client_variables.table(client, site)
+    container["env"] += [{"name": name, "value": value} for name, value in variables.items() if name not in given]
+    return made
+
+
+def table_digest_of(found: Object) -> str:
+    return str((found["metadata"].get("annotations") or {}).get(TABLE_DIGEST, ""))
+
+
 def earlier_deployment(made: Object) -> Object:
     """Returns the Deployment as earlier versions made it, without a volume for shared memory."""
     made = copy.deepcopy(made)
+    made["metadata"]["annotations"].pop(TABLE_DIGEST, None)
     del made["metadata"]["annotations"][DIGEST]
     pod = made["spec"]["template"]["spec"]
     (container,) = pod["containers"]

@@ -6,7 +6,7 @@ import base64
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from umbel_operator.agent import identity
+from umbel_operator.agent import client_variables, identity
 from umbel_operator.agent.backends.kubernetes import manifests
 from umbel_operator.agent.backends.kubernetes.actions import ApplyObject, CreateKeySecret, DeleteObject, SetLabels
 from umbel_operator.agent.backends.kubernetes.diagnosis import (
@@ -192,10 +192,11 @@ class PodClient:
             if (
                 found is None
                 or _needs_restart(deployment, found)
+                or client_variables.table_changed(client, site, manifests.table_digest_of(found))
                 or found["spec"].get("replicas") != replicas
                 or needs_other_image(checked, found, seen.pods)
             ):
-                draft.actions.append(ApplyObject(checked))
+                draft.actions.append(ApplyObject(manifests.with_table(checked, client, site)))
 
     def stop(self, draft: Draft) -> None:
         """The NetworkPolicy goes last, so that a pod that is still ending is never without it."""

@@ -78,3 +78,14 @@ def environment(
 def digest(*parts: object) -> str:
     """Returns a hash of everything that a client is started with. The client is restarted when it changes."""
     return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def start_digest(command: str, client: FederatedClient, site: SiteFile) -> str:
+    """Returns what is recorded of a start: the `digest` of its command, and that of its table's settings."""
+    return f"{command}/{client_variables.table_digest(client, site)}"
+
+
+def is_outdated(recorded: str, command: str, client: FederatedClient, site: SiteFile) -> bool:
+    """Whether a client whose `start_digest` was ``recorded`` has to be restarted."""
+    earlier, _, table = recorded.partition("/")
+    return earlier != command or client_variables.table_changed(client, site, table)

@@ -91,10 +91,14 @@ class ProcessClient(FolderClient):
         if server is None or own.report is not None:
             return  # there is no server to connect to, or the job has ended
         words, environment = self._command(own, server), self._environment(self._agent_environment)
-        as_what = client_command.digest(words, self._environment({}))  # without the agent's environment
-        environment = client_variables.gpu(self._client, self._site) | environment
+        command = client_command.digest(words, self._environment({}))  # without the agent's environment
+        client, site = self._client, self._site
+        as_what = client_command.start_digest(command, client, site)
+        environment = client_variables.gpu(client, site) | environment | client_variables.table(client, site)
         start = own.start
-        if start is not None and (start.stopping is not None or start.digest != as_what):
+        if start is not None and (
+            start.stopping is not None or client_command.is_outdated(start.digest, command, client, site)
+        ):
             if not self._end(own, draft):
                 return
             start = None

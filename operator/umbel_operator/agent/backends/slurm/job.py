@@ -123,6 +123,7 @@ class SlurmJob:
         given |= client_variables.earlier_state(self.client, self.earlier_state)
         if not self.first:
             given = client_variables.gpu(self.client, self.site) | container.workdir_source(self.slurm) | given
+            given |= client_variables.table(self.client, self.site)
         plain = client_command.environment(self.client, self.site, given, self.environment)
         return plain if self.slurm.container is None else container.container_environment(plain, given, self._prefixes)
 

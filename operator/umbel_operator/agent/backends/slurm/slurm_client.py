@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel_operator.agent import time_limit
-from umbel_operator.agent.backends.local import restarts
+from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.folder_client import FolderClient
@@ -104,7 +104,10 @@ class SlurmClient(FolderClient):
             self._client, self._site, self._slurm, server, own.folder, self._agent_environment, self._relay
         )
         request = replace(request, earlier_state=self.earlier_state)
-        if start is not None and (start.stopping is not None or start.digest != request.digest()):
+        if start is not None and (
+            start.stopping is not None
+            or client_command.is_outdated(start.digest, request.digest(), self._client, self._site)
+        ):
             if not self._end(own, draft):
                 return
             start = None
@@ -185,7 +188,8 @@ class SlurmClient(FolderClient):
 
     def _submit(self, own: ClientFolder, request: SlurmJob, draft: Draft, number: int, failures: int) -> None:
         token = f"{short_hash(self._client.job.uid, self._client.name, repr(self._now))}-{number}"
-        start = ClientStart(token, number, self._now, request.server, request.digest(), failures)
+        digest = client_command.start_digest(request.digest(), self._client, self._site)
+        start = ClientStart(token, number, self._now, request.server, digest, failures)
         left = time_limit.seconds_left(self._site.policy, self.first_started, self._now)
         options = request.options(job_name(self._client.silo, token), self._jobs.comment(own.folder), left)
         draft.actions.append(SubmitJob(own.folder, start, request.script(token), options))
