@@ -33,7 +33,7 @@ from umbel.analytics.earlier.sending import informed, required_results
 from umbel.analytics.models.fit import FitQuestions
 from umbel.analytics.models.glm import glm
 from umbel.analytics.models.glm_questions import GlmQuestions
-from umbel.analytics.models.survival import survival
+from umbel.analytics.models.survival import CUTS, survival
 from umbel.analytics.models.survival_questions import SurvivalQuestions
 from umbel.analytics.thresholds import silo_minimum
 from umbel.analytics.trees.program import boost
@@ -71,7 +71,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     errors: list[ProgramError] = []
     for index, step in list(enumerate(analysis.steps))[len(done) :]:
         ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
-        tables, asked = ctx.state.get(TABLES, {}), informed(silos, analysis, done)
+        published, asked = _published(ctx), informed(silos, analysis, done)
         try:
             result = required_results(analysis, done) | _run(asked, ctx, analysis, index)
             with checking(result):
@@ -79,12 +79,12 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
                 check_derived(asked, analysis, [*done, result], ctx.min_examples)
                 check_parts(asked, analysis, index, result, ctx.min_examples)
             check_reuse(asked, analysis, [*done, result], ctx.min_examples)
-            tables = ctx.state.get(TABLES, {})
+            published = _published(ctx)
         except ProgramError as error:
             result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}
             errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
         done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
-        ctx.save({"steps": done, TABLES: tables})
+        ctx.save({"steps": done, **published})
     failures = [outcome["failed"] for outcome in done if "failed" in outcome]
     if len(failures) == len(done):
         raise errors[0] if len(errors) == len(done) else ProgramError(failures[0])
@@ -96,6 +96,11 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
     thresholds = {"minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx)}
     return {"silos": len(silos), **thresholds, "labels": labels, "steps": done}
+
+
+def _published(ctx: ProgramContext) -> dict[str, Any]:
+    """Returns the part of the state that later steps are checked against. A failed step adds nothing to it."""
+    return {key: ctx.state[key] for key in (TABLES, CUTS) if key in ctx.state}
 
 
 def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int) -> dict[str, Any]:

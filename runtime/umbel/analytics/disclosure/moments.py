@@ -24,7 +24,7 @@ from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
 from umbel.analytics.tables.columns import key
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
-from umbel.sdk.questions import Silos, SilosRefused
+from umbel.sdk.questions import ProgramError, Silos
 
 # The cells in which a step has a column (see `StepCells`), each divided by the levels of further columns.
 RowSets = tuple[int, str, tuple[str, ...]]
@@ -66,10 +66,10 @@ def suppress_moments(silos: Silos, analysis: Analysis, results: Sequence[dict[st
 
 
 def _unless_refused(reveals: Callable[..., bool], *arguments: Any, **keywords: Any) -> bool:
-    """What cannot be checked, as with a silo of Umbel 0.2, counts as revealing."""
+    """What cannot be checked, because a silo has Umbel 0.2 or a question fails, counts as revealing."""
     try:
         return reveals(*arguments, **keywords)
-    except SilosRefused:
+    except ProgramError:
         return True
 
 

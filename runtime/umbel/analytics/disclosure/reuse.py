@@ -1,8 +1,9 @@
 """The check that a column which uses an earlier step's result gives nothing away that other steps suppress.
 
-`derived` compares such a column with its sources, like any computed column. Two things escape it. A model's predictions
-add up to its response, which is not among their sources. And imputing the mean leaves the sum of squares as it was, so
-the variances before and after give the number of imputed values.
+`derived` compares such a column with its sources, like any computed column. Three things escape it. A model's
+predictions add up to its response, which is not among their sources. Imputing the mean leaves the sum of squares as it
+was, so the variances before and after give the number of imputed values. And a silo that withholds its few values of a
+column does send them once the gaps are filled, so a regression line can give their sum.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ def check_reuse(silos: Silos, analysis: Analysis, results: Sequence[Result], lea
         for source in sorted(secret & _imputed(analysis, name)):
             fault = f"the variance of {name} would give the suppressed number of missing values of {source}"
             raise ProgramError(f"{fault}; use {source} itself in this step")
+    _check_withheld(analysis, {index: results[index] for index in steps}, least)
     used = {result.step: name for name in shown for result in sorted(analysis.results(name))}
     for step, name in used.items():
         if model := analysis.steps[analysis.named_steps[step]].glm:
@@ -43,6 +45,23 @@ def check_reuse(silos: Silos, analysis: Analysis, results: Sequence[Result], lea
             if differ_by_few(silos, analysis, steps, response, least, by_level=True):
                 fault = f"the mean of {name} and the other steps would give the {response} of fewer than {least} rows"
                 raise ProgramError(f"{fault}; give all steps the rows of the model {step} by `where`")
+
+
+def _check_withheld(analysis: Analysis, results: Mapping[int, Result], least: int) -> None:
+    """Raises ProgramError if a linear model, which passes through its columns' means, gives that of an imputed column
+    whose source a few silos have withheld."""
+    described = [column for at in results if analysis.steps[at].describe for column in results[at]["columns"]]
+    withheld = {column["name"] for column in described if 0 < column["withholding"] < least}
+    for index, result in results.items():
+        step = analysis.steps[index].glm
+        if not step or result["family"] != "Gaussian" or step.weights or step.adjust_for_silo:
+            continue
+        unknown = {*GlmSpec(analysis, step).columns} - {column["name"] for column in described}
+        unknown -= {other.get("by") for other in results.values()}
+        for name in unknown if len(unknown) == 1 else ():
+            for source in sorted(withheld & _imputed(analysis, name)):
+                fault = f"the model of steps[{index}] and its columns' means give the {source} that a silo has withheld"
+                raise ProgramError(f"{fault}; use {source} in place of {name}, or set adjustForSilo")
 
 
 def _with_moments(analysis: Analysis, index: int) -> Sequence[str]:

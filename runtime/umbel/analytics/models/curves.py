@@ -4,6 +4,7 @@ A published survival tells a reader how many events have happened so far, and a 
 were censored. So each published time cuts the events, or the censored rows, into an earlier and a later part. A time
 is published only if none of the parts between all cuts is small. The common times of the table under the figure are
 tried first, then the latest step of each curve, then steps that all curves can take together, and last all others.
+The cuts of a job's earlier curves of the same rows count too.
 
 Counts have the shape (group, censored or event, moment), where moment m stands for the time m times the grid's unit.
 """
@@ -22,6 +23,8 @@ from umbel.analytics.models.newton import NORMAL_95
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, hidden_in_line, published, small
 
+# The running counts that one curve publishes, of censored rows and of events. Each list ends with the total.
+CurveCuts = list[list[int]]
 DEFAULT_TIMES = 7  # at most
 MEDIAN = ("median", "medianAtLeast", "medianLow", "medianHigh")
 UNKNOWN = {"survival": None, "low": None, "high": None}
@@ -52,12 +55,19 @@ def at_risk_of(counts: Counts) -> Counts:
     return np.cumsum(counts.sum(axis=-2)[..., ::-1], axis=-1)[..., ::-1]
 
 
-def curves_of(counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int) -> list[dict[str, Any]]:
-    """Returns each group's curve. A group whose size is suppressed has none, because its first point would show it."""
+def curves_of(
+    counts: Counts, grid: TimeGrid, times: Sequence[float] | None, least: int, cuts: list[CurveCuts] | None = None
+) -> list[dict[str, Any]]:
+    """Returns each group's curve. A group whose size is suppressed has none, because its first point would show it.
+
+    ``cuts`` has those of earlier curves of the same time and event. The new curves' cuts are appended to it.
+    """
     totals = counts.sum(axis=2)
     hidden = hidden_in_line(totals.sum(axis=1), least)
     moments = [round(time / grid.unit) for time in times] if times else _default_moments(counts[~hidden], grid, least)
     estimates = {int(group): _KaplanMeier(counts[group], grid, least) for group in np.flatnonzero(~hidden)}
+    for each in estimates.values():
+        each.respect(cuts or ())
     for each in () if times else estimates.values():
         each.reach_median(moments)
     # Each of these cuts costs the curve some detail, so a time that the analyst did not ask for is used only if it
@@ -78,6 +88,8 @@ def curves_of(counts: Counts, grid: TimeGrid, times: Sequence[float] | None, lea
             if least == 1:
                 curve["censoredAt"] = [grid.time(moment) for moment in grid.steps(counts[group, 0])]
         curves.append(curve)
+    if cuts is not None and least > 1:
+        cuts += [estimate.cuts for estimate in estimates.values()]
     return curves
 
 
@@ -120,6 +132,13 @@ class _Cuts:
     def __init__(self, running: Counts, least: int) -> None:
         self._running, self._least = running, least
         self._cuts = np.array([0, running[-1]])
+
+    @property
+    def counts(self) -> list[int]:
+        return sorted(set(self._cuts.tolist()))
+
+    def include(self, counts: Sequence[int]) -> None:
+        self._cuts = np.append(self._cuts, counts)
 
     def distance(self, moment: int) -> int:
         """Returns the count between this moment and the nearest cut."""
@@ -178,6 +197,17 @@ class _KaplanMeier:
         self._survival, variance = _product_limit(self._events, self._at_risk)
         self._low, self._high = _band(self._survival, variance)
         self._censored_cuts, self._event_cuts = (_Cuts(running, least) for running in counts.cumsum(axis=1))
+
+    @property
+    def cuts(self) -> CurveCuts:
+        return [self._censored_cuts.counts, self._event_cuts.counts]
+
+    def respect(self, earlier: Sequence[CurveCuts]) -> None:
+        """Adopts the cuts of the curves with the same totals, which may have the same rows whatever selected them."""
+        for censored, events in earlier:
+            if (censored[-1], events[-1]) == (self._censored.sum(), self._events.sum()):
+                self._censored_cuts.include(censored)
+                self._event_cuts.include(events)
 
     def median(self) -> dict[str, float | None]:
         """Returns the median and its 95% confidence interval, in which the band crosses 1/2. None is "not reached".

@@ -36,7 +36,8 @@ def fit_of(
     with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know this question
         if model.family == "Gaussian":
             likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1) if deviance > 0 else None
-            if (squares := silos.sum("glm_constants", step=index, mean=mean)["total"]) > 0:
+            center = mean if _fits_a_constant(model) else 0.0
+            if (squares := silos.sum("glm_constants", step=index, mean=center)["total"]) > 0:
                 fit["rSquared"] = 1 - deviance / squares
         elif model.family == "Poisson" and not model.step.weights:
             likelihood = silos.sum("glm_constants", step=index, mean=mean)["total"] - deviance / 2
@@ -49,6 +50,12 @@ def fit_of(
         parameters = len(result["coefficients"]) + result["silos"] * model.step.adjust_for_silo
         fit |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
     return fit
+
+
+def _fits_a_constant(model: GlmSpec) -> bool:
+    """Whether the model has an intercept, or levels in its place. If not, R² compares it with 0, as in statsmodels."""
+    design = model.design
+    return model.intercept or any(all(design.levels[factor.column] for factor in term) for term in design.terms)
 
 
 def _auc(ask: Callable[[Floats], Counts], least: int) -> dict[str, float]:

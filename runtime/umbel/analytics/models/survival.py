@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 import numpy as np
@@ -23,6 +25,7 @@ from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.sdk.questions import ProgramContext, ProgramError, Silos
 
+CUTS = "cuts"  # in the program's state: where the curves so far cut their rows
 INTERVALS_IN_MEAN = 20
 CROWDED = 0.1  # a share of the events in one interval
 
@@ -36,10 +39,7 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
         grid = TimeGrid(interval)
     levels = analysis.columns[step.by].categories if step.by else (None,)
-    curves = [
-        {"level": at} | curve
-        for at, curve in zip(levels, curves_of(counts, grid, step.times, ctx.min_examples), strict=True)
-    ]
+    curves = [{"level": at} | curve for at, curve in zip(levels, _curves(ctx, step, counts, grid), strict=True)]
     result |= {"time": step.time, "event": step.event, "by": step.by, "curves": curves}
     result |= {"interval": grid.time(grid.stride), "resolution": grid.unit, "exact": grid.exact}
     result["eventLevel"] = (analysis.columns[step.event].categories or (0, 1))[1]
@@ -49,6 +49,19 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     if result["cox"] and any(curve["events"] is None for curve in curves):
         result["cox"]["events"] = None
     return result
+
+
+def _curves(ctx: ProgramContext, step: Survival, counts: Counts, grid: TimeGrid) -> list[dict[str, Any]]:
+    """Returns curves that reveal no small count together with earlier ones. A repeated curve comes out as before."""
+    outcome = json.dumps([step.time, step.event])
+    settings = json.dumps([outcome, step.where, step.by, step.times, grid.unit, grid.stride])
+    saved = ctx.state.get(CUTS, [])
+    earlier = takewhile(lambda entry: entry["settings"] != settings, saved)
+    cuts = [curve for entry in earlier if entry["outcome"] == outcome for curve in entry["curves"]]
+    known = len(cuts)
+    curves = curves_of(counts, grid, step.times, ctx.min_examples, cuts)
+    ctx.state[CUTS] = [*saved, {"outcome": outcome, "settings": settings, "curves": cuts[known:]}]
+    return curves
 
 
 def _counted_finely(silos: Silos, index: int, resolution: float, interval: float) -> tuple[TimeGrid, Counts]:
