@@ -1,4 +1,4 @@
-"""An update that is sent again, while its first transfer is still being decoded, counts as it was sent."""
+"""An update that waits to be decoded counts as it was sent, however often its silo loses patience and repeats it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LAYOUT = Layout.of({"w": np.zeros(100_000, np.float32)})
 SENT = np.arange(100_000, dtype=np.float32) / 1000
 
 
-@pytest.mark.parametrize("lost", ["its connection breaks", "it is sent three times"])
+@pytest.mark.parametrize("lost", ["its connection breaks", "the server has not noticed that"])
 async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None:
     manifest = job()
     manifest = manifest.model_copy(
@@ -40,9 +40,10 @@ async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None
 
     async def frames() -> AsyncIterator[bytes | pb.Commit]:
         yield encoded
+        arrived.set()
         yield pb.Commit(digest=xxhash.xxh3_128(encoded).digest())
 
-    busy = threading.Event()
+    busy, arrived, earlier_tasks = threading.Event(), asyncio.Event(), asyncio.all_tasks()
     with ThreadPoolExecutor(1) as executor:
         service = FederationService(
             job=manifest,
@@ -57,17 +58,15 @@ async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None
         )
         executor.submit(busy.wait, 10)  # the update of another silo is being checked
         first = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
-        await asyncio.sleep(0.1)  # it has arrived, and waits to be decoded
+        await arrived.wait()
         if lost == "its connection breaks":
             first.cancel()
-        else:
-            another = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
-        await asyncio.sleep(0.1)
-        last = asyncio.create_task(service.put_update(SILOS[0], header, frames()))
-        await asyncio.sleep(0.1)
+            await asyncio.wait([first])
+        for _ in range(2):
+            await service.get_held(SILOS[0], header)
+            assert (await service.put_update(SILOS[0], header, frames())).code == pb.TRY_AGAIN
         busy.set()
-        assert (await last).code == pb.ACCEPTED
-        if lost != "its connection breaks":
-            assert {(await first).code, (await another).code} == {pb.TRY_AGAIN}
+        await asyncio.gather(*(asyncio.all_tasks() - earlier_tasks))
+        assert first.cancelled() or first.result().code == pb.ACCEPTED
     [update] = driver.updates
     np.testing.assert_allclose(np.frombuffer(update, np.float32), SENT, rtol=0.01)

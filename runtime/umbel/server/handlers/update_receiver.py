@@ -62,6 +62,8 @@ class UpdateReceiver:
             if verdict == ("REJECTED", "NOT_IN_COHORT"):
                 self._traffic.refused["NOT_IN_COHORT"] += 1
             return messages.ack(*verdict)
+        if self._uploads.is_checking(silo, token):
+            return TRY_AGAIN
         if (fault := self._driver.exchange.header_fault(silo, header, self._accepted_codecs)) is not None:
             return self._spoiled(silo, header, fault)
         upload = Upload(silo, token, header.length, header.offset)

@@ -142,6 +142,16 @@ class Uploads:
     def bytes_held(self) -> int:
         return sum(update.received for update in self._incoming.values())
 
+    def is_checking(self, silo: str, token: Token) -> bool:
+        """Whether this update has arrived whole, and waits for its answer.
+
+        Checking gigabytes can take longer than a client or a load balancer waits. If each repetition replaced the
+        update, none would ever count.
+        """
+        update = self._incoming.get(silo)
+        upload = update.upload if update else None
+        return upload is not None and upload.token == token and upload.whole and upload.answer is None
+
     async def admit(self, upload: Upload, task: asyncio.Task[pb.Ack]) -> pb.Ack:
         """Wait for ``task``, which does the upload, and return its answer. An older upload of the same silo is
         ended."""
@@ -165,11 +175,11 @@ class Uploads:
     async def held(self, silo: str, token: Token) -> int:
         """Returns how many bytes of the silo's update have arrived.
 
-        An upload that is still running is ended. The silo asks because its connection broke, which the server may not
+        An incomplete upload is ended. The silo asks because its connection broke, which the server may not
         have noticed yet.
         """
         running = self._running.get(silo)
-        if running is not None and running.task is not None:
+        if running is not None and running.task is not None and not self.is_checking(silo, token):
             running.end(TRY_AGAIN)
             await asyncio.wait([running.task])
         update = self._incoming.get(silo)
