@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from collections.abc import Mapping
@@ -27,6 +28,14 @@ def write_tensors(path: Path, arrays: Mapping[str, Array], metadata: Mapping[str
             if number := re.search(r"os error (\d+)", str(error)):
                 raise OSError(int(number[1]), os.strerror(int(number[1]))) from error
             raise
+
+
+def remove_unfinished(folder: Path) -> None:
+    """Removes what a process has left that was killed in `write_tensors`. It can be as large as the model."""
+    for pattern in (".*.safetensors.*.tmp", ".tmp" + "[0-9A-Za-z]" * 6):  # the names from `beside` and `save_file`
+        for path in folder.glob(pattern):
+            with contextlib.suppress(OSError):
+                path.unlink()
 
 
 def read_tensors(path: Path) -> tuple[dict[str, Array], dict[str, str]]:

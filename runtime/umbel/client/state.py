@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from umbel.client.best_personal import BestPersonal
-from umbel.client.files import read_tensors, write_tensors
+from umbel.client.files import read_tensors, remove_unfinished, write_tensors
 from umbel.client.usercode.requests import TaskRequest
 from umbel.common import files
 from umbel.common.continuing import EarlierJob
@@ -47,6 +47,7 @@ class ClientFiles:
         self._uid = job_uid
         self._generations: set[int] = set()
         self._pending: str | None = None  # the task that has left the pending state
+        remove_unfinished(directory)
         if (earlier := EarlierJob.from_environment()) is not None and not (directory / CONTINUED).exists():
             self._take_over(earlier)
         for path, generation in _state_files(directory):

@@ -139,8 +139,12 @@ class TrainingMember(Member):
         """Stores the received model and says so. The server is not kept waiting for a slow `finished` of the user's."""
         storing = asyncio.ensure_future(self._code.finish(finished))
         try:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.shield(storing), STORE_SECONDS)
+            while True:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(asyncio.shield(storing), STORE_SECONDS)
+                # Once the server has ended, this client is stopped. So it must not be writing a large model by then.
+                if storing.done() or self._code.has_stored(finished):
+                    break
             with contextlib.suppress(TransportError):  # the server may be gone
                 await link.send(stored())
             log.info("the final model is in %s", await storing)

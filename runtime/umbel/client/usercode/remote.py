@@ -10,6 +10,7 @@ from typing import Any
 
 from umbel.client import messages, notices
 from umbel.client.ending import final_round
+from umbel.client.files import remove_unfinished
 from umbel.client.notices import Notices
 from umbel.client.ranks.leader import Leader
 from umbel.client.running_task import Reply, RunningTask
@@ -67,6 +68,7 @@ class UserCode:
     async def join(self, welcome: pb.Welcome, noise: Noise | None = None) -> None:
         """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
         job = replace(messages.job(welcome), noise=noise)
+        remove_unfinished(self._state)  # or it would count as used space
         needs = silo_needs(job.query, client_side_logic=bool(job.algorithm), codec=job.codec)
         if (warning := check_silo(needs, self._state)) and self.notices.tell(notices.ROUND, warning):
             log.warning("%s", warning)
@@ -126,8 +128,12 @@ class UserCode:
                     await self._process.ask({"ask": "finish", "assignment": messages.ending(finished).to_message()})
                 )
             except Died:
-                if final_round(self._state, self.job_uid) == finished.model_version:
+                if self.has_stored(finished):
                     return self._state / "model.safetensors"
+
+    def has_stored(self, finished: pb.Finished) -> bool:
+        """Whether the final model is on the disk."""
+        return final_round(self._state, self.job_uid) == finished.model_version
 
     async def idle(self) -> None:
         """Returns when all calls have ended."""
