@@ -29,6 +29,7 @@ CASES: dict[str, dict[str, Any]] = {
     "SCAFFOLD": {"strategy": "{name: SCAFFOLD, parameters: {clientLearningRate: 1}}", "gradients": True},
     "Ditto": {"strategy": "{name: Ditto}", "gradients": True},
     "Int8": {"compression": "Int8"},
+    "TopK": {"spec": {"compression": {"updates": "TopK"}}},
     "masks": {"masks": "Quorum"},
 }
 

@@ -18,6 +18,7 @@ from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.telemetry.logs import Log
 from umbel.sizing.advice import check_server
+from umbel.sizing.machine import disk_space
 from umbel.tensors.layout import Array, Layout, matches
 
 
@@ -83,10 +84,11 @@ async def starting_state(
 async def _initial_state(
     job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path], spool: SpoolFolder | None
 ) -> StartingState:
+    space = disk_space(store.directory.parent)  # before the initial model's temporary files are in the spool
     initial = await initial_model(job, paths, folders, spool.path if spool else None)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
     down = Layout.of(arrays, [name for name in initial.buffers if name in arrays]).with_frozen(initial.frozen)
-    if warning := check_server(job, down, store.directory.parent):
+    if warning := check_server(job, down, space):
         Log()("may_not_fit", message=warning)
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)

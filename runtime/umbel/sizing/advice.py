@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from pathlib import Path
 
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
@@ -50,14 +49,14 @@ def timeout_warnings(job: FederatedJob, transfers: Transfers, link: float) -> It
             yield f"{setting}: {fault}; set it to {math.ceil(needed)} plus the time for {work}"
 
 
-def check_server(job: FederatedJob, layout: Layout, state: Path) -> str:
+def check_server(job: FederatedJob, layout: Layout, space: float) -> str:
     """Compares a new job's needs with this machine. Returns a warning if the job may not fit, or else "".
 
-    Raises ServerTooSmall if it cannot fit.
+    ``space``: the free bytes of its volume. Raises ServerTooSmall if it cannot fit.
     """
     if layout.nbytes < machine.SMALL_MODEL_BYTES and not job.spec.pool:
         return ""
-    needs, memory, space = job_needs(job, layout), machine.memory_with_swap(), machine.disk_space(state)
+    needs, memory = job_needs(job, layout), machine.memory_with_swap()
     message = ". ".join(filter(None, _server_shortfalls(job, needs, memory, space)))
     if needs.server_memory.least > memory or needs.server_volume.least > space:
         raise ServerTooSmall(f"{message}. Without Kubernetes, the server's machine must have that much")

@@ -23,6 +23,7 @@ PROCESS_BYTES = 200 * MIB  # the server without a model, with its network buffer
 SPOOLING_BYTES = 400 * MIB  # the whole server with the spool
 DEVICE_BYTES = 44 * 1024  # for each connected device of a pool
 WEIGHT_SUM_BYTES, BUFFER_SUM_BYTES = 8, 34  # for each value; see `Accumulator` and `ValueSum`
+PAIR_BYTES = 16  # Krum holds the distances between all updates in float64, and a sorted copy
 CHECKPOINTS = 3  # two are kept, and the older one is removed after the next one has been written
 
 
@@ -113,7 +114,8 @@ class _ArraySizes:
 
     def _sums(self) -> Need:
         if isinstance(self.strategy, SingleUpdateStrategy):
-            return Need((self.spec.rounds.quorum or 1) * self.update, self.updates * self.update)
+            distances = PAIR_BYTES * self.updates**2 if "faulty" in self.spec.strategy.parameters else 0
+            return Need((self.spec.rounds.quorum or 1) * self.update, self.updates * self.update + distances)
         query = self.query
         others = sum(region.count for region in query.up.regions if not region.trained)
         size = WEIGHT_SUM_BYTES * query.size * (1 + len(query.replies)) + BUFFER_SUM_BYTES * others

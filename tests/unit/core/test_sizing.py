@@ -21,6 +21,7 @@ from unit.client.fakes import EAGER, Adding, FakeServer, user_code
 from umbel.client.training_member import TrainingMember
 from umbel.job import FederatedJob, resolve
 from umbel.runner.planning.estimate import ModelSize, model_size
+from umbel.server.initial_model import LoadedModel
 from umbel.server.starting_state import starting_state
 from umbel.server.storage.checkpoint import CheckpointStore
 from umbel.sizing import advice, machine
@@ -91,7 +92,7 @@ def test_a_billion_weights_outgrow_every_default_and_fit_with_the_advice() -> No
 
 def test_a_server_that_may_fit_only_gets_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     container(tmp_path, monkeypatch, "0::/", {"memory.max": 300 * MIB})
-    assert "but has 300Mi; raise it to 1Gi" in advice.check_server(job(), bfloat16(0.01), tmp_path)
+    assert "but has 300Mi; raise it to 1Gi" in advice.check_server(job(), bfloat16(0.01), GIB)
 
 
 @pytest.mark.parametrize(
@@ -111,6 +112,32 @@ async def test_a_server_that_cannot_fit_does_not_start(
     large = job(server=server, model={"initial": {"from": "Checkpoint", "uri": str(tmp_path / "model.safetensors")}})
     with pytest.raises(advice.ServerTooSmall, match=rf"^spec.server.{setting}: .* raise it to 1Gi"):
         await starting_state(large, CheckpointStore(tmp_path / "state/checkpoints", "uid"), [])
+
+
+async def test_a_download_into_the_spool_does_not_count_as_used_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Seven models fit: two checkpoints, the mapped model, three updates, and one to spare."""
+    disk = SimpleNamespace(total=GIB, free=7 * 12_000_000)
+
+    async def download(*_: object) -> LoadedModel:
+        disk.free -= 30_000_000  # with the frozen weights
+        return LoadedModel({"w": np.zeros(3_000_000, np.float32)}, [], {})
+
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+    monkeypatch.setattr("umbel.server.starting_state.initial_model", download)
+    start = await starting_state(job(server={"spool": "Encrypted"}), CheckpointStore(tmp_path / "c", "uid"), [])
+    assert len(start.model) == 12_000_000
+
+
+def test_krums_distances_count() -> None:
+    silos = [{"name": f"s{n}", "dataset": "d"} for n in range(1000)]
+    allowed = {"allowIndividualRelease": True}
+    median, krum = (
+        job_needs(job(silos=silos, strategy=strategy, privacy=allowed), bfloat16(1e-6)).server_memory.peak
+        for strategy in ({"name": "Median"}, {"name": "Krum", "parameters": {"faulty": 1}})
+    )
+    assert krum - median == 2 * np.empty((1000, 1000)).nbytes
 
 
 async def test_a_silo_without_room_for_the_result_says_so_when_it_joins(

@@ -17,9 +17,8 @@ from umbel.manifest.rules import SINGLE_UPDATES
 from umbel.report.units import in_bytes
 from umbel.runner.planning.preflight import check_readable
 from umbel.simulation.settings import CENTRAL, CLIENT, SimulationPlan
+from umbel.sizing.job import PAIR_BYTES
 from umbel.sizing.machine import container_limit
-
-PAIR_BYTES = 16  # Krum holds the distances between all updates in float64, and a sorted copy
 
 
 def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
