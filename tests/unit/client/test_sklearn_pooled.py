@@ -59,6 +59,19 @@ def fedavg(model, silos, rounds, absent=lambda number: (), private=(), **options
     return arrays, notices
 
 
+@pytest.mark.parametrize("schedule", ["optimal", "invscaling"])
+def test_a_decaying_learning_rate_continues_as_in_the_plain_script(schedule):
+    def train(model, data):
+        model.partial_fit(*data, classes=[0, 1])
+
+    data = WARDS[1][0] / 1e4, WARDS[1][1]
+    plain = SGDClassifier(loss="log_loss", learning_rate=schedule, eta0=0.1, alpha=0.01, shuffle=False)
+    arrays, _ = fedavg(clone(plain), [data, data], 3, train=train)
+    for _ in range(3):
+        train(plain, data)
+    np.testing.assert_allclose(arrays["coef_"], plain.coef_, rtol=1e-9)
+
+
 def loaded(model, arrays, tmp_path, **shape):
     save_file({name: np.array(it, order="C") for name, it in arrays.items()}, tmp_path / "model.safetensors")
     return umbel.sklearn.load(model, tmp_path / "model.safetensors", **{"features": 4, "classes": [0, 1]} | shape)

@@ -25,6 +25,7 @@ ONE_CLASS = Remark(
     "`fit` got labels of a single class, from which it can learn nothing, so it kept the weights; "
     "SGDClassifier learns from them by `partial_fit` with `classes`",
 )
+SGD_STEPS = "sgd/t_"  # in the silo's state, so that `partial_fit` continues its schedule; `fit` resets it anyway
 COLD_START = Remark(
     "cold start",
     "this estimator's `fit` ignores the global model, so each round only averages the silos' separate fits; to learn "
@@ -199,6 +200,8 @@ class SklearnClient(Adapter):
             scalers.check(model, ctx)
             scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
         missing_classes.tolerate(last)
+        if state.decays(last):
+            last.t_ = float(self._state.get(SGD_STEPS, 1))
         metrics: dict[str, float] = {}
         for epoch in self._epochs(ctx):
             returned = None
@@ -211,6 +214,8 @@ class SklearnClient(Adapter):
             trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
+        if state.decays(fitted := state.parts(model)[-1][1]):
+            self._state[SGD_STEPS] = np.asarray(fitted.t_)
         if missing_classes.had_one_class(last):
             ctx._progress.remarks += (ONE_CLASS,)
         if starts_cold(last):

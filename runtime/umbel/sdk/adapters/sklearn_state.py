@@ -151,6 +151,12 @@ def _of_model(model: Any) -> dict[str, Any]:
     return found
 
 
+def decays(model: Any) -> bool:
+    """Whether an SGD estimator's learning rate falls with its count of steps, which is not among its arrays."""
+    schedule = getattr(model, "learning_rate", None) if hasattr(model, "eta0") else None
+    return schedule in ("optimal", "invscaling") and hasattr(model, "t_") and not averages(model)
+
+
 def load(model: Any, parameters: Mapping[str, Any]) -> None:
     """Sets the arrays of a model that has them already, in the shapes that it needs."""
     *scalers, (prefix, last) = parts(model)
