@@ -268,6 +268,7 @@ class KerasDecayInTrain(Keras):
         (partial(keras_rate_by_step, count), "ByStep.steps"),
         (partial(keras_rate_by_step, lambda callback: 0.1 / callback.params["epochs"]), "total epochs"),
         (partial(with_hook, anneal), "Own.beta"),
+        (partial(with_hook, start_clock), "Own.start"),  # harmless, but Umbel does not guess what a number is for
         (accumulation_by_a_hook, "own accumulation"),
         (with_a_second_optimizer, "other optimizer"),
         (KerasDecayInTrain, "rate of train"),
@@ -279,9 +280,7 @@ def test_what_is_not_carried_gets_a_notice(script, notice):
     assert silo.notices == [notice]
 
 
-@pytest.mark.parametrize(
-    "make", [partial(with_hook, start_clock), with_a_progress_bar, side_effects_of_a_scheduler_step]
-)
+@pytest.mark.parametrize("make", [with_a_progress_bar, side_effects_of_a_scheduler_step])
 def test_harmless_hooks_give_the_plain_result_without_a_notice(make):
     silo = Silo((script := make()).app(), rounds=ROUNDS, state={})
     for _ in range(ROUNDS):
