@@ -42,7 +42,8 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
             )
             notes.append(f"{label}: values from {column['silos']} silos{kept}.")
     if any("levels" not in column and column["all"] for column in step["columns"]):
-        notes.append(f"Percentiles are estimated within intervals of at least {words.least} rows (see result.json).")
+        size = f" of at least {words.least} rows" if words.least > 1 else ""
+        notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
     rows = [row + [""] * (len(head) - len(row)) for row in rows]

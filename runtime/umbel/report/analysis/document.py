@@ -36,8 +36,9 @@ def page(name: str, result: Json) -> str:
     words = Wording(result)
     lead = f"{words.extent()} result.json has every number at full precision."
     state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
+    suppressed = f"Counts below {words.least} are suppressed" if words.least > 1 else "No count is suppressed"
     footer = (
-        f"Counts below {words.least} are suppressed. A group, a level or a filter can still cover the rows of a single "
+        f"{suppressed}. A group, a level or a filter can still cover the rows of a single "
         "silo, so check that before you share this report."
     )
     sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
@@ -49,11 +50,12 @@ def _section(words: Wording, number: int, step: Json) -> str:
         return parts.section(words.heading(number, step), words.basis(step), [])
     shown, note = exhibits(words, step), ""
     if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
-        note = (
-            f"Bins with fewer than {words.least} rows are merged with their neighbors. Bins with an open end are given "
-            f"under the axis. If a column has fewer than {words.least} missing values, they count in the last bin. "
-            f"{HIDDEN} marks a suppressed bin."
-        )
+        note = "Bins with an open end are given under the axis."
+        if words.least > 1:
+            note += (
+                f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
+                f"{words.least} missing values, they count in the last bin. {HIDDEN} marks a suppressed bin."
+            )
     markup = [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
     return parts.section(words.heading(number, step), words.basis(step), markup) + _note(note)
 
