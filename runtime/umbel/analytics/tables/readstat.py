@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -27,6 +28,9 @@ DATE_FORMATS = {
     "extra_date_formats": r"%-?t?d.*|(WORDDAT[EX]|EURDFD[DE]|NLDATE|MONYY)[\d.]*",
     "extra_datetime_formats": r"%-?t[cC].*(YY|yy).*",
 }
+# SAS shows a datetime with this format as a date. It is stored in seconds, which pyreadstat would read as days.
+DTDATE = r"DTDATE[\d.]*"
+SAS_EPOCH = datetime.datetime(1960, 1, 1)
 XPORT_RECORD = 80  # bytes
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
 
@@ -46,9 +50,8 @@ class ReadstatFile:
         _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
         self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
         stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
-        formats = {about.original_variable_types[field] or "" for field in stored.values()}
-        dates = {option: [it for it in formats if re.fullmatch(form, it)] for option, form in DATE_FORMATS.items()}
-        values, _ = _read(path, kind, encoding=settings.encoding, usecols=sorted({*stored.values()}), **dates)
+        formats = {field: about.original_variable_types[field] or "" for field in stored.values()}
+        values = _values(path, kind, formats, settings.encoding)
         self._labels = {name: about.variable_value_labels.get(field, {}) for name, field in stored.items()}
         columns = {}
         for name, field in stored.items():
@@ -78,6 +81,22 @@ class ReadstatFile:
         for start in range(0, len(self._rows), BLOCK_ROWS):
             batch = self._rows.slice(start, BLOCK_ROWS)
             yield Block(range(start + 1, start + 1 + len(batch)), {name: batch[name] for name in batch.schema.names})
+
+
+def _values(path: Path, kind: str, formats: dict[str, str], encoding: str | None) -> dict[str, Any]:
+    """Returns the cells of the columns in ``formats``, whose display formats tell which of them are dates."""
+    dates = {option: [it for it in formats.values() if re.fullmatch(form, it)] for option, form in DATE_FORMATS.items()}
+    in_seconds = [field for field, display in formats.items() if re.fullmatch(DTDATE, display)]
+    values: dict[str, Any]
+    values, _ = _read(path, kind, encoding=encoding, usecols=sorted(formats.keys() - in_seconds), **dates)
+    if in_seconds:
+        stored, _ = _read(path, kind, encoding=encoding, usecols=in_seconds, disable_datetime_conversion=True)
+        try:
+            for field in in_seconds:
+                values[field] = [None if it is None else SAS_EPOCH + datetime.timedelta(0, it) for it in stored[field]]
+        except OverflowError:
+            raise TableError("TableUnreadable", f"column {field} has a date that is out of range; correct it") from None
+    return values
 
 
 def _read(path: Path, kind: str, **options: Any) -> Any:

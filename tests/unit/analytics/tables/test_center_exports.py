@@ -67,3 +67,14 @@ def test_a_date_is_read_however_it_is_displayed(tmp_path, display):
     write = pyreadstat.write_dta if "%" in display else pyreadstat.write_xport
     write(pd.DataFrame({"x": [stored]}), path := tmp_path / "t", variable_format={"x": display})
     assert read(path, {"date": True}) == [(day - datetime.date(1970, 1, 1)).days]
+
+
+@pytest.mark.parametrize("moment", ["1960-01-02 00:00", "1959-12-31 23:00", "2020-03-04 17:30"])
+def test_a_sas_datetime_that_is_displayed_as_a_date_is_in_seconds(tmp_path, moment):
+    since = pd.Timestamp(moment) - pd.Timestamp("1960-01-01")
+    frame = pd.DataFrame({"x": [None, since.total_seconds()], "y": [0, since.days]})
+    pyreadstat.write_xport(frame, path := tmp_path / "t", variable_format={"x": "DTDATE9.", "y": "DATE9."})
+    day = (pd.Timestamp(moment) - pd.Timestamp("1970-01-01")).days
+    assert read(path, {"date": True}) == pytest.approx([float("nan"), day], nan_ok=True)
+    with Table.open(path, {"x": {"date": True}, "y": {"date": True}}, {}) as table:
+        assert [(batch["x"][1], batch["y"][1]) for batch in table.batches()] == [(day, day)]
