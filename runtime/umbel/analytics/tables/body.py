@@ -23,12 +23,13 @@ class Body:
     """The filter that separates a table's records from the other rows below its header.
 
     It takes the rows of one pass in order. ``width`` is the number of cells in a row, and ``named`` is how many of them
-    the header covers.
+    the header covers. ``left`` is the number of empty columns beside a table that does not start at a sheet's edge.
     """
 
-    def __init__(self, header: Sequence[str], places: Mapping[str, int], width: int) -> None:
+    def __init__(self, header: Sequence[str], places: Mapping[str, int], width: int, left: int = 0) -> None:
         self._places, self._width, self._named = places, width, len(header)
         self._header, self._first_key = header, key(header[0])
+        self._left = left
         self._after_gap = False
         self._note: tuple[int, Any] | None = None
         self._adjacent = 0  # records that follow no empty row; a double-spaced file has at most one
@@ -103,8 +104,8 @@ class Body:
         if last is None:
             self._after_gap = True
             return False
-        if last == 0 and self._is_note(row):
-            self._note = self._note or (number, row[0])
+        if last <= self._left and self._is_note(row, last):
+            self._note = self._note or (number, row[last])
             return False
         if self._note:
             text = f"row {self._note[0]} has only {quoted(self._note[1])}, and more rows follow; complete or remove it"
@@ -121,16 +122,17 @@ class Body:
             return True
         return [*map(key, names_in(row[: self._named]))] != [*map(key, self._header)]
 
-    def _is_note(self, row: Sequence[Any]) -> bool:
+    def _is_note(self, row: Sequence[Any], place: int) -> bool:
         """Returns whether a row is a footnote.
 
         A footnote has words in its first cell only, and is a sentence, stands apart from the records, or has no
         delimiters.
         """
-        if self._named == 1 or not isinstance(row[0], str):
+        cell = row[place]
+        if self._named == place + 1 or not isinstance(cell, str):
             return False
-        is_prose = " " in row[0].strip() and any(letter.isalpha() for letter in row[0])
-        return is_prose and (self._after_gap or len(row) == 1 or ": " in row[0] or len(row[0].split()) > 3)
+        is_prose = " " in cell.strip() and any(letter.isalpha() for letter in cell)
+        return is_prose and (self._after_gap or len(row) == 1 or ": " in cell or len(cell.split()) > 3)
 
 
 def _totals(number: int, row: Sequence[Any]) -> TableError:

@@ -56,7 +56,9 @@ class Workbook:
     def blocks(self) -> Iterator[Block]:
         # Notes to the right of the last named column must not turn an empty row into a record.
         width = max((place + 1 for place, name in enumerate(self.header) if name), default=len(self.header))
-        body = Body(self.header[:width], self._places, width)
+        below_title = self._rows[max(self._above - 1, 0) :]
+        left = next((place for place in range(width) if any(row[place] != "" for row in below_title)), 0)
+        body = Body(self.header[:width], self._places, width, left)
         for start in range(self._above, len(self._rows), BLOCK_ROWS):
             yield body.block(start + 1, [row[:width] for row in self._rows[start : start + BLOCK_ROWS]])
         body.end()

@@ -78,3 +78,14 @@ def test_a_sas_datetime_that_is_displayed_as_a_date_is_in_seconds(tmp_path, mome
     assert read(path, {"date": True}) == pytest.approx([float("nan"), day], nan_ok=True)
     with Table.open(path, {"x": {"date": True}, "y": {"date": True}}, {}) as table:
         assert [(batch["x"][1], batch["y"][1]) for batch in table.batches()] == [(day, day)]
+
+
+@pytest.mark.parametrize("gap", [[], [[]]])
+def test_a_footnote_is_skipped_below_a_table_that_starts_in_column_b(tmp_path, gap):
+    rows = [[None, *row] for row in (*RECORDS, *gap, ["Source: the registry"])]
+    assert read(written(tmp_path / "t.xlsx", rows), {}) == [50, 70, 63]
+
+
+def test_words_in_a_sheets_only_column_are_records(tmp_path):
+    levels = ["a", "none of the above"]
+    assert read(written(tmp_path / "t.xlsx", [[None, cell] for cell in ("x", *levels)]), {"levels": levels}) == [0, 1]
