@@ -28,7 +28,7 @@ from umbel.manifest.traits import Trait
 from umbel.server.storage import model_uri, shards
 from umbel.server.storage.tensors import CODES, read_arrays
 from umbel.tensors.frozen import digest
-from umbel.tensors.layout import DTYPES, Array, is_float
+from umbel.tensors.layout import DTYPES, HALVES, Array, Layout, is_float
 from umbel.wire import forks
 from umbel.wire.spawn import Command, spawn
 
@@ -47,6 +47,7 @@ class LoadedModel:
     ``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
     weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
     of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them.
+    ``dtypes``: the job's types of those tensors that the file has in lower precision, by name.
     """
 
     arrays: Mapping[str, Array]
@@ -54,6 +55,13 @@ class LoadedModel:
     frozen: Mapping[str, str] = field(default_factory=dict)
     marked: bool = True
     aliases: Mapping[str, str] = field(default_factory=dict)
+    dtypes: Mapping[str, str] = field(default_factory=dict)
+
+    def layout(self, names: Iterable[str]) -> Layout:
+        """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
+        buffers, arrays = set(self.buffers), self.arrays
+        specs = ((n, self.dtypes.get(n, arrays[n].dtype.name), arrays[n].shape, n in buffers) for n in names)
+        return Layout.build(specs).with_frozen(self.frozen)
 
 
 async def initial_model(
@@ -104,7 +112,8 @@ def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
 def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     """Returns a file's model with the app's names and buffers, and without the frozen weights that every silo has.
 
-    If the app has no `initial`, the file is used as it is.
+    Half precision is widened to the app's type, or each round would round small updates away. If the app has no
+    `initial`, the file is used as it is.
     """
     if app is None:
         return found
@@ -112,9 +121,17 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     given = {app.aliases.get(name, name): array for name, array in named.items() if app.aliases.get(name) not in named}
     if found.marked:
         return LoadedModel(given, [name for name in found.buffers if name in given], found.frozen)
-    same = {n: d for n, d in app.frozen.items() if n not in given or digest(given[n]) == d}
+    same = {n: d for n, d in app.frozen.items() if n not in given or _has_digest(given[n], d)}
     arrays = {name: array for name, array in given.items() if name not in same}
-    return LoadedModel(arrays, [name for name in app.buffers if name in arrays], same) if arrays else found
+    wide = {name: array.dtype.name for name, array in app.arrays.items() if array.dtype.name in ("float32", "float64")}
+    dtypes = {name: wide[name] for name, array in arrays.items() if name in wide and array.dtype.name in HALVES}
+    buffers = [name for name in app.buffers if name in arrays]
+    return LoadedModel(arrays, buffers, same, dtypes=dtypes) if arrays else found
+
+
+def _has_digest(array: Array, wanted: str) -> bool:
+    """The app may have loaded weights of half precision as float32."""
+    return digest(array) == wanted or (array.dtype.name in HALVES and digest(array.astype(np.float32)) == wanted)
 
 
 def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mapping[str, str]) -> Mapping[str, Array]:

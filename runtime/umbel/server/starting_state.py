@@ -87,7 +87,7 @@ async def _initial_state(
     space = disk_space(store.directory.parent)  # before the initial model's temporary files are in the spool
     initial = await initial_model(job, paths, folders, spool.path if spool else None)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
-    down = Layout.of(arrays, [name for name in initial.buffers if name in arrays]).with_frozen(initial.frozen)
+    down = initial.layout(arrays)
     if warning := check_server(job, down, space):
         Log()("may_not_fit", message=warning)
     model = spool.mapped(down.nbytes) if spool else down.empty()

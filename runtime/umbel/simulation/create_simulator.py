@@ -49,15 +49,14 @@ def create_simulator(
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
         found, own = _from_checkpoint(app, plan, complain)
-        arrays, buffers, frozen = found.arrays, found.buffers, found.frozen
     else:
         made = _made(app, plan)
-        arrays, buffers, frozen, own = made.arrays, made.buffers, made.frozen, made.arrays
+        found, own = initial_model.LoadedModel(made.arrays, made.buffers, made.frozen), made.arrays
     private = {name: array.copy() for name, array in own.items() if matches(name, local)}
-    shared = {name: array for name, array in arrays.items() if not matches(name, local)}
+    shared = {name: array for name, array in found.arrays.items() if not matches(name, local)}
     if not shared:
         raise ClientError("spec.model.localParameters matches every tensor; leave something to share")
-    layout = Layout.of(dict(sorted(shared.items())), buffers).with_frozen(frozen)  # in a server's order
+    layout = found.layout(sorted(shared))  # in a server's order
     model = _packed(layout, shared)
     if plan.silos or plan.settings.client_state.folders:
         plan = replace(plan, folder=folder / "silos")

@@ -193,7 +193,7 @@ class Layout:
             if array.dtype != view.dtype:
                 if array.dtype.kind not in "iub" and not (is_float(array.dtype) and is_float(view.dtype)):
                     raise LayoutError(f"tensor {t.name!r} is {array.dtype}; the model's is {t.dtype}")
-                view[...] = array.astype(view.dtype, copy=False)
+                np.copyto(view, array, casting="unsafe")
             elif array.nbytes <= SMALL or array.ctypes.data != view.ctypes.data or not array.flags.c_contiguous:
                 view[...] = array
 

@@ -72,7 +72,7 @@ def _size_of_checkpoint(job: FederatedJob, folder: Path) -> ModelSize | None:
         return None
     try:
         found = asyncio.run(initial_model(job, [str(folder)], [folder]))
-        return ModelSize(Layout.of(found.arrays, found.buffers).without(job.spec.model.local_parameters))
+        return ModelSize(found.layout(found.arrays).without(job.spec.model.local_parameters))
     except (InitialModelError, ModelUriError, LayoutError) as error:
         raise CliError(str(error)) from None
 

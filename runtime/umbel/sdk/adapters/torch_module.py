@@ -95,7 +95,8 @@ class ManagedModule:
         for names in self._names:
             if names[0] not in self.frozen and not self._is_received(names):
                 raise ValueError(
-                    f"the job's model has no tensor {names[0]!r}, but the module that the factory makes has one"
+                    f"the job's model has no tensor {names[0]!r}, but the module that the factory makes has one; "
+                    "if spec.model.initial names a checkpoint, remove it and load the weights in the factory"
                 )
         with torch.no_grad():
             for name, key in self._keys.items():
