@@ -50,7 +50,7 @@ async def test_with_the_spool_neither_holds_the_model(tmp_path: Path) -> None:
 
 async def test_a_volume_without_room_for_the_spool_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each checkpoint has 11 times the model's size, so three of them would fit."""
-    monkeypatch.setattr("umbel.sizing.machine.disk_space", lambda folder: 35 * LAYOUT.nbytes)
+    monkeypatch.setattr("umbel.server.starting_state.disk_space", lambda folder: 35 * LAYOUT.nbytes)
     with pytest.raises(ServerTooSmall, match=r"spec\.server\.checkpoint\.size"):
         await peak_of_a_start(tmp_path, spool=True)
     assert list((tmp_path / "checkpoints").iterdir()) == []
