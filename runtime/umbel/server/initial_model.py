@@ -13,7 +13,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
@@ -48,6 +48,7 @@ class LoadedModel:
     weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
     of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them.
     ``dtypes``: the job's types of those tensors that the file has in lower precision, by name.
+    ``in_file_precision``: the same model with nothing widened, as 0.2.0 read it.
     """
 
     arrays: Mapping[str, Array]
@@ -56,6 +57,7 @@ class LoadedModel:
     marked: bool = True
     aliases: Mapping[str, str] = field(default_factory=dict)
     dtypes: Mapping[str, str] = field(default_factory=dict)
+    in_file_precision: LoadedModel | None = None
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -121,17 +123,17 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     given = {app.aliases.get(name, name): array for name, array in named.items() if app.aliases.get(name) not in named}
     if found.marked:
         return LoadedModel(given, [name for name in found.buffers if name in given], found.frozen)
-    same = {n: d for n, d in app.frozen.items() if n not in given or _has_digest(given[n], d)}
-    arrays = {name: array for name, array in given.items() if name not in same}
+
+    def without(frozen: Mapping[str, str]) -> LoadedModel:
+        arrays = {name: array for name, array in given.items() if name not in frozen}
+        return LoadedModel(arrays, [name for name in app.buffers if name in arrays], frozen) if arrays else found
+
+    same = {n: d for n, d in app.frozen.items() if n not in given or digest(given[n]) == d}
+    halves = {name: array for name, array in given.items() if array.dtype.name in HALVES and name not in same}
+    widened = {n: d for n, d in app.frozen.items() if n in halves and digest(halves[n].astype(np.float32)) == d}
     wide = {name: array.dtype.name for name, array in app.arrays.items() if array.dtype.name in ("float32", "float64")}
-    dtypes = {name: wide[name] for name, array in arrays.items() if name in wide and array.dtype.name in HALVES}
-    buffers = [name for name in app.buffers if name in arrays]
-    return LoadedModel(arrays, buffers, same, dtypes=dtypes) if arrays else found
-
-
-def _has_digest(array: Array, wanted: str) -> bool:
-    """The app may have loaded weights of half precision as float32."""
-    return digest(array) == wanted or (array.dtype.name in HALVES and digest(array.astype(np.float32)) == wanted)
+    dtypes = {name: wide[name] for name in halves if name in wide}
+    return replace(without(same | widened), dtypes=dtypes, in_file_precision=without(same))
 
 
 def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mapping[str, str]) -> Mapping[str, Array]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.job import FederatedJob
-from umbel.server.initial_model import InitialModelError, initial_model
+from umbel.server.initial_model import InitialModelError, LoadedModel, initial_model
 from umbel.server.spool.folder import SpoolFolder
 from umbel.server.storage import earlier_job
 from umbel.server.storage.checkpoint import CheckpointInfo, CheckpointStore
@@ -20,6 +21,11 @@ from umbel.server.telemetry.logs import Log
 from umbel.sizing.advice import check_server
 from umbel.sizing.machine import disk_space
 from umbel.tensors.layout import Array, Layout, matches
+
+STAYS_HALF = (
+    "spec.continueFrom: the model keeps the earlier job's half precision, which can lose small updates; "
+    "to train in the app's precision, start a new job without it"
+)
 
 
 @dataclass(frozen=True)
@@ -56,7 +62,8 @@ async def starting_state(
     skipped = loaded.skipped if loaded else ()
     if loaded is None and job.spec.continue_from is not None:
         earlier = earlier_job.last_checkpoint(job)
-        earlier_job.take_over(job, (await _initial_state(job, store, paths, folders, spool)).down, *earlier, store)
+        own = (await _initial_state(job, store, paths, folders, spool, earlier[0].layout)).down
+        earlier_job.take_over(job, own, *earlier, store)
         skipped = earlier[0].skipped
         del earlier  # which unmaps its files
         loaded = store.load(mapped=spool is not None)
@@ -82,10 +89,18 @@ async def starting_state(
 
 
 async def _initial_state(
-    job: FederatedJob, store: CheckpointStore, paths: list[str], folders: Iterable[Path], spool: SpoolFolder | None
+    job: FederatedJob,
+    store: CheckpointStore,
+    paths: list[str],
+    folders: Iterable[Path],
+    spool: SpoolFolder | None,
+    earlier: Layout | None = None,
 ) -> StartingState:
+    """``earlier``: the layout of the job that this one continues."""
     space = disk_space(store.directory.parent)  # before the initial model's temporary files are in the spool
     initial = await initial_model(job, paths, folders, spool.path if spool else None)
+    if earlier is not None:
+        initial = _in_precision_of(earlier, initial, job.spec.model.local_parameters)
     arrays = _without_local(initial.arrays, job.spec.model.local_parameters)
     down = initial.layout(arrays)
     if warning := check_server(job, down, space):
@@ -93,6 +108,18 @@ async def _initial_state(
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
     return StartingState(store, down, down.update_layout(), model, spool=spool)
+
+
+def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]) -> LoadedModel:
+    """A job of 0.2.0 has the half precision of its initial file. Its stored state depends on that, so it stays."""
+
+    def fits(model: LoadedModel) -> bool:
+        return not earlier_job.difference(earlier, model.layout(_without_local(model.arrays, local)))
+
+    if initial.in_file_precision is None or fits(initial) or not fits(initial.in_file_precision):
+        return initial
+    print(f"umbel: {STAYS_HALF}", file=sys.stderr)
+    return initial.in_file_precision
 
 
 def _without_local(arrays: Mapping[str, Array], local: Iterable[str]) -> dict[str, Array]:

@@ -41,9 +41,9 @@ def take_over(
 ) -> None:
     """``layout``: that of this job's own initial model. The checkpoint is written last, so a server that is killed
     meanwhile begins again. Raises CheckpointError or OSError."""
-    if difference := _difference(loaded.layout, layout):
+    if fault := difference(loaded.layout, layout):
         remedy = "use the same model, or start a new job without it"
-        raise _refusal(f"job {job.spec.continue_from} has another model: {difference}; {remedy}")
+        raise _refusal(f"job {job.spec.continue_from} has another model: {fault}; {remedy}")
     own = store.directory.parent
     for source in (*earlier.glob("history.jsonl"), *earlier.glob("best/model-*")):
         copy = own / source.relative_to(earlier)
@@ -65,7 +65,7 @@ def _is_intact(folder: Path, best: Mapping[str, Any]) -> bool:
     return path.is_file() and best["digest"] == f"sha256:{tensors.digest_of(path)}"
 
 
-def _difference(earlier: Layout, own: Layout) -> str:
+def difference(earlier: Layout, own: Layout) -> str:
     """Describes the first tensor that differs; "" if none does."""
     there, here = _described(earlier), _described(own)
     for name in sorted(there.keys() | here.keys()):
