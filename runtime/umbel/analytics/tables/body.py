@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -12,6 +13,7 @@ from umbel.analytics.tables.notation import readings
 from umbel.analytics.tables.source import Block, names_in
 
 TOTAL = re.compile(r"(grand |sub)?totals?|totale|totaal|sum|summe|gesamt(summe|ergebnis)?|mean|average|mittelwert")
+TOTAL_WORD = re.compile(rf"\b({TOTAL.pattern})\b", re.IGNORECASE)
 SURNAMES = ("sum", "summe")  # among these words
 FOOTER_ROWS = 10
 LAST_ROWS = 50  # with which a footer is compared; as many first ones for a total at the top
@@ -23,7 +25,7 @@ class Body:
     """The filter that separates a table's records from the other rows below its header.
 
     It takes the rows of one pass in order. ``width`` is the number of cells in a row, and ``named`` is how many of them
-    the header covers. ``left`` is the number of empty columns beside a table that does not start at a sheet's edge.
+    the header covers. ``left`` is the table's `left_margin`.
     """
 
     def __init__(self, header: Sequence[str], places: Mapping[str, int], width: int, left: int = 0) -> None:
@@ -35,7 +37,7 @@ class Body:
         self._adjacent = 0  # records that follow no empty row; a double-spaced file has at most one
         self._stray: Numbered | None = None
         self._first: list[Numbered] = []
-        self._last: list[Numbered] = []
+        self._last: deque[Numbered] = deque(maxlen=LAST_ROWS)
         self.skipped = 0
 
     @property
@@ -49,18 +51,21 @@ class Body:
 
     def block(self, first: int, rows: Sequence[Sequence[Any]]) -> Block:
         """Returns the data among ``rows``, the first of which has the number ``first``."""
-        kept = [(number, row) for number, row in enumerate(rows, first) if self._is_data(number, row)]
+        kept = []
+        for numbered in enumerate(rows, first):
+            if self._is_data(*numbered):
+                kept.append(numbered)
+                self._last.append(numbered)
         self.skipped += len(rows) - len(kept)
         if self.wants_first_rows:
             self.see_first_rows(kept[:LAST_ROWS])
-        self._last = [*self._last, *kept[-LAST_ROWS:]][-LAST_ROWS:]
         cells = {name: [row[place] for _, row in kept] for name, place in self._places.items()}
         return Block([number for number, _ in kept], cells)
 
     def end(self) -> None:
         """Refuses totals in a footer or in the first row, and a stray cell, which would count as more records."""
         for at in range(max(1, len(self._last) - FOOTER_ROWS), len(self._last)):
-            row, above = self._last[at][1], [row for _, row in self._last[:at]]
+            row, above = self._last[at][1], [row for _, row in self._last][:at]
             if self._sums_up(at, _start_of(row)) and not _is_surname(row, above):
                 raise _totals(*self._last[at])
         if len(self._first) > 1 and self._begins_with_totals():
@@ -71,6 +76,20 @@ class Body:
             place = _start_of(row)
             fault = f"row {number} lies apart from the table, and has only {quoted(row[place])} in column {place + 1}"
             raise TableError("TableAmbiguous", f"{fault}; delete it, or the empty rows above it if it is a record")
+
+    def labeled_rows(self, sheet: Sequence[Sequence[Any]] = ()) -> list[Numbered]:
+        """Returns the last records whose only text has a word like `Mean`, which is new in its undeclared column.
+
+        ``sheet`` has all rows of a workbook, with the cells to the right of the table.
+        """
+        rows, found = [sheet[number - 1] if sheet else row for number, row in self._last], []
+        for at in range(max(1, len(rows) - FOOTER_ROWS), len(rows)):
+            texts = [place for place, cell in enumerate(rows[at]) if re.search(r"[^\W\d]{3}", str(cell))]
+            if len(texts) == 1 and texts[0] not in self._places.values():
+                *above, label = _labels(rows[: at + 1], texts[0])
+                if TOTAL_WORD.search(label) and label not in above:
+                    found.append(self._last[at])
+        return found
 
     def _track_stray_cell(self, number: int, row: Sequence[Any], last: int) -> None:
         """Remembers a row with a single cell below an empty row, until a fuller row shows that the table goes on."""
@@ -126,13 +145,22 @@ class Body:
         """Returns whether a row is a footnote.
 
         A footnote has words in its first cell only, and is a sentence, stands apart from the records, or has no
-        delimiters.
+        delimiters. A text that a record above has in the same column is a value.
         """
         cell = row[place]
         if self._named == place + 1 or not isinstance(cell, str):
             return False
+        if len(row) >= self._named and any(other[place] == cell for _, other in self._last):
+            return False
         is_prose = " " in cell.strip() and any(letter.isalpha() for letter in cell)
         return is_prose and (self._after_gap or len(row) == 1 or ": " in cell or len(cell.split()) > 3)
+
+
+def left_margin(rows: Iterable[Sequence[Any]]) -> int:
+    """Returns the number of empty columns to the left of a table. A note in that margin is not part of the table."""
+    first, *others = [row for row in rows if any(map(_filled, row))] or [[0]]
+    left = _start_of(first)
+    return left and min([left, *(_start_of(row) for row in others if sum(map(_filled, row)) > 1)])
 
 
 def _totals(number: int, row: Sequence[Any]) -> TableError:

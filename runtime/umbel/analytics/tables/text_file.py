@@ -18,10 +18,11 @@ import pyarrow.compute as pc
 import pyarrow.csv
 
 from umbel.analytics.tables.archives import bytes_of
-from umbel.analytics.tables.body import LAST_ROWS, Body
+from umbel.analytics.tables.body import LAST_ROWS, Body, left_margin
 from umbel.analytics.tables.errors import TableError
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import HEADER_ROWS, Block, find_header, names_in, positions
+from umbel.analytics.tables.totals import check_labeled_row
 
 CHUNK = 1 << 22
 HEAD = 1 << 17  # characters; no titles above a header are that long
@@ -62,6 +63,7 @@ class TextFile:
         while not self.header[-1] and len(self.header) > self._width:
             self.header.pop()
         self._width = max(self._width, len(self.header))
+        self._left = left_margin(below if settings.names else [self.header, *below])
         self.facts = {
             "format": "text",
             "encoding": self._encoding,
@@ -94,7 +96,18 @@ class TextFile:
         return other
 
     def blocks(self) -> Iterator[Block]:
-        body, number = Body(self.header, self._places, self._width), self._rows_above + 1
+        body = Body(self.header, self._places, self._width, self._left)
+        yield from self._records(body, self._places)
+        body.end()
+        for number, row in body.labeled_rows() if self._width < WIDE else ():
+            check_labeled_row(number, row, self._column)
+        self.facts["skipped rows"] = str(body.skipped)
+
+    def _column(self, place: int) -> Iterator[Block]:
+        return self._records(Body(self.header, {"": place}, self._width, self._left), {"": place})
+
+    def _records(self, body: Body, places: dict[str, int]) -> Iterator[Block]:
+        number = self._rows_above + 1
         with self._open() as file:
             for _ in range(self._lines_above):
                 file.readline()
@@ -114,11 +127,9 @@ class TextFile:
                     body.see_first_rows(enumerate(_as_rows(table.slice(0, LAST_ROWS)), number))
                 ends = _as_rows(table.slice(max(0, len(table) - LAST_ROWS)))
                 body.block(number + len(table) - len(ends), ends)
-                cells = {name: table.column(place).combine_chunks() for name, place in self._places.items()}
+                cells = {name: table.column(place).combine_chunks() for name, place in places.items()}
                 yield Block(range(number, number + len(table)), cells)
                 number += len(table)
-        body.end()
-        self.facts["skipped rows"] = str(body.skipped)
 
     def _wide_rows(self, file: IO[str], first: int) -> list[Sequence[str]]:
         """Returns the next rows of a wide table. If few columns are wanted, a line without quotes is not split."""
@@ -155,7 +166,7 @@ class TextFile:
             return False
         if pc.any(pc.equal(pc.utf8_lower(_trimmed(table.column(0))), self.header[0].lower() or "\n")).as_py():
             return False
-        for place in range(min(1, named - 1), named):  # a row with nothing after its first cell may be a note
+        for place in range(min(self._left + 1, named - 1), named):  # a row with only its first cell may be a note
             table = table.filter(pc.equal(_trimmed(table.column(place)), ""))
             if not len(table):
                 return True

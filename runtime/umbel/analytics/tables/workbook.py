@@ -8,13 +8,14 @@ from typing import Any
 
 from python_calamine import CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
-from umbel.analytics.tables.body import Body
+from umbel.analytics.tables.body import Body, left_margin
 from umbel.analytics.tables.columns import key
 from umbel.analytics.tables.error_cells import error_cells
 from umbel.analytics.tables.errors import TableError, quoted
 from umbel.analytics.tables.settings import TableSettings
 from umbel.analytics.tables.source import BLOCK_ROWS, HEADER_ROWS, Block, find_header, given_names, names_in, positions
-from umbel.analytics.tables.stray_cells import check_extent
+from umbel.analytics.tables.stray_cells import load_sheet
+from umbel.analytics.tables.totals import check_labeled_row
 
 
 class Workbook:
@@ -25,14 +26,15 @@ class Workbook:
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
         with path.open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
             name = _sheet_of(book, path, wanted, settings)
-            check_extent(path, name)
-            sheet = book.get_sheet_by_name(name)
+            sheet = load_sheet(book, path, name)
             self._rows: list[list[Any]] = sheet.to_python(skip_empty_area=False)
         if not self._rows:
             raise TableError("TableUnreadable", f"the sheet {quoted(name)} is empty")
         self._above = 0 if settings.names else find_header(self._rows[:HEADER_ROWS], wanted)[1] + 1
         self.header = given_names(settings, len(self._rows[0])) or names_in(self._rows[self._above - 1])
         self._places = positions(self.header, wanted)
+        # Notes to the right of the last named column must not turn an empty row into a record.
+        self._width = max((place + 1 for place, title in enumerate(self.header) if title), default=len(self.header))
         self._restore_errors(path, name)
         for (top, left), (bottom, right) in sheet.merged_cell_ranges or ():
             if top >= self._above and left == right < len(self._rows[0]):  # the value holds for each of these rows
@@ -54,20 +56,24 @@ class Workbook:
                     row[place] = text
 
     def blocks(self) -> Iterator[Block]:
-        # Notes to the right of the last named column must not turn an empty row into a record.
-        width = max((place + 1 for place, name in enumerate(self.header) if name), default=len(self.header))
-        below_title = self._rows[max(self._above - 1, 0) :]
-        left = next((place for place in range(width) if any(row[place] != "" for row in below_title)), 0)
-        body = Body(self.header[:width], self._places, width, left)
-        for start in range(self._above, len(self._rows), BLOCK_ROWS):
-            yield body.block(start + 1, [row[:width] for row in self._rows[start : start + BLOCK_ROWS]])
+        body = self._body(self._places)
+        yield from self._records(body)
         body.end()
+        for number, row in body.labeled_rows(self._rows):
+            check_labeled_row(number, row, lambda place: self._records(self._body({"": place})))
         self.facts["skipped rows"] = str(body.skipped)
+
+    def _body(self, places: dict[str, int]) -> Body:
+        left = left_margin(self._rows[max(self._above - 1, 0) :])
+        return Body(self.header[: self._width], places, self._width, left)
+
+    def _records(self, body: Body) -> Iterator[Block]:
+        for start in range(self._above, len(self._rows), BLOCK_ROWS):
+            yield body.block(start + 1, [row[: self._width] for row in self._rows[start : start + BLOCK_ROWS]])
 
 
 def _rows_of(book: CalamineWorkbook, path: Path, sheet: str, count: int) -> list[list[Any]]:
-    check_extent(path, sheet)
-    return book.get_sheet_by_name(sheet).to_python(skip_empty_area=False, nrows=count)
+    return load_sheet(book, path, sheet).to_python(skip_empty_area=False, nrows=count)
 
 
 def _sheet_of(book: CalamineWorkbook, path: Path, wanted: Sequence[str], settings: TableSettings) -> str:

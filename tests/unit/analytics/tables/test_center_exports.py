@@ -81,11 +81,41 @@ def test_a_sas_datetime_that_is_displayed_as_a_date_is_in_seconds(tmp_path, mome
 
 
 @pytest.mark.parametrize("gap", [[], [[]]])
-def test_a_footnote_is_skipped_below_a_table_that_starts_in_column_b(tmp_path, gap):
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+def test_a_footnote_is_skipped_below_a_table_that_starts_in_column_b(tmp_path, name, gap):
     rows = [[None, *row] for row in (*RECORDS, *gap, ["Source: the registry"])]
-    assert read(written(tmp_path / "t.xlsx", rows), {}) == [50, 70, 63]
+    assert read(written(tmp_path / name, rows), {}) == [50, 70, 63]
+    assert read(written(tmp_path / name, [*rows, ["Note: in the margin"]]), {}) == [50, 70, 63]
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+def test_a_long_value_of_the_first_column_is_no_footnote(tmp_path, name):
+    levels = ["a", "none of the above"]
+    rows = [["x", "age"], [levels[1], 50], ["a", 70], [levels[1]]]
+    assert read(written(tmp_path / name, rows), {"levels": levels}) == [1, 0, 1]
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+@pytest.mark.parametrize(
+    "summary", [[None, 241, "Total"], [4, "60,3", "<- mean"], [None, 60.25, None, "Average"], ["Mean age", 60]]
+)
+def test_a_summary_is_refused_wherever_its_label_is(tmp_path, name, summary):
+    with pytest.raises(TableError) as caught:
+        read(written(tmp_path / name, [*RECORDS, [4, 58, "b"], summary]), {})
+    assert "row 6 has the sums or means" in caught.value.text
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.xlsx"])
+@pytest.mark.parametrize("record", [[4, 58, "total"], [9, 61, "average"], [4, 61, "north"], [4, 58, "a", "Mean", 60]])
+def test_neither_a_word_nor_a_number_alone_makes_a_summary(tmp_path, name, record):
+    assert read(written(tmp_path / name, [*RECORDS, record]), {}) == [50, 70, 63, record[1]]
 
 
 def test_words_in_a_sheets_only_column_are_records(tmp_path):
     levels = ["a", "none of the above"]
     assert read(written(tmp_path / "t.xlsx", [[None, cell] for cell in ("x", *levels)]), {"levels": levels}) == [0, 1]
+
+
+def test_a_constant_and_a_running_number_are_no_summary(tmp_path):
+    rows = [["id", "x", "resection"], [1, 7, "partial"], [2, 7, "partial"], [3, 7, "total"]]
+    assert read(written(tmp_path / "t.csv", rows), {}) == [7, 7, 7]

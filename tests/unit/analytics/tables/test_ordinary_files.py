@@ -122,7 +122,7 @@ def test_an_archive_with_a_password_is_refused(tmp_path):
     assert "has a password" in refusal(path)
 
 
-def test_a_stray_cell_is_named_and_one_that_is_only_formatted_does_no_harm(tmp_path):
+def test_a_stray_cell_is_named_and_one_that_is_blank_does_no_harm(tmp_path):
     book = openpyxl.Workbook()
     book.active.append(["cost", *(f"other{number}" for number in range(39))])
     book.active.append([3] * 40)
@@ -130,8 +130,13 @@ def test_a_stray_cell_is_named_and_one_that_is_only_formatted_does_no_harm(tmp_p
     book.save(tmp_path / "table.xlsx")
     assert costs(tmp_path) == [3]
     book.active["A1048576"] = " "
+    book.active["A3"], book.active["B3"], book.active["B4"] = "4", "a & b", 1
+    book.active.merge_cells("A3:A4")
     book.save(tmp_path / "table.xlsx")
-    assert "only 81 filled cells, but reaches row 1048576, column 40" in refusal(tmp_path)
+    assert costs(tmp_path) == [3, 4, 4]
+    book.active["A1048576"] = 0
+    book.save(tmp_path / "table.xlsx")
+    assert "only 84 filled cells, but reaches row 1048576, column 40" in refusal(tmp_path)
 
 
 def test_a_wide_table_follows_the_same_rules(tmp_path):
