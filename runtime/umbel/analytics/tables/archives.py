@@ -46,6 +46,8 @@ def _only_table(archive: zipfile.ZipFile) -> str:
     visible = [name for name in archive.namelist() if not PurePosixPath(name).name.startswith(".")]
     found = [name for name in visible if name.lower().endswith(TEXT_SUFFIXES)]
     found = [name for name in found if not name.lower().endswith(".txt")] or found
+    if len(visible) == 1 and not PurePosixPath(visible[0]).suffix:  # as pandas writes `to_csv("table.zip")`
+        return visible[0]
     if len(found) > 1:
         names = ", ".join(map(quoted, found[:5]))
         raise TableError("TableAmbiguous", f"the archive has several tables ({names}); unpack it, and name one file")

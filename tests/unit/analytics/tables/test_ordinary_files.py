@@ -105,6 +105,7 @@ def zipped(folder, members):
 def test_a_zipped_table_is_read(tmp_path):
     members = {"a/table.CSV": "cost;ort\n1,5;Köln\n", "__MACOSX/a/._table.CSV": "\0", "README.txt": "Costs"}
     assert costs(zipped(tmp_path, members)) == costs(tmp_path) == [1.5]
+    assert costs(zipped(tmp_path, {"export": "cost\n3\n"})) == [3]
     written(tmp_path, "cost\n2\n")
     assert costs(tmp_path) == [2]
 
