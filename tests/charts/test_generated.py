@@ -70,6 +70,5 @@ def test_an_image_installs_what_the_project_depends_on(image: str, projects: lis
 
 def test_the_analysis_image_installs_the_extra_for_tables() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    assert (ROOT / "analysis_image/requirements.txt").read_text().splitlines()[1:] == extras["tables"] + extras[
-        "readstat"
-    ]
+    installed = (ROOT / "analysis_image/requirements.txt").read_text().splitlines()[1:]
+    assert installed == extras["tables"] + extras["readstat"]

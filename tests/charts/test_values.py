@@ -299,3 +299,10 @@ def test_a_parent_chart_can_switch_the_chart_on_and_off(chart: Path, tmp_path: P
     made = charts.rendered(tmp_path, *values, f"--set={chart.name}.enabled=true")
     assert "Deployment" in {obj["kind"] for obj in made}
     assert charts.rendered(tmp_path, f"--set={chart.name}.enabled=false") == []
+
+
+def test_the_uninstall_hook_selects_the_agents_pods() -> None:
+    made = {obj["kind"]: obj for obj in charts.rendered(charts.SILO, *SITE)}
+    labels = made["Deployment"]["spec"]["selector"]["matchLabels"]
+    (hook,) = made["Job"]["spec"]["template"]["spec"]["containers"]
+    assert "--pods=" + ",".join(f"{name}={value}" for name, value in labels.items()) in hook["args"]

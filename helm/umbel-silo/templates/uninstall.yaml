@@ -54,7 +54,7 @@ spec:
           args:
             - --site=/etc/umbel/site.yaml
             - --deployment={{ include "umbel-silo.name" . }}
-            - --pods={{ include "umbel-silo.selector" . | replace ": " "=" | replace "\n" "," }}
+            - --pods={{ include "umbel-silo.selector" . | replace "\"" "" | replace ": " "=" | replace "\n" "," }}
             - --hub-secret={{ include "umbel-silo.renewedSecret" . }}
             - --timeout={{ .Values.uninstall.timeoutSeconds }}
             {{- if ne (toString .Values.uninstall.checkRelease) "false" }}
