@@ -37,16 +37,21 @@ def order(place: str, ctx: umbel.Context) -> tuple[Path, str]:
     return folder, ""
 
 
-def obey(place: str, ctx: umbel.Context) -> None:
+def report(place: str, ctx: umbel.Context) -> None:
     at = Path(os.environ["UMBEL_TEST_CONTROL"]) / "at" / f"{ctx.silo}.{place}.{ctx.round}"
     client = os.getpgrp()  # it leads this process's group, and is not always its parent
     at.with_suffix(at.suffix + "~").write_text(str(client))
     at.with_suffix(at.suffix + "~").rename(at)
+
+
+def obey(place: str, ctx: umbel.Context) -> None:
     file, word = order(place, ctx)
+    if (place, word) != ("fit", "slow"):  # that one reports at its third step, so that a test cannot stop it earlier
+        report(place, ctx)
     if word == "raise":
         raise RuntimeError(SECRET)
     if word == "die":
-        os.kill(client, signal.SIGKILL)
+        os.kill(os.getpgrp(), signal.SIGKILL)
         time.sleep(60)  # this process is killed with it
     if word == "crash":
         os.kill(os.getpid(), signal.SIGSEGV)
@@ -58,6 +63,8 @@ def steps(ctx: umbel.Context) -> Iterator[int]:
     for step in ctx.steps(range(STEPS)):
         yield step
         file, word = order("fit", ctx)
+        if word == "slow" and step == 2:
+            report("fit", ctx)
         while word == "slow" and step == 2 and file.exists() and not ctx.should_stop:
             time.sleep(0.01)
 
