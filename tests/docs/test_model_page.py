@@ -89,7 +89,7 @@ def test_a_rule_of_ones_own(tmp_path: Path) -> None:
     shell("umbel new my-job", tmp_path)
     job = tmp_path / "my-job/job.yaml"
     (tmp_path / "my-job/rules.py").write_text(BLOCKS[-1])
-    (strategy,) = [block.text for block in blocks("yaml") if block.page == PAGE]
+    (strategy,) = [block.text for block in blocks("yaml") if block.page == PAGE and "strategy:" in block.text]
     manifest = yaml.safe_load(job.read_text())
     manifest["spec"] |= yaml.safe_load(strategy)
     job.write_text(yaml.safe_dump(manifest))
