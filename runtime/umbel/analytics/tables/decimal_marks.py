@@ -9,9 +9,10 @@ confirm or contradict the file's mark. They decide whether a cell is refused, bu
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import pyarrow as pa
 
@@ -24,6 +25,7 @@ from umbel.analytics.tables.text_file import TextFile
 # Where commas separate the cells, only text like "0,5" in quotes, or 1.500.000, can speak against a decimal point.
 AGAINST_POINTS = r'"[^",\n]*,\d[^",\n]*"|\.\d\d\d?\.\d{3}|' + "[\N{FULLWIDTH COMMA}\N{FULLWIDTH FULL STOP}]"
 USUAL_MARKS: dict[str | None, str] = {",": ".", ";": ","}  # by delimiter
+TWO_CHOICES = re.compile(r"(1?\d),(?!\1$)1?\d")  # a list of two different codes below 20, like 1,2
 
 
 class DecimalMarks:
@@ -100,15 +102,15 @@ class DecimalMarks:
     def _shared(self) -> Notation:
         """The notation of the columns that prove none themselves."""
         usual = USUAL_MARKS.get(self._source.delimiter)
-        seen, proven = _evidence(self._whole().blocks())
-        marks = {*proven} or seen
+        seen, proofs = _evidence(self._whole().blocks())
+        marks = {it.mark for it in proofs.values()} or seen
         mark = next(iter(marks)) if len(marks) == 1 else usual
         if self._declared.keys() == {mark}:
             return self._declared[mark]
         if usual == "." and "," not in seen:
             return Notation(None, points=True, unconfirmed=mark if seen else None)
-        if usual == "," and "." not in seen and proven:
-            return proven[usual]
+        if usual == "," and "." not in seen and proofs and (proven := _beyond_lists(self._whole().blocks(), proofs)):
+            return proven
         return Notation(None, unconfirmed=mark if seen else None)
 
 
@@ -123,8 +125,19 @@ def _first_proof(name: str, texts: Iterable[str]) -> Notation | None:
     return None
 
 
-def _evidence(blocks: Iterable[Block]) -> tuple[set[str | None], dict[str | None, Notation]]:
-    """Returns the marks that any cell needs, and those that a column proves.
+def _beyond_lists(blocks: Iterable[Block], names: Collection[str]) -> Notation | None:
+    """Returns the first proof in these columns that does not look like a list."""
+    for block in blocks:
+        for name in names:
+            with contextlib.suppress(pa.ArrowInvalid):  # bytes that are no text
+                texts = (text for text in with_marks(block.cells[name]) if not TWO_CHOICES.fullmatch(tidy(text)))
+                if proven := _first_proof(name, texts):
+                    return proven
+    return None
+
+
+def _evidence(blocks: Iterable[Block]) -> tuple[set[str | None], dict[str, Notation]]:
+    """Returns the marks that any cell needs, and the notation of each column that proves one.
 
     A column with both marks, or with codes or lists like `V45.1` or `1,2,3`, proves none.
     """
@@ -146,4 +159,4 @@ def _evidence(blocks: Iterable[Block]) -> tuple[set[str | None], dict[str | None
                 if (len(marks) == 1 and mark not in marks) or (not marks and re.search(r"\d[.,]\d", text)):
                     coded.add(name)
                     seen.update(marks)
-    return seen, {it.mark: it for name, it in reversed(proofs.items()) if name not in coded}
+    return seen, {name: it for name, it in proofs.items() if name not in coded}

@@ -132,7 +132,7 @@ class Workbook:
         for number in sorted((at for at in sheet.rows if self._above <= at <= last), reverse=True):
             if typed := sheet.typed(number, self._width):
                 row = sheet.row(last, self._width)
-                if any(row[place] == "" for place in typed):
+                if not all(str(row[place]).strip() for place in typed):
                     raise not_a_record(first + 1, "has only formulas, which seem to be filled down below the records")
                 return
             first = number if sheet.formulas[number] else first

@@ -57,6 +57,10 @@ def test_all_jobs_that_read_a_column_read_it_alike(tmp_path, monkeypatch, name):
         ({}, {"weight": ["60", "62,5"], "diagnosis": ["250.01", ""]}, (None, None, None)),
         ({}, {"weight": ["60.5", "62,5"]}, (None, None, None)),
         ({}, {"wards": ["1,2", "1,2,3"]}, (None, None, None)),
+        ({}, {"wards": ["1,2", "12,3"]}, (None, None, None)),
+        ({}, {"wards": ["1,2", "3"], "potassium": ["3,9", "4,4"]}, (None, 2150, None)),
+        ({}, {"height": ["1,8", "1,72"]}, (None, 2150, None)),
+        ({"dose": ["1,2", "3"]}, {}, (2150, 2150, 2150)),
         ({"weight": ["60", "62,5"]}, {}, (2150, 2150, 2150)),
         ({"weight": ["60", "62.5"]}, {}, (2.15, 2.15, 2.15)),
         ({"weight": ["60", "62,5"]}, {"diagnosis": ["250.01", "V45.1"]}, (2150, 2150, 2150)),
@@ -79,6 +83,7 @@ def test_other_columns_decide_if_the_delimiter_or_the_job_confirms_them(tmp_path
         ("dose;weight\n1.5;60\n1.500;62,5\n", {"dose": {"levels": [1.5, 1500]}, "weight": {}}),
         ("cost;diagnosis\n2.150;250.01\n", {"cost": {}, "diagnosis": {"levels": ["250.01", "401.9"]}}),
         ('weight,diagnosis\n"2,150",250.01\n', {"weight": {}}),
+        ("dose;wards\n1.000;1,2\n2.000;3\n", {"dose": {"levels": [1, 2], "other": True}}),
         ("weight\n1,500\n2,150\n", {"weight": {}}),
     ],
 )

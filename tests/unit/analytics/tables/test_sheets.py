@@ -340,7 +340,7 @@ def test_formulas_below_the_last_record_are_refused(tmp_path, name):
         path = written(tmp_path / name, RECORDS | {(row, 1): "=Z1" for row in (4, 5)} | cells)
         return edited(path, "<v ?/>|<v></v>", "<v>4.5</v>") if name == "t.xlsx" else path
 
-    for note in ({(7, 0): "Source: the registry"}, {}):
+    for note in ({(7, 0): "Source: the registry"}, {(4, 0): " "}, {(5, 0): " "}, {}):
         assert "row 5 has only formulas" in outcome(path := calculated(note))
     assert outcome(path, lastRow=4) == [5, 7, 4]
     assert outcome(path, allRecords=True) == [5, 7, 4, 4.5, 4.5]

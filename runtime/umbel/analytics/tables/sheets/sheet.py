@@ -82,7 +82,7 @@ class Sheet:
     def typed(self, number: int, width: int) -> list[int]:
         """Returns those of the first ``width`` columns in which a row has a value that is not from a formula."""
         row, formulas = self.row(number, width), self.formulas[number]
-        return [place for place in stored_places(row) if row[place] != "" and not formulas >> place & 1]
+        return [place for place in stored_places(row) if str(row[place]).strip() and not formulas >> place & 1]
 
     def values(self, number: int) -> list[Any]:
         """Returns the filled cells of a row."""
