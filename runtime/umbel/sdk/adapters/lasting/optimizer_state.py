@@ -10,6 +10,7 @@ import gc
 import io
 import pickle
 from collections.abc import Iterable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import torch
@@ -50,6 +51,25 @@ def gradient_scalers() -> list[Any]:
 
 def held(optimizer: Optimizer) -> list[torch.Tensor]:
     return [parameter for group in getattr(optimizer, "param_groups", ()) for parameter in group["params"]]
+
+
+def wrapped_by(optimizer: Optimizer) -> list[Optimizer]:
+    """Returns the optimizers inside one that is a wrapper, as those of accelerate, Lookahead and SAM are."""
+    return [inner for inner in _in_attributes(optimizer) if optimizer not in _in_attributes(inner)]
+
+
+def without_wrapped(optimizer: Optimizer) -> Any:
+    """Returns an optimizer's ``param_groups`` and ``state``, each empty if it belongs to a wrapped optimizer.
+
+    That one is stored itself. Restoring the same groups through both would let one overwrite the other.
+    """
+    if not (wrapped := wrapped_by(optimizer)):
+        return optimizer
+    shared = {id(part) for inner in wrapped for part in (inner.state, *inner.param_groups)}
+    groups, state = optimizer.param_groups, optimizer.state
+    return SimpleNamespace(
+        param_groups=[] if shared.issuperset(map(id, groups)) else groups, state={} if id(state) in shared else state
+    )
 
 
 def known_parameters(optimizer: Optimizer, module: torch.nn.Module) -> list[torch.Tensor]:
@@ -141,6 +161,11 @@ def follow_parameters(optimizer: Optimizer) -> None:
             state = optimizer.state.get(parameter, {})
             for name in state.keys() - ({"step"} if counts_on_host else set()):
                 state[name] = _moved(state[name], parameter.device)
+
+
+def _in_attributes(optimizer: Optimizer) -> list[Optimizer]:
+    lists = (value if isinstance(value, list | tuple) else [value] for value in vars(optimizer).values())
+    return [item for items in lists for item in items if isinstance(item, Optimizer)]
 
 
 def _own(setting: Any) -> Any:

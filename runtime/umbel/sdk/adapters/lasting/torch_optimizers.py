@@ -78,7 +78,7 @@ class KeptOptimizer:
         data = self._record.initial if saved is None else saved.data
         digest = hashlib.sha256(data).digest()
         if always or self._record.holds != digest:
-            saving.load_with(self.optimizer, self._parts, self._parameters, data)
+            saving.load_with(saving.without_wrapped(self.optimizer), self._parts, self._parameters, data)
             self._record.holds, self._record.positions = digest, self._positions()
         return digest
 
@@ -110,16 +110,17 @@ class KeptOptimizer:
 
     def settings(self) -> Any:
         """Returns all that a scheduler's step changes. It is small: the state of the parameters is no part of it."""
-        return saving.groups_of(self.optimizer), [deepcopy(scheduler.state_dict()) for scheduler in self.schedulers]
+        groups = saving.groups_of(saving.without_wrapped(self.optimizer))
+        return groups, [deepcopy(scheduler.state_dict()) for scheduler in self.schedulers]
 
     def apply(self, settings: Any) -> None:
-        saving.set_groups(self.optimizer, settings[0])
+        saving.set_groups(saving.without_wrapped(self.optimizer), settings[0])
         for scheduler, saved in zip(self.schedulers, settings[1], strict=True):
             scheduler.load_state_dict(deepcopy(saved))
 
     def schedule(self) -> list[object]:
         """Returns the schedulers' positions and the learning rates, which a script may also set by hand."""
-        rates = [float(group.get("lr") or 0) for group in self.optimizer.param_groups]
+        rates = [float(group.get("lr") or 0) for group in saving.without_wrapped(self.optimizer).param_groups]
         return [*map(saving.position, self.schedulers), *rates]
 
     def was_scheduled_outside(self) -> bool:
@@ -130,7 +131,7 @@ class KeptOptimizer:
         return [*map(saving.position, self.schedulers), repr(self._record.wrappers.state_dict())]
 
     def _serialized(self) -> bytes:
-        return saving.serialized_with(self.optimizer, self._parts, self._parameters)
+        return saving.serialized_with(saving.without_wrapped(self.optimizer), self._parts, self._parameters)
 
 
 class KeptOptimizers:
@@ -183,8 +184,7 @@ class KeptOptimizers:
             seen.add(ref(optimizer))
             self._later.note_schedule(optimizer)
             if optimizer in waiting:
-                waiting.remove(optimizer)
-                saving.follow_parameters(optimizer)
+                _begin_stepping(optimizer, waiting)
             elif optimizer in earlier:
                 pass
             elif later is not None:
@@ -262,6 +262,15 @@ class KeptOptimizers:
         except UNSTORABLE:
             kept.is_stored = False
             ctx._progress.remarks += (IN_PROCESS,)
+
+
+def _begin_stepping(optimizer: Optimizer, waiting: set[Optimizer]) -> None:
+    """Removes an optimizer from those that have made no step. Its wrappers go with it: theirs may run no hook."""
+    waiting.discard(optimizer)
+    saving.follow_parameters(optimizer)
+    for other in list(waiting):
+        if optimizer in saving.wrapped_by(other) or other in saving.wrapped_by(optimizer):
+            _begin_stepping(other, waiting)
 
 
 def is_referred_to(module: torch.nn.Module) -> bool:
