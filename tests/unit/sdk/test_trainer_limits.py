@@ -80,6 +80,19 @@ def test_a_silo_says_if_its_callbacks_never_see_step_0(missed, notices):
     assert silo.notices == notices
 
 
+@pytest.mark.parametrize(
+    ("settings", "notices"),
+    [
+        ({"max_steps": 3}, []),
+        ({"max_steps": 3, "train_sampling_strategy": "sequential"}, ["same rows"]),
+        ({"max_steps": 3, "train_sampling_strategy": "sequential", "gradient_accumulation_steps": 2}, []),
+        ({"load_best_model_at_end": True}, ["load_best_model_at_end begins again"]),
+    ],
+)
+def test_arguments_of_hugging_face_that_restart_in_each_round_are_named(settings, notices):
+    assert trained(HuggingFace("linear", **settings).app(), 1).notices == notices
+
+
 def test_the_check_changes_no_random_number(monkeypatch):
     drawn = []
 

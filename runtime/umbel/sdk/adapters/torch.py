@@ -229,7 +229,10 @@ class TorchClient(Adapter):
                 if number and self._has_own_loop:  # the epoch before may have changed more than the weights
                     made.restored(self._guest)
                 gradients = optimizers.accumulating(self._state, ctx) if private is None else private.epoch(module)
-                with contextlib.nullcontext() if self._continues else gradients:  # a trainer leaves none unapplied
+                with (
+                    contextlib.nullcontext() if self._continues else gradients,  # a trainer leaves none unapplied
+                    self._script(ctx).epoch(self._state, ctx),
+                ):
                     metrics = self._train_epoch(module, epoch, steps, ctx)
         if private is not None:
             private.finish()

@@ -42,8 +42,8 @@ def stops_early(callbacks: list[Any], progress: Progress) -> bool:
 
 
 def begins_again(follower: object) -> Remark:
-    """Returns the notice for a callback or scheduler that follows a metric or averages weights."""
-    name = type(follower).__name__
+    """Returns the notice for a callback, a scheduler or a named setting that follows a metric or averages weights."""
+    name = follower if isinstance(follower, str) else type(follower).__name__
     return Remark(
         f"{name} begins again",
         f"{name} acts within a round, and begins again in the next; over all rounds, use a schedule by steps or "

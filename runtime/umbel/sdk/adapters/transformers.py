@@ -149,7 +149,8 @@ class TransformersClient(TrainerClient):
         stopping = [
             callback for callback in trainer.callback_handler.callbacks if isinstance(callback, EarlyStoppingCallback)
         ]
-        ctx._progress.remarks += tuple(map(trainers.begins_again, stopping))
+        best = ["load_best_model_at_end"] if trainer.args.load_best_model_at_end else []
+        ctx._progress.remarks += tuple(map(trainers.begins_again, [*stopping, *best]))
 
         def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:
             create(num_training_steps * trainers.total_rounds(ctx), optimizer)

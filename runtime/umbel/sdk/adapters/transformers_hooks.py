@@ -17,6 +17,7 @@ from umbel.sdk.adapters.lasting.trainer_callbacks import own_callbacks
 from umbel.sdk.adapters.lasting.trainer_state import note_kept
 from umbel.sdk.batches import unwrapped
 from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.steps import SAME_ROWS, Progress
 
 # accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
@@ -29,12 +30,23 @@ class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
     def __init__(self, progress: Progress, certain: bool) -> None:
         self._progress, self._certain = progress, certain
 
-    def on_train_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+    def on_train_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
         self._progress.delegate(max(0, state.max_steps - state.global_step), self._certain)
+        if _repeats_rows(train_dataloader, state.max_steps * args.gradient_accumulation_steps):
+            self._progress.remarks += (SAME_ROWS,)
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if self._progress.trainer_step(last=control.should_training_stop):
             control.should_training_stop = True
+
+
+def _repeats_rows(loader: Any, batches: int) -> bool:
+    """Whether a training of so many batches leaves out the same last rows in each round."""
+    if isinstance(getattr(loader, "dataset", None), IterableDataset) or batches >= (length_of(loader) or 0):
+        return False
+    while (inner := getattr(loader, "batch_sampler", None)) is not None:  # accelerate wraps it
+        loader = inner
+    return hasattr(loader, "sampler") and may_be_ordered(loader)
 
 
 @contextlib.contextmanager

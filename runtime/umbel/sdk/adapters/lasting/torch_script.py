@@ -29,6 +29,7 @@ from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
 SCALER = "scaler/"  # before a GradScaler's name in the silo's state
+FROZEN = "frozen-by-train"  # in the silo's state: the names that the last call of `train` has left frozen
 OF_FRAMEWORKS = (  # attributes that torch, accelerate and Lightning set themselves
     *("training", "_flat_weights", "_flat_weight_refs", "_is_accelerate_prepared", "_trainer", "_device", "_dtype"),
     *("_current_fx_name", "_metric_attributes", "_param_requires_grad_state", "_hparams", "_hparams_initial"),
@@ -119,6 +120,27 @@ class ScriptState:
             yield
 
     @contextlib.contextmanager
+    def epoch(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
+        """Applies to one call of `train`, and gives a notice if it does not freeze what the last call has frozen.
+
+        A plain script may freeze a layer once and for all. Umbel resets it before each call, and scripts rely on that.
+        """
+        if self.numbered or not self._has_keep:
+            yield
+            return
+        before = _frozen(self._module)
+        yield
+        frozen = _frozen(self._module) - before
+        if thawed := sorted({*bytes(state.pop(FROZEN, b"")).decode().splitlines()} - frozen):
+            text = (
+                f"the last call of `train` left '{thawed[0]}' frozen or in eval mode, and this one does not; Umbel "
+                "resets both before each call, so to make them last, set them in every call, as in `if epoch >= 2:`"
+            )
+            ctx._progress.remarks += (Remark("frozen once", text),)
+        if frozen:
+            state[FROZEN] = np.frombuffer("\n".join(sorted(frozen)).encode(), np.uint8)
+
+    @contextlib.contextmanager
     def evaluating(self, ctx: Context, guest: object) -> Iterator[None]:
         state = {name.removeprefix(PREFIX): kept for name, kept in ctx.state.items() if str(name).startswith(PREFIX)}
         with contextlib.ExitStack() as stack:
@@ -168,7 +190,10 @@ class ScriptState:
             ctx._progress.remarks += (Remark(f"variable {names[0]}", text),)
 
     def _scalers(self) -> dict[str, Any]:
-        tables = {"": self._variables.values()} | {f"{path}.": vars(part) for path, part in self._owners.items()}
+        variables = self._variables.values()
+        optimizers = {name: held for name, held in variables.items() if issubclass(type(held), torch.optim.Optimizer)}
+        holders = optimizers | self._owners  # accelerate puts its scaler into the optimizer
+        tables = {"": variables} | {f"{path}.": vars(holder) for path, holder in holders.items()}
         return {
             prefix + name: value
             for prefix, table in tables.items()
@@ -191,6 +216,12 @@ class ScriptState:
 
 def _can_carry(ctx: Context) -> bool:
     return ctx._dp_sgd is None and ctx.world_size == 1
+
+
+def _frozen(module: torch.nn.Module) -> set[str]:
+    """Returns the names of the frozen parameters, and of the layers in eval mode unless the whole module is."""
+    layers = {name for name, layer in module.named_modules() if module.training and not layer.training}
+    return layers | {name for name, parameter in module.named_parameters() if not parameter.requires_grad}
 
 
 def _trains(kept: Any, module: torch.nn.Module) -> bool:

@@ -1,0 +1,85 @@
+"""An optimizer that wraps another one shares its groups, and often its state. Rounds still equal the plain epochs."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from functools import partial
+
+import numpy as np
+import pytest
+import torch
+from torch.optim.lr_scheduler import ExponentialLR
+
+from .silo import Silo
+from .torch_scripts import ROUNDS, SteppedInEvaluate, Torch
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
+HALVING = partial(ExponentialLR, gamma=0.5)
+
+
+class Lookahead(torch.optim.Optimizer):
+    """Zhang et al. (2019), with k = 4. Like most wrappers, it skips `Optimizer.__init__`, so its steps run no hook."""
+
+    def __init__(self, inner):
+        self.inner, self.param_groups, self.zero_grad = inner, inner.param_groups, inner.zero_grad
+        self.state, self.steps = {}, 0
+
+    def step(self):
+        self.inner.step()
+        self.steps += 1
+        for fast in self.param_groups[0]["params"] if self.steps % 4 == 0 else ():
+            slow = self.state.setdefault(fast, {"slow": fast.data.clone()})["slow"]
+            fast.data.copy_(slow.lerp_(fast.data, 0.5))
+
+
+def accelerated(optimizer):
+    from accelerate import Accelerator
+
+    return Accelerator(cpu=True).prepare(optimizer)
+
+
+def wrapped(wrap, scheduled):
+    script = SteppedInEvaluate(HALVING) if scheduled == "in evaluate" else Torch(torch.optim.Adam)
+    inner, script.optimizer = script.optimizer, wrap(script.optimizer)
+    if scheduled in ("inner", "wrapper"):
+        script.scheduler = HALVING(inner if scheduled == "inner" else script.optimizer)
+    return script
+
+
+class MixedPrecision(Torch):
+    """As under ``Accelerator(mixed_precision="fp16")``, which needs a GPU. The first steps overflow."""
+
+    def __init__(self):
+        super().__init__()
+        wrapper = type(accelerated(self.optimizer))
+        self.optimizer = wrapper(self.optimizer, scaler=torch.amp.GradScaler("cpu", init_scale=2.0**19))
+
+    def epoch(self, model, batches, number):
+        for batch in batches:
+            self.optimizer.zero_grad()
+            self.optimizer.scaler.scale(model(**batch)["loss"].half().float()).backward()
+            self.optimizer.step()
+
+
+SCRIPTS = {
+    f"{wrap.__name__}, scheduler: {scheduled}": partial(wrapped, wrap, scheduled)
+    for wrap in (accelerated, Lookahead)
+    for scheduled in ("none", "inner", "wrapper", "in evaluate")
+} | {"mixed precision": MixedPrecision}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+@pytest.mark.parametrize("how", ["alone", "restarted", "simulated"])
+def test_rounds_equal_the_plain_epochs(name, how, tmp_path_factory):
+    app = (script := SCRIPTS[name]()).app()
+    apps = [deepcopy(app), deepcopy(app)] if how == "simulated" else [app]
+    silos = [Silo(own, rounds=ROUNDS, state={}, state_dir=tmp_path_factory.mktemp("silo")) for own in apps]
+    for silo in silos * ROUNDS:
+        silo.app = SCRIPTS[name]().app() if how == "restarted" else silo.app
+        silo.train()
+        assert silo.notices == []
+        if isinstance(script, SteppedInEvaluate):
+            silo.evaluate()
+    for tensor, values in SCRIPTS[name]().plain().items():
+        for silo in silos:
+            np.testing.assert_allclose(silo.model[tensor], values, atol=1e-6, err_msg=tensor)
