@@ -24,7 +24,7 @@ from umbel.core import silo_state
 from umbel.core.working_copy import kept_arrays
 from umbel.sdk.gradient_terms import GradientTerms
 
-from . import keras_and_jax_scripts, trainer_scripts
+from . import keras_and_jax_scripts, lightning_scripts, trainer_scripts
 from .framework_scripts import (
     AnnealedLoss,
     HalfEpochs,
@@ -131,6 +131,7 @@ SCRIPTS = {
     ),
     "Lightning, hooks in rounds of half an epoch": HalfEpochs,
     "Lightning, a hook that sets a mode": with_a_mode,
+    **lightning_scripts.SCRIPTS,
     **trainer_scripts.rows(Lightning, HuggingFace),
     "Trainer, a loss that reads the counters": partial(AnnealedLoss, "constant"),
     **{f"Trainer, {name}": partial(HuggingFace, name, lr_scheduler_kwargs=it) for name, it in OF_TRAINER.items()},
@@ -164,7 +165,7 @@ def plain(name):
 def one_round(silo, script):
     silo.train()
     assert silo.notices == list(getattr(script, "notices", ()))
-    if isinstance(script, SteppedInEvaluate):
+    if isinstance(script, lightning_scripts.Validating | SteppedInEvaluate):
         silo.evaluate()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import signal
 
 import pytest
 import torch
@@ -10,7 +11,11 @@ from lightning import LightningModule, Trainer
 
 import umbel
 
+from .framework_scripts import Lightning
+from .lightning_scripts import Reloading, Validating
 from .silo import Silo
+from .torch_scripts import ROUNDS, ROWS
+from .trainer_scripts import with_hooks
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
 
@@ -69,3 +74,52 @@ def test_an_optimizer_in_an_attribute_gives_the_same_weights_with_a_restart_in_e
         steady.train()
         restarted.train()
         assert (steady.model["w"].item(), restarted.model["w"].item()) == (weight, weight)
+
+
+def switch_to_adam(module):
+    module.trainer.optimizers = [torch.optim.Adam(module.parameters())]
+
+
+@pytest.mark.parametrize(
+    ("script", "notice"),
+    [
+        (Lightning(lambda shipped: [shipped.ModelPruning("l1_unstructured", amount=0.2)]), "pruning"),
+        (Lightning(at_epoch_start=switch_to_adam), "other optimizer"),
+        (Lightning(at_epoch_start=lambda module: module.hparams.update(beta=0.5)), "attribute hparams.beta"),
+    ],
+)
+def test_what_the_next_round_lacks_gets_one_notice(script, notice):
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    silo.train()
+    assert silo.notices == [notice]
+
+
+def test_a_loader_that_gets_shorter_gives_whole_updates_and_a_notice():
+    script = Reloading(1, lambda epoch: ROWS[epoch:])
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    assert [silo.train()[::2] for _ in range(ROUNDS)] == [(steps, False) for steps in (6, 5, 4, 3)]
+    assert silo.notices == ["reloaded length"]
+    silo.assert_equals({name: torch.tensor(values) for name, values in script.plain().items()})
+
+
+@pytest.mark.parametrize("read", [lambda it: it.trainer.optimizers[0], lambda it: it.trainer.lr_scheduler_configs[0]])
+def test_an_evaluation_that_reads_the_optimizer_fails_with_the_line_to_write(read):
+    with pytest.raises(IndexError, match=r"under `if self\.trainer\.optimizers:`"):
+        Silo(with_hooks(Validating, on_validation_epoch_end=read).app()).evaluate()
+    corrected = with_hooks(Validating, on_validation_epoch_end=lambda it: it.trainer.optimizers and read(it))
+    assert "loss" in Silo(corrected.app()).evaluate()
+
+
+@pytest.mark.parametrize("task", [Silo.train, Silo.evaluate])
+def test_signals_act_as_they_do_without_lightning(task):
+    def handlers():
+        return signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
+
+    def interrupt(module):
+        assert handlers() == before
+        raise KeyboardInterrupt
+
+    before = handlers()
+    with pytest.raises(KeyboardInterrupt):
+        task(Silo(with_hooks(Validating, on_validation_epoch_end=interrupt).app()))
+    assert handlers() == before

@@ -75,13 +75,16 @@ class Examples:
     def _both(self, ctx: Context) -> tuple[Loader, Loader]:
         if self._loaded is None:
             returned = self._examples(ctx) if self._takes_context else self._examples()
-            train, test = map(_as_whole, _pair(splits_of(returned, self._applies_hooks)))
+            train, test = map(_as_whole, _pair(self._splits(returned, ctx)))
             if length_of(train) == 0:
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if _is_iterator(train) or _is_iterator(test):
                 raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
             self._returned, self._loaded, self._ranks = returned, (train, test), ctx.world_size
         return self._loaded
+
+    def _splits(self, returned: Any, ctx: Context) -> Any:
+        return splits_of(returned, self._applies_hooks)
 
 
 def sampler_of_ranks(loader: Loader, ranks: int) -> Any:

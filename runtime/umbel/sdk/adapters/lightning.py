@@ -12,8 +12,9 @@ import torch
 
 from umbel.sdk.adapters.arguments import build
 from umbel.sdk.adapters.examples import Count, Examples, Loader
+from umbel.sdk.adapters.lasting.lightning_changes import numbers_put_back
 from umbel.sdk.adapters.lasting.trainer_check import CheckedConfigs, until_round_is_needed
-from umbel.sdk.adapters.lightning_hooks import package_of
+from umbel.sdk.adapters.lightning_hooks import interruptible, keep_sigterm, package_of
 from umbel.sdk.adapters.splits import is_data_module
 from umbel.sdk.adapters.torch import Source, TrainerClient
 from umbel.sdk.api import Client, ReturnError, Unsupported
@@ -23,6 +24,10 @@ from umbel.sdk.pooled import Pooled
 from umbel.sdk.seeding import seed_globals
 
 OF_LOADER = "/dataloader_idx_"
+ONLY_IN_FIT = (
+    "Umbel evaluates the global model outside `fit`, where a Trainer has no optimizers or schedulers; put this line "
+    "under `if self.trainer.optimizers:`"
+)
 
 
 def federate(
@@ -86,6 +91,33 @@ def federate(
     return client.declare(num_examples, stops_early)
 
 
+class NoOptimizers(list[Any]):
+    """An empty list of optimizers or schedulers, whose errors say what to write."""
+
+    def __getitem__(self, index: Any) -> Any:
+        if not (self or isinstance(index, slice)):
+            raise IndexError(ONLY_IN_FIT)
+        return super().__getitem__(index)
+
+
+class LightningExamples(Examples):
+    """A silo's examples, whose data module gets a trainer if it cannot make its loaders without one."""
+
+    def __init__(self, examples: Callable[..., Any], trainer: Callable[..., Any]) -> None:
+        super().__init__(examples, applies_hooks=True)
+        self._trainer = lambda ctx: build(trainer, ctx)  # a copy of the client does not copy a function
+
+    def _splits(self, returned: Any, ctx: Context) -> Any:
+        try:
+            return super()._splits(returned, ctx)
+        except (AttributeError, AssertionError):
+            is_set_up = is_data_module(returned) and "setup" in vars(returned)
+            if not is_set_up:
+                raise
+        returned.trainer = self._trainer(ctx)
+        return super()._splits(returned, ctx)
+
+
 class LightningClient(TrainerClient):
     """The client that `umbel.lightning.federate` makes."""
 
@@ -94,7 +126,7 @@ class LightningClient(TrainerClient):
             return _checked(build(trainer, ctx), module)
 
         super().__init__(module, make, make, examples)
-        self._examples = Examples(examples, applies_hooks=True)
+        self._examples = LightningExamples(examples, trainer)
         self._checked = CheckedConfigs()
 
     def num_examples(self, ctx: Context) -> int:
@@ -141,9 +173,14 @@ class LightningClient(TrainerClient):
             batches = several
         if trainer.barebones:
             raise Unsupported("a Trainer with barebones=True logs no metrics; use logger=False instead")
+        repeats_hooks = _has(module, "validation_step") and trainer.limit_val_batches  # `fit` calls them too
+        apart = numbers_put_back(module) if repeats_hooks else contextlib.nullcontext()
+        if not trainer.optimizers:
+            trainer.optimizers, trainer.strategy.lr_scheduler_configs = NoOptimizers(), NoOptimizers()
+        keep_sigterm(trainer)
         trainer.limit_val_batches = trainer.limit_test_batches = 1.0  # the metrics count for all held-out examples
         measure = trainer.validate if _has(module, "validation_step") else trainer.test
-        with _pooled_metrics(module) as pooled:
+        with interruptible(), apart, _pooled_metrics(module) as pooled:
             measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
         logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
         return logged | {name: values[0] for name, values in pooled.items() if len(values) == 1}

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import math
+import signal
 import sys
-from collections.abc import Iterator, Sequence
-from functools import cache
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache, partial
 from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
@@ -20,7 +21,13 @@ from umbel.sdk.adapters import trainers
 from umbel.sdk.adapters.lasting import trainer_state
 from umbel.sdk.adapters.lasting.lightning_changes import HookChanges
 from umbel.sdk.adapters.lasting.lightning_epochs import Epochs, Position
-from umbel.sdk.adapters.lasting.lightning_parts import Accumulation, AddedParameters, OwnSchedulers
+from umbel.sdk.adapters.lasting.lightning_parts import (
+    Accumulation,
+    AddedParameters,
+    OwnSchedulers,
+    ReloadedLoader,
+    UnsavedChanges,
+)
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
@@ -31,6 +38,16 @@ OWN_STEP = Remark(
     "own scheduler step",
     "`lr_scheduler_step` failed when Umbel replayed the earlier rounds, so each such call counts as scheduler.step(); "
     "if the hook decides on the rate, let it use only self.global_step, self.current_epoch and what __init__ has set",
+)
+PRUNING = Remark(
+    "pruning",
+    "the masks of ModelPruning do not last from round to round, so pruned weights grow back and the amounts do not "
+    "add up; prune the job's final model instead, with torch.nn.utils.prune",
+)
+OTHER_LENGTH = Remark(
+    "reloaded length",
+    "a reloaded training loader has another length, but global_step and the schedules count each earlier epoch as "
+    "long as the first; if the training depends on them, give the Trainer max_epochs, and go by self.current_epoch",
 )
 EPOCH_HOOKS = ("on_train_epoch_start", "on_train_epoch_end")
 UNUSED_STEP_HOOKS = (
@@ -87,10 +104,33 @@ def attached(module: Any, ctx: Context, continued: bool, state: dict[str, Any]) 
 
     module.configure_callbacks = with_callback
     try:
-        yield
+        with interruptible():
+            yield
     finally:
         del module.configure_callbacks
         callback.undo.close()
+
+
+@contextlib.contextmanager
+def interruptible() -> Iterator[None]:
+    """Lightning turns a KeyboardInterrupt into ``sys.exit(1)``, which would count as a failure of the script."""
+    try:
+        yield
+    except SystemExit as error:
+        if isinstance(error.__context__, KeyboardInterrupt):
+            raise error.__context__ from None
+        raise
+
+
+def keep_sigterm(trainer: Any) -> None:
+    """Leaves SIGTERM to the process. Lightning's handler only sets a flag, which is not read after the last batch."""
+    connector = trainer._signal_connector
+    connector._register_signal = partial(_unless_sigterm, type(connector)._register_signal)
+
+
+def _unless_sigterm(register: Callable[[int, Any], None], number: int, handler: Any) -> None:
+    if number != signal.SIGTERM:
+        register(number, handler)
 
 
 @cache
@@ -113,10 +153,12 @@ class RoundHooks:
         self._limits = TrainerLimits(UNLIMITED, UNLIMITED)
         self._left = math.inf  # steps
         self._global_step = 0
+        self._batches = math.inf  # of the first epoch
         self.undo = contextlib.ExitStack()
 
     def setup(self, trainer: Any, module: Any, stage: str) -> None:
         self.undo.callback(lambda: setattr(trainer, "callbacks", [c for c in trainer.callbacks if c is not self]))
+        keep_sigterm(trainer)
         if stage != "fit":
             return
         trainers.begin(self._progress)
@@ -136,6 +178,7 @@ class RoundHooks:
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         epochs, steps = (math.inf if limit == UNLIMITED else limit for limit in self._limits)
+        self._batches = trainer.num_training_batches
         counted = int(self._state.get(BATCHES, 0)) if math.isinf(trainer.num_training_batches) else 0
         by_hooks = self._accumulation.by_epoch if self._accumulation else {}
         course = Epochs(trainer, package_of(module), by_hooks, counted)
@@ -202,7 +245,21 @@ class RoundHooks:
             *self._callbacks,
             *(AddedParameters(module, number, self.undo, *where) for number in numbers),
             *filter(None, [self._accumulation]),
+            UnsavedChanges(module, *where),
+            ReloadedLoader(course, *where),
         ]
+
+    def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
+        if trainer.num_training_batches != self._batches:
+            self._drop_plan()
+            if self._continued and OTHER_LENGTH not in self._progress.remarks:
+                self._progress.remarks += (OTHER_LENGTH,)
+
+    def _drop_plan(self) -> None:
+        """An epoch has other steps than planned."""
+        if self._limits.steps == UNLIMITED:
+            self._left = math.inf
+            self._progress.delegate(None, certain=False)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         if self._continued and math.isinf(trainer.num_training_batches) and trainer.is_last_batch:
@@ -224,10 +281,8 @@ class RoundHooks:
             self._state[TRAINABLE] = np.array(_trainable(module), np.uint8)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        changed = self._accumulation and self._accumulation.note(trainer.current_epoch, at_start=index == 0)
-        if changed and self._limits.steps == UNLIMITED:  # the planned steps no longer hold
-            self._left = math.inf
-            self._progress.delegate(None, certain=False)
+        if self._accumulation and self._accumulation.note(trainer.current_epoch, at_start=index == 0):
+            self._drop_plan()
         if (step := trainer.global_step) == self._global_step and module.automatic_optimization:
             return  # the gradients are still accumulated
         self._global_step = step
@@ -277,6 +332,8 @@ def _not_continued(trainer: Any, module: Any) -> Iterator[Remark]:
         if config.reduce_on_plateau:
             yield trainers.begins_again(config.scheduler)
     yield from map(trainers.begins_again, _within_a_round(trainer.callbacks, module))
+    if any(isinstance(callback, package_of(module).callbacks.ModelPruning) for callback in trainer.callbacks):
+        yield PRUNING
 
 
 def _out_of_step(trainer: Any, module: Any, length: int, steps: int) -> Iterator[Remark]:

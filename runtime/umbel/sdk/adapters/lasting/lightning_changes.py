@@ -1,7 +1,8 @@
 """Carries what a script's own hooks of Lightning change during a training: learning rates, modes and frozen layers.
 
 Such a hook is not replayed, and the next round has a new optimizer and the factory's modes. So Umbel compares the end
-of a round with its beginning, and keeps the difference in the silo's committed state.
+of a round with its beginning, and keeps the difference in the silo's committed state. The evaluation of the
+global model calls the validation hooks once more than a plain script does, so what they change there is undone.
 """
 
 from __future__ import annotations
@@ -9,12 +10,15 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
 
+from umbel.sdk.adapters.lasting.attributes import ABSENT, ObjectMark, changes, mark
 from umbel.sdk.adapters.lasting.lightning_epochs import Position, is_replayed
+from umbel.sdk.adapters.lasting.torch_script import OF_FRAMEWORKS
 from umbel.sdk.adapters.lasting.trainer_state import TrainerPart
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
@@ -181,3 +185,30 @@ class HookChanges:
 def _numbers(group: dict[str, Any]) -> dict[str, float]:
     """The learning rate may be a tensor, and is None in optimizers that choose it themselves."""
     return {name: float(group[name]) for name in SETTINGS if group.get(name) is not None}
+
+
+@contextlib.contextmanager
+def numbers_put_back(module: Any) -> Iterator[None]:
+    """Undoes the block's changes to the numbers and flags among the module's attributes.
+
+    If another object has changed too, they stay, because they may describe it. `Attributes` then gives a notice.
+    """
+    metric = sys.modules["torchmetrics"].Metric  # Lightning has imported it
+    tables = [vars(part) for part in module.modules() if not isinstance(part, metric)]
+    before = [_marks(table) for table in tables]
+    try:
+        yield
+    finally:
+        changed = [changes(marks, _marks(table)) for marks, table in zip(before, tables, strict=True)]
+        if not any(ObjectMark in map(type, pair) for pairs in changed for pair in pairs.values()):
+            for table, pairs in zip(tables, changed, strict=True):
+                for name, (old, _) in pairs.items():
+                    if old is ABSENT:
+                        del table[name]
+                    else:
+                        table[name] = old
+
+
+def _marks(table: dict[str, Any]) -> dict[str, Any]:
+    buffers = {name: table["_buffers"].get(name) for name in table.get("_non_persistent_buffers_set", ())}
+    return {name: mark(value) for name, value in (table | buffers).items() if name not in OF_FRAMEWORKS}

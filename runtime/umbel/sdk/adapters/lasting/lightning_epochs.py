@@ -134,6 +134,7 @@ class Epochs:
                         self._step(config.scheduler, module)
         vars(module).update(numbers)  # the hook has counted these steps before
         self.set_step(past.steps)
+        self._set_batches(past)
         with torch.no_grad():
             for tensor, values in zip(tensors, received, strict=True):
                 tensor.copy_(values)
@@ -159,6 +160,22 @@ class Epochs:
         loop = self._trainer.fit_loop.epoch_loop
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
         loop.manual_optimization.optim_step_progress.total.completed = step
+
+    def repeat_last_reload(self) -> None:
+        """If the round begins between two reloads of the training loader, makes the loader in the earlier one's epoch.
+        Lightning would make it in the present epoch, and count the next reload from there."""
+        epoch, every = self._trainer.current_epoch, self._trainer.reload_dataloaders_every_n_epochs
+        if every and epoch % every:
+            self._set_epoch(epoch - epoch % every)
+            self._trainer.fit_loop.setup_data()
+            self._set_epoch(epoch)
+
+    def _set_batches(self, past: Position) -> None:
+        """Sets the count behind ``total_batch_idx``, by which Lightning also times a validation across epochs."""
+        batches = past.epochs * int(self._batches) if math.isfinite(self._batches) else 0
+        batches += past.rest * self._accumulated(past.epochs)
+        counts = self._trainer.fit_loop.epoch_loop.batch_progress.total
+        counts.ready = counts.started = counts.processed = counts.completed = batches
 
     def _set_epoch(self, epoch: int) -> None:
         counts = self._trainer.fit_loop.epoch_progress.current

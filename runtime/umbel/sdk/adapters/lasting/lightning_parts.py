@@ -13,8 +13,8 @@ from torch.utils._pytree import tree_leaves
 
 from umbel.sdk.adapters import trainers
 from umbel.sdk.adapters.lasting import optimizer_state as saving
-from umbel.sdk.adapters.lasting.attributes import NUMBERS
-from umbel.sdk.adapters.lasting.lightning_epochs import is_replayed
+from umbel.sdk.adapters.lasting.attributes import NUMBERS, changes
+from umbel.sdk.adapters.lasting.lightning_epochs import Epochs, is_replayed
 from umbel.sdk.adapters.lasting.torch_optimizers import stored_schedulers
 from umbel.sdk.adapters.lasting.trainer_state import TrainerPart
 from umbel.sdk.context import Context
@@ -29,6 +29,11 @@ OWN_GROUP = Remark(
     "own group",
     "a hook has changed the optimizer's parameters in a way that the next round's optimizer lacks; give it "
     "self.parameters() in `configure_optimizers`, or unfreeze with a BaseFinetuning callback",
+)
+OTHER_OPTIMIZER = Remark(
+    "other optimizer",
+    "a hook has switched to another kind of optimizer, but each round begins with that of `configure_optimizers`; "
+    "switch in `on_train_epoch_start`, and compare self.current_epoch with >=, not with ==",
 )
 OWN_ACCUMULATION = Remark(
     "own accumulation",
@@ -181,6 +186,53 @@ class Accumulation(TrainerPart):
         if self.by_epoch and not self._by_epochs:
             self._tell(OWN_ACCUMULATION)
         return {self._configured: self.by_epoch} if self.by_epoch and self._by_epochs else {}
+
+
+class ReloadedLoader(TrainerPart):
+    """The training loader under ``reload_dataloaders_every_n_epochs``. It may read other parts, so restore it last."""
+
+    def __init__(self, course: Epochs, state: dict[str, Any], ctx: Context) -> None:
+        super().__init__("loader", state, ctx)
+        self._course = course
+
+    def restore(self) -> None:
+        self._course.repeat_last_reload()
+
+    def _entry(self) -> dict[Any, Any]:
+        return {}
+
+
+class UnsavedChanges(TrainerPart):
+    """The changes that only get a notice: to the kind of optimizer, and to numbers in hparams or the data module."""
+
+    def __init__(self, module: Any, state: dict[str, Any], ctx: Context) -> None:
+        super().__init__("unsaved", state, ctx)
+        self._module = module
+
+    def restore(self) -> None:
+        self._first_kinds, self._first_numbers = self._kinds(), self._numbers()
+
+    def _entry(self) -> dict[Any, Any]:
+        if self._kinds() != self._first_kinds:
+            self._tell(OTHER_OPTIMIZER)
+        if name := next(iter(changes(self._first_numbers, self._numbers())), None):
+            text = f"Umbel does not save {name}; if the training depends on it, compute it from trainer.current_epoch"
+            self._tell(Remark(f"attribute {name}", text))
+        return {}
+
+    def _kinds(self) -> list[type]:
+        return [type(optimizer) for optimizer in self._module.trainer.optimizers]
+
+    def _numbers(self) -> dict[str, Any]:
+        data = self._module.trainer.datamodule
+        tables = {"hparams": vars(self._module).get("_hparams"), "datamodule": getattr(data, "__dict__", None)}
+        return {
+            f"{owner}.{name}": value
+            for owner, table in tables.items()
+            if isinstance(table, dict)
+            for name, value in table.items()
+            if issubclass(type(value), NUMBERS)
+        }
 
 
 def _is_plain(value: Any) -> bool:
