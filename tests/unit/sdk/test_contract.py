@@ -62,6 +62,12 @@ from .torch_scripts import (
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
 
 
+def with_steps_per_epoch(steps):
+    script = Keras()
+    script.fit = partial(script.fit, steps_per_epoch=steps)
+    return script
+
+
 def warm_up_and_decay(optimizer):
     parts = [lr_scheduler.LinearLR(optimizer, 0.2, total_iters=2), lr_scheduler.ExponentialLR(optimizer, 0.9)]
     return lr_scheduler.SequentialLR(optimizer, parts, [2])
@@ -143,6 +149,7 @@ SCRIPTS = {
     "Keras, LearningRateScheduler": partial(Keras, rate=lambda epoch, rate: rate if epoch < 2 else rate / 2),
     "Keras, initial_epoch": partial(Keras, rate=lambda epoch, rate: rate / (1 + epoch), counts_epochs=True),
     "Keras, a callback of its own": partial(with_own_callback, lambda epoch, rate: rate / 2 if epoch == 1 else rate),
+    "Keras, steps_per_epoch that cover the data": partial(with_steps_per_epoch, len(X) // 2),
     "JAX": Jax,
     **keras_and_jax_scripts.SCRIPTS,
 }
@@ -241,6 +248,15 @@ def with_keras_callback():
     return script
 
 
+def setting_the_weight_decay():
+    import keras
+
+    script = Keras()
+    change = partial(setattr, script.model.optimizer, "weight_decay", 0.1)
+    script.callbacks = [keras.callbacks.LambdaCallback(on_epoch_end=lambda *_: change())]
+    return script
+
+
 def ignoring_the_round():
     script = Keras(rate=lambda epoch: 0.1, counts_epochs=True)
     script.fit_round = lambda model, data, ctx: script.fit(model, data)
@@ -267,6 +283,8 @@ def changing_a_group(module):
         (partial(Lightning, at_epoch_start=changing_a_group), "own group"),
         (partial(HuggingFace, "reduce_lr_on_plateau", eval_strategy="epoch"), "ReduceLROnPlateau begins again"),
         (with_keras_callback, "ReduceLROnPlateau begins again"),
+        (partial(with_steps_per_epoch, 1), "same rows"),
+        (setting_the_weight_decay, "variable optimizer.weight_decay"),
         (ignoring_the_round, "own epochs"),
         (partial(Keras, lambda shipped: shipped.SGD(0.05, use_ema=True)), "use_ema"),
         (annealing_with_the_context, "own counters"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from itertools import islice
 from types import SimpleNamespace
 
 import pytest
@@ -45,7 +46,7 @@ class CompiledOnce(KerasLoop):
 
 class WarmUpByCount(KerasLoop):
     def train(self, model, data):
-        share = (model.optimizer.iterations + 1) / 4
+        share = (int(model.optimizer.iterations.numpy()) + 1) / 4
         model.optimizer.apply([share * (weight - 3) for weight in model.weights], model.weights)
 
 
@@ -110,6 +111,7 @@ class LateState(JaxMomentum):
         (ResetCounter, 1, "set its first value only in `__init__`"),
         (RateOnce, 2, "model.optimizer.learning_rate = rate(ctx.round)"),
         (CompiledOnce, 2, "model.compile(…) either in the factory or in every call"),
+        (RateBehindFlag, 1, "without changing self.ready"),
         (WarmUpByCount, 1, "ExponentialDecay(rate, 1, 1.0)"),
         (HiddenOptimizer, 2, "model.my_optimizer = optimizer in the factory"),
         (LateState, 1, "self.state = optimizer.init(parameters) once, outside `train`"),
@@ -225,9 +227,27 @@ def test_a_state_that_evaluate_changes_stays_in_the_process_with_a_notice():
 def test_the_round_that_unfreezes_what_the_factory_froze_sends_nothing():
     script = KerasLoop()
     script.model.layers[0].bias.trainable = False
-    script.train = lambda model, data: setattr(model, "trainable", True)
+    script.train = lambda model, data: setattr(model.layers[0].bias, "trainable", True)
     with pytest.raises(umbel.Unsupported, match=r"'out.bias' was frozen .* layer.trainable = False in `train`"):
         Silo(script.app()).train()
+
+
+def test_a_step_on_tensorflow_ends_the_epoch_when_no_batch_is_left(monkeypatch):
+    """TensorFlow is no dependency. Like its step, this one does not raise StopIteration by itself."""
+    import keras
+
+    def train(model, batches):
+        model.train_function = lambda iterator: seen.extend(islice(iterator, 1))
+        model.make_train_function()
+        iterator = iter(batches)
+        for _ in range(3):
+            model.train_function(iterator)
+        pytest.fail("the epoch went on without batches")
+
+    seen, silo = [], Silo(umbel.keras.federate(KerasLoop().model, train, max, lambda: ([(X, Y)] * 3, None)))
+    monkeypatch.setattr(keras.backend, "backend", lambda: "tensorflow")
+    assert (silo.train(cut_at=2)[0], len(seen)) == (2, 2)
+    assert "make_train_function" not in vars(keras.Model)
 
 
 def test_attributes_are_carried_without_torch(tmp_path):

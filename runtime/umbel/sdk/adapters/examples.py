@@ -120,7 +120,7 @@ def _read_through(batches: Loader) -> int:
         if time.monotonic() > ends_at:
             raise TypeError(
                 f"`examples` returned a dataset that has not ended after {STREAM_SECONDS:.0f} s of reading; give the "
-                "dataset a `__len__`, the number of its examples"
+                "dataset a `__len__`, the number of its examples, or write federate(…, num_examples=…)"
             )
     return counted
 

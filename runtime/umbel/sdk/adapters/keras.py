@@ -14,7 +14,7 @@ import numpy as np
 from umbel.sdk.adapters.arguments import build, gets_context, takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
-from umbel.sdk.adapters.lasting.for_keras import keras_schedules, keras_steps, keras_trainable
+from umbel.sdk.adapters.lasting.for_keras import keras_batches, keras_schedules, keras_steps, keras_trainable
 from umbel.sdk.adapters.lasting.for_keras.keras_callbacks import KeptCallbacks
 from umbel.sdk.adapters.lasting.for_keras.keras_model import ProcessModel
 from umbel.sdk.adapters.lasting.for_keras.keras_normalization import IN_EVALUATE, normalizations
@@ -197,6 +197,8 @@ class KerasClient(Adapter):
             made.others.training(state, ctx),
             keras_schedules.carried(model, made.optimizer, state, ctx, self._knows_round, self._callbacks),
             self._callbacks.noticing_others(model, ctx),
+            made.others.noticing_settings(ctx),
+            keras_batches.ending_early(),
             contextlib.ExitStack() as stack,
         ):
             for layer in layers:

@@ -7,13 +7,13 @@ as for a best loss or a time, so it only gets a notice.
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 import keras
 
 from umbel.sdk.adapters.lasting.attributes import NUMBERS, Attributes
-from umbel.sdk.adapters.lasting.for_keras.keras_optimizers import value_of
 from umbel.sdk.adapters.lasting.script_variables import script_variables
 from umbel.sdk.adapters.lasting.unsaved_values import SHARED, noticing, numbers_of
 from umbel.sdk.context import Context
@@ -61,14 +61,15 @@ class KeptCallbacks:
     def noticing_others(self, model: Any, ctx: Context) -> contextlib.AbstractContextManager[None]:
         """Names the model's numbers, and the numbers and scalar variables around `train`, that a training changes."""
         own = set(map(id, model.variables))
+        kinds = (keras.Variable, getattr(sys.modules.get("tensorflow"), "Variable", keras.Variable))
 
         def is_scalar(value: Any) -> bool:
-            is_variable = issubclass(type(value), keras.Variable) and id(value) not in own and not value.shape
+            is_variable = issubclass(type(value), kinds) and id(value) not in own and value.shape == ()
             return is_variable or (issubclass(type(value), NUMBERS) and type(value) is not bool)
 
         def read() -> dict[str, str]:
             found = script_variables(self._train, is_scalar).items()
-            around = {name: repr(it if isinstance(it, NUMBERS) else value_of(it)) for name, (it, _) in found}
+            around = {name: repr(it if isinstance(it, NUMBERS) else it.numpy()) for name, (it, _) in found}
             return numbers_of(model, "model") | around
 
         return noticing(read, SHARED, "set it from the epoch, in a callback's `on_epoch_begin`", ctx)

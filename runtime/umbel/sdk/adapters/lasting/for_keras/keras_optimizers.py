@@ -13,8 +13,10 @@ from typing import Any
 import keras
 import numpy as np
 
+from umbel.sdk.adapters.lasting.attributes import NUMBERS
 from umbel.sdk.adapters.lasting.for_keras.keras_steps import APPLIED, has_value, steps_of
 from umbel.sdk.adapters.lasting.script_variables import script_variables
+from umbel.sdk.adapters.lasting.unsaved_values import noticing
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
@@ -101,6 +103,22 @@ class OtherOptimizers:
             yield
             self._in_process |= dict.fromkeys(changed(or_built=False), OF_EVALUATE)
 
+    def noticing_settings(self, ctx: Context) -> contextlib.AbstractContextManager[None]:
+        """Names the settings, such as the momentum, that a training changes in these optimizers or the compiled one.
+
+        Restoring them would not be exact, because a compiled step keeps the numbers with which it was first called.
+        """
+
+        def read() -> dict[str, list[str]]:
+            found: dict[str, list[str]] = {}
+            for optimizer in filter(None, [self._compiled, *self._found.values()]):
+                for name, value in _settings(inner(optimizer), with_variables=optimizer is self._compiled):
+                    found.setdefault(f"optimizer.{name}", []).append(repr(value))
+            return found
+
+        remedy = "set it in every epoch, from the epoch's number alone, as in a callback's `on_epoch_begin`"
+        return noticing(read, "Umbel does not save for each silo", remedy, ctx)
+
     def _carried(self) -> dict[str, Any]:
         return {prefix: it for prefix, it in self._found.items() if prefix not in self._in_process}
 
@@ -139,8 +157,9 @@ class OtherOptimizers:
         for prefix, (rate, steps, built) in before.items():
             if _rate(new[prefix]) != rate:
                 self._rate_set[prefix] = ctx.round
-                if flags - self._flags():
-                    self._in_process[prefix] = SET_UP_ONCE
+                if changed := sorted(name for name, _ in flags - self._flags()):
+                    text = f"{SET_UP_ONCE.text} without changing {changed[0]}, which Umbel takes for a flag"
+                    self._in_process[prefix] = SET_UP_ONCE._replace(text=text)
                 elif new[prefix].built and not built:
                     self._unbuilt.add(prefix)
             elif self._rate_set.get(prefix) == ctx.round and steps_of(new[prefix]) > steps:
@@ -193,6 +212,16 @@ def _named(optimizer: Any, built: bool) -> dict[str, Any]:
 def _rate(optimizer: Any) -> float | None:
     rate = _named(optimizer, built=False).get("rate")
     return float(value_of(rate)) if rate is not None and has_value(rate) else None
+
+
+def _settings(optimizer: Any, with_variables: bool) -> Iterator[tuple[str, Any]]:
+    for name, value in vars(optimizer).items():
+        if name.startswith("_") or name == "built":
+            continue
+        if value is None or isinstance(value, NUMBERS):
+            yield name, value
+        elif with_variables and isinstance(value, keras.Variable) and not len(value.shape) and has_value(value):
+            yield name, float(value_of(value))
 
 
 def _checksums(optimizer: Any) -> set[tuple[int, int]]:

@@ -16,7 +16,7 @@ import keras
 import numpy as np
 
 from umbel.sdk.adapters import trainers
-from umbel.sdk.adapters.lasting.for_keras import keras_trainable
+from umbel.sdk.adapters.lasting.for_keras import keras_batches, keras_trainable
 from umbel.sdk.adapters.lasting.for_keras.keras_callbacks import (
     WITHIN_A_ROUND,
     KeptCallbacks,
@@ -130,6 +130,9 @@ def _continued_fit(
         ctx._progress.remarks += tuple(
             trainers.begins_again(callback) for callback in callbacks if isinstance(callback, WITHIN_A_ROUND)
         )
+        keras_batches.show_all_steps(call.arguments.get("x"))
+        if keras_batches.may_repeat_rows(call.arguments):
+            ctx._progress.remarks += (keras_batches.FIRST_BATCHES,)
         optimizer = getattr(model, "optimizer", None)
         if getattr(inner(optimizer), "use_ema", False):
             ctx._progress.remarks += (AVERAGE_ENDS,)
