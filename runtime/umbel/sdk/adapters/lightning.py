@@ -105,7 +105,7 @@ class LightningExamples(Examples):
 
     def __init__(self, examples: Callable[..., Any], trainer: Callable[..., Any]) -> None:
         super().__init__(examples, applies_hooks=True)
-        self._trainer = lambda ctx: build(trainer, ctx)  # a copy of the client does not copy a function
+        self._trainer: Callable[[Context], Any] = lambda ctx: build(trainer, ctx)  # deepcopy shares a function
 
     def _splits(self, returned: Any, ctx: Context) -> Any:
         try:
