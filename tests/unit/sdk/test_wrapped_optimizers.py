@@ -11,7 +11,7 @@ import torch
 from torch.optim.lr_scheduler import ExponentialLR
 
 from .silo import Silo
-from .torch_scripts import ROUNDS, SteppedInEvaluate, Torch
+from .torch_scripts import ROUNDS, LearnedLoss, SteppedInEvaluate, Torch
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
 HALVING = partial(ExponentialLR, gamma=0.5)
@@ -61,11 +61,75 @@ class MixedPrecision(Torch):
             self.optimizer.step()
 
 
+class BareTensors(Lookahead):
+    """A wrapper with k = 1, whose state has a tensor under each ``key(parameter)``."""
+
+    def __init__(self, inner, key=lambda parameter: parameter):
+        super().__init__(inner)
+        self.key = key
+
+    def step(self):
+        self.inner.step()
+        for fast in self.param_groups[0]["params"]:
+            fast.data.copy_(self.state.setdefault(self.key(fast), fast.data.clone()).lerp_(fast.data, 0.5))
+
+
+class Reloaded(Torch):
+    """`load_state_dict` gives the inner optimizer new groups, which the wrapper does not share."""
+
+    def __init__(self):
+        super().__init__(lambda parameters, lr: Lookahead(torch.optim.Adam(parameters, lr)))
+
+    def epoch(self, model, batches, number):
+        self.optimizer.inner.load_state_dict(self.optimizer.inner.state_dict())
+        super().epoch(model, batches, number)
+
+
+class Pausing(Torch):
+    """In the second epoch, only the wrapper's scheduler makes a step."""
+
+    def __init__(self):
+        super().__init__(lambda parameters, lr: Lookahead(torch.optim.Adam(parameters, lr)), HALVING)
+
+    def epoch(self, model, batches, number):
+        super().epoch(model, [batch for batch in batches if number != 2], number)
+
+
+class Combined(torch.optim.Optimizer):
+    def __init__(self, *parts):
+        self.parts = parts
+        super().__init__([group for part in parts for group in part.param_groups], {})
+
+    def step(self):
+        for part in self.parts:
+            part.step()
+
+
+class PartlyOutside(LearnedLoss):
+    """One of two wrapped optimizers has no parameter of the module."""
+
+    def __init__(self):
+        super().__init__()
+        self.optimizer = Combined(*(torch.optim.SGD(it, 0.02) for it in (self.model.parameters(), [self.log_variance])))
+        self.scheduler = HALVING(self.optimizer)
+
+    def epoch(self, model, batches, number):
+        super().epoch(model, batches, number)
+        self.scheduler.step()
+
+
 SCRIPTS = {
     f"{wrap.__name__}, scheduler: {scheduled}": partial(wrapped, wrap, scheduled)
     for wrap in (accelerated, Lookahead)
     for scheduled in ("none", "inner", "wrapper", "in evaluate")
-} | {"mixed precision": MixedPrecision}
+} | {
+    "mixed precision": MixedPrecision,
+    "bare tensors": partial(wrapped, BareTensors, "none"),
+    "state by id": partial(wrapped, partial(BareTensors, key=id), "none"),
+    "reloaded": Reloaded,
+    "pausing": Pausing,
+    "partly outside": PartlyOutside,
+}
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
@@ -77,9 +141,19 @@ def test_rounds_equal_the_plain_epochs(name, how, tmp_path_factory):
     for silo in silos * ROUNDS:
         silo.app = SCRIPTS[name]().app() if how == "restarted" else silo.app
         silo.train()
-        assert silo.notices == []
+        assert set(silo.notices) == set(getattr(script, "notices", ()))
         if isinstance(script, SteppedInEvaluate):
             silo.evaluate()
     for tensor, values in SCRIPTS[name]().plain().items():
         for silo in silos:
             np.testing.assert_allclose(silo.model[tensor], values, atol=1e-6, err_msg=tensor)
+
+
+def test_a_loss_scale_is_restored_if_only_one_of_its_names_was_stored():
+    script, state = MixedPrecision(), {}
+    script.scaler = script.optimizer.scaler
+    silo = Silo(script.app(), state=state)
+    for _ in range(ROUNDS):
+        silo.train()
+        del state[next(name for name in state if name.endswith("optimizer.scaler"))]
+    silo.assert_equals({name: torch.tensor(values) for name, values in MixedPrecision().plain().items()})

@@ -21,6 +21,7 @@ from umbel.sdk.reported_metrics import Remark
 
 Groups = list[dict[str, Any]]
 
+BY_ID = "id of parameter {}"  # stored in place of the key of ``state[id(parameter)]``
 IN_PROCESS = Remark(
     "optimizer in process",
     "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; make it and its "
@@ -58,12 +59,14 @@ def wrapped_by(optimizer: Optimizer) -> list[Optimizer]:
     return [inner for inner in _in_attributes(optimizer) if optimizer not in _in_attributes(inner)]
 
 
-def without_wrapped(optimizer: Optimizer) -> Any:
+def without_wrapped(optimizer: Optimizer, module: torch.nn.Module) -> Any:
     """Returns an optimizer's ``param_groups`` and ``state``, each empty if it belongs to a wrapped optimizer.
 
-    That one is stored itself. Restoring the same groups through both would let one overwrite the other.
+    That one is stored itself, if it trains the module. Restoring the same groups through both would let one overwrite
+    the other.
     """
-    if not (wrapped := wrapped_by(optimizer)):
+    wrapped = [inner for inner in wrapped_by(optimizer) if not set(module.parameters()).isdisjoint(held(inner))]
+    if not wrapped:
         return optimizer
     shared = {id(part) for inner in wrapped for part in (inner.state, *inner.param_groups)}
     groups, state = optimizer.param_groups, optimizer.state
@@ -103,6 +106,8 @@ def groups_of(optimizer: Optimizer) -> Groups:
 def set_groups(optimizer: Optimizer, groups: Groups) -> None:
     """Adds or removes groups as needed. The list and the groups stay the same objects, because wrappers and scripts
     refer to them."""
+    if not groups:  # they were saved with a wrapped optimizer, which `load_state_dict` may have given new ones since
+        return
     own = optimizer.param_groups
     own[:] = [*own, *({} for _ in groups)][: len(groups)]
     for group, saved in zip(own, groups, strict=True):
@@ -128,7 +133,11 @@ def serialized_with(optimizer: Optimizer, schedulers: Sequence[LRScheduler], par
     """Returns the state of an optimizer and its schedulers. A parameter is stored as its place in ``parameters``."""
     places = {parameter: place for place, parameter in enumerate(parameters)}
     groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
-    state = {places[key] if isinstance(key, torch.Tensor) else key: value for key, value in optimizer.state.items()}
+    state: dict[Any, Any] = {
+        places[key] if isinstance(key, torch.Tensor) else key: value for key, value in optimizer.state.items()
+    }
+    ids: dict[Any, str] = {id(parameter): BY_ID.format(place) for parameter, place in places.items()}
+    state = {ids.get(key, key): value for key, value in state.items()}
     return to_bytes((groups, _moved(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers]))
 
 
@@ -139,7 +148,10 @@ def load_with(
     groups, state, schedules = from_bytes(data)
     set_groups(optimizer, [group | {"params": [parameters[place] for place in group["params"]]} for group in groups])
     optimizer.state.clear()
-    optimizer.state.update({parameters[key] if isinstance(key, int) else key: value for key, value in state.items()})
+    ids = {BY_ID.format(place): id(parameter) for place, parameter in enumerate(parameters)}
+    optimizer.state.update(
+        {parameters[key] if isinstance(key, int) else ids.get(key, key): value for key, value in state.items()}
+    )
     for scheduler, saved in zip(schedulers, schedules, strict=False):
         scheduler.load_state_dict(saved)
 
@@ -155,10 +167,15 @@ def from_bytes(data: Any) -> Any:
 
 def follow_parameters(optimizer: Optimizer) -> None:
     """Moves restored state to its parameter's device. `train` may move the module after the state was restored."""
+    states = optimizer.state
+    keys = {id(key) if isinstance(key, torch.Tensor) else key: key for key in states}
     for group in optimizer.param_groups:
         counts_on_host = not (group.get("fused") or group.get("capturable"))
-        for parameter in group["params"]:
-            state = optimizer.state.get(parameter, {})
+        for parameter in (parameter for parameter in group["params"] if id(parameter) in keys):
+            state = states[key := keys[id(parameter)]]
+            if not isinstance(state, dict):  # a hand-written wrapper may keep a bare tensor
+                states[key] = _moved(state, parameter.device)
+                continue
             for name in state.keys() - ({"step"} if counts_on_host else set()):
                 state[name] = _moved(state[name], parameter.device)
 

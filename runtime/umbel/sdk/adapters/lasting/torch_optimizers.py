@@ -63,7 +63,7 @@ class KeptOptimizer:
 
     def __init__(self, optimizer: Optimizer, schedulers: list[LRScheduler], module: torch.nn.Module) -> None:
         self.optimizer, self.schedulers = optimizer, saving.in_order(schedulers)
-        self._parameters = saving.known_parameters(optimizer, module)
+        self._module, self._parameters = module, saving.known_parameters(optimizer, module)
         self.outside = OutsideParameters(optimizer, module)
         wrappers = _records[optimizer].wrappers if optimizer in _records else Wrappers(optimizer)
         self._parts: list[Any] = [*self.schedulers, self.outside, wrappers]  # each has a state_dict
@@ -78,7 +78,7 @@ class KeptOptimizer:
         data = self._record.initial if saved is None else saved.data
         digest = hashlib.sha256(data).digest()
         if always or self._record.holds != digest:
-            saving.load_with(saving.without_wrapped(self.optimizer), self._parts, self._parameters, data)
+            saving.load_with(self._own(), self._parts, self._parameters, data)
             self._record.holds, self._record.positions = digest, self._positions()
         return digest
 
@@ -110,28 +110,31 @@ class KeptOptimizer:
 
     def settings(self) -> Any:
         """Returns all that a scheduler's step changes. It is small: the state of the parameters is no part of it."""
-        groups = saving.groups_of(saving.without_wrapped(self.optimizer))
+        groups = saving.groups_of(self._own())
         return groups, [deepcopy(scheduler.state_dict()) for scheduler in self.schedulers]
 
     def apply(self, settings: Any) -> None:
-        saving.set_groups(saving.without_wrapped(self.optimizer), settings[0])
+        saving.set_groups(self._own(), settings[0])
         for scheduler, saved in zip(self.schedulers, settings[1], strict=True):
             scheduler.load_state_dict(deepcopy(saved))
 
     def schedule(self) -> list[object]:
         """Returns the schedulers' positions and the learning rates, which a script may also set by hand."""
-        rates = [float(group.get("lr") or 0) for group in saving.without_wrapped(self.optimizer).param_groups]
+        rates = [float(group.get("lr") or 0) for group in self._own().param_groups]
         return [*map(saving.position, self.schedulers), *rates]
 
     def was_scheduled_outside(self) -> bool:
         """Whether a scheduler has been stepped since the last training ended."""
         return self._record.holds is not None and self._record.positions != self._positions()
 
+    def _own(self) -> Any:
+        return saving.without_wrapped(self.optimizer, self._module)
+
     def _positions(self) -> list[object]:
         return [*map(saving.position, self.schedulers), repr(self._record.wrappers.state_dict())]
 
     def _serialized(self) -> bytes:
-        return saving.serialized_with(saving.without_wrapped(self.optimizer), self._parts, self._parameters)
+        return saving.serialized_with(self._own(), self._parts, self._parameters)
 
 
 class KeptOptimizers:
@@ -184,7 +187,8 @@ class KeptOptimizers:
             seen.add(ref(optimizer))
             self._later.note_schedule(optimizer)
             if optimizer in waiting:
-                _begin_stepping(optimizer, waiting)
+                for stepping in _pop_with_linked(optimizer, waiting):
+                    saving.follow_parameters(stepping)
             elif optimizer in earlier:
                 pass
             elif later is not None:
@@ -196,10 +200,13 @@ class KeptOptimizers:
         outside = {name: kept.outside.state_dict() for name, kept in named.items()}
         with register_optimizer_step_pre_hook(before_step):
             yield
+        for kept in named.values():
+            if kept.schedulers:  # they change the groups even without a step
+                _pop_with_linked(kept.optimizer, waiting)
         for name, kept in named.items():
             if kept.outside.differ_from(outside[name]):
                 ctx._progress.remarks += (NOT_FEDERATED,)
-            if kept.schedulers or kept.optimizer not in waiting:
+            if kept.optimizer not in waiting:
                 self._store(kept, name, state, ctx)
         if later is not None:
             later.store(state, ctx, shared)
@@ -264,13 +271,14 @@ class KeptOptimizers:
             ctx._progress.remarks += (IN_PROCESS,)
 
 
-def _begin_stepping(optimizer: Optimizer, waiting: set[Optimizer]) -> None:
-    """Removes an optimizer from those that have made no step. Its wrappers go with it: theirs may run no hook."""
+def _pop_with_linked(optimizer: Optimizer, waiting: set[Optimizer]) -> set[Optimizer]:
+    """Removes and returns an optimizer, those that it wraps, and its wrappers, whose steps may run no hook."""
     waiting.discard(optimizer)
-    saving.follow_parameters(optimizer)
+    linked = {optimizer}
     for other in list(waiting):
         if optimizer in saving.wrapped_by(other) or other in saving.wrapped_by(optimizer):
-            _begin_stepping(other, waiting)
+            linked |= _pop_with_linked(other, waiting)
+    return linked
 
 
 def is_referred_to(module: torch.nn.Module) -> bool:

@@ -134,7 +134,8 @@ class ScriptState:
         if thawed := sorted({*bytes(state.pop(FROZEN, b"")).decode().splitlines()} - frozen):
             text = (
                 f"the last call of `train` left '{thawed[0]}' frozen or in eval mode, and this one does not; Umbel "
-                "resets both before each call, so to make them last, set them in every call, as in `if epoch >= 2:`"
+                "resets both before each call. That is fine if it is meant to train again; otherwise, set them in "
+                "every call, as in `if epoch >= 2:`"
             )
             ctx._progress.remarks += (Remark("frozen once", text),)
         if frozen:
@@ -203,7 +204,9 @@ class ScriptState:
 
     @contextlib.contextmanager
     def _carried_scalers(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
-        for name, scaler in (before := self._scalers()).items():
+        before = self._scalers()
+        # A scaler may have several names, of which an earlier release has stored only one.
+        for name, scaler in sorted(before.items(), key=lambda item: SCALER + item[0] in state):
             first, saved = _first_states.setdefault(scaler, scaler.state_dict()), state.get(SCALER + name)
             scaler.load_state_dict(first if saved is None else saving.from_bytes(saved.data))
         yield
