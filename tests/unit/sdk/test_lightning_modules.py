@@ -123,3 +123,17 @@ def test_signals_act_as_they_do_without_lightning(task):
     with pytest.raises(KeyboardInterrupt):
         task(Silo(with_hooks(Validating, on_validation_epoch_end=interrupt).app()))
     assert handlers() == before
+
+
+def test_a_setup_behind_a_flag_is_done_once_in_a_process_that_evaluates_first():
+    stages = []
+
+    def setup(module, stage):
+        if not getattr(module, "ready", False):
+            module.ready = True
+            stages.append(stage)
+
+    silo = Silo(with_hooks(Validating, setup=setup).app(), rounds=ROUNDS, state={})
+    silo.evaluate()
+    silo.train()
+    assert stages == ["validate"]

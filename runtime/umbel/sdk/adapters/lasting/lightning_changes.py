@@ -189,9 +189,10 @@ def _numbers(group: dict[str, Any]) -> dict[str, float]:
 
 @contextlib.contextmanager
 def numbers_put_back(module: Any) -> Iterator[None]:
-    """Undoes the block's changes to the numbers and flags among the module's attributes.
+    """Undoes the block's changes to the numbers among the module's attributes.
 
-    If another object has changed too, they stay, because they may describe it. `Attributes` then gives a notice.
+    If a flag or another object has changed too, all stay. A number may describe the object, and the flag may guard
+    something that must be done only once.
     """
     metric = sys.modules["torchmetrics"].Metric  # Lightning has imported it
     tables = [vars(part) for part in module.modules() if not isinstance(part, metric)]
@@ -200,7 +201,7 @@ def numbers_put_back(module: Any) -> Iterator[None]:
         yield
     finally:
         changed = [changes(marks, _marks(table)) for marks, table in zip(before, tables, strict=True)]
-        if not any(ObjectMark in map(type, pair) for pairs in changed for pair in pairs.values()):
+        if all({ObjectMark, bool}.isdisjoint(map(type, pair)) for pairs in changed for pair in pairs.values()):
             for table, pairs in zip(tables, changed, strict=True):
                 for name, (old, _) in pairs.items():
                     if old is ABSENT:
