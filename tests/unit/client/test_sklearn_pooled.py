@@ -97,6 +97,26 @@ def test_a_scaler_ends_with_the_scale_of_the_pooled_data(scaler, rounds, tmp_pat
     assert not notices
 
 
+@pytest.mark.parametrize("later", [[StandardScaler], [MaxAbsScaler], [StandardScaler, StandardScaler]])
+@pytest.mark.parametrize("rounds", [2, 3, 4, 5, 8])
+def test_scalers_after_a_range_reach_the_pooled_scale_or_ask_for_more_rounds(later, rounds, tmp_path):
+    model = make_pipeline(MinMaxScaler(), *(kind() for kind in later), SGDClassifier(max_iter=2))
+    arrays, notices = fedavg(model, [(x[:, :2], y) for x, y in WARDS], rounds, features=2)
+    if rounds < 8 and notices:
+        assert all(notice.endswith("raise spec.rounds.total") for notice in notices)
+    else:
+        found = loaded(model, arrays, tmp_path, features=2)[:-1].transform(X[:, :2])
+        np.testing.assert_allclose(found, clone(model)[:-1].fit_transform(X[:, :2]), atol=1e-6)
+        assert not notices
+
+
+def test_schedules_that_restart_in_each_round_get_a_notice():
+    (notice,) = fedavg(MLPClassifier(2, solver="sgd", learning_rate="invscaling", max_iter=1), WARDS, 1)[1]
+    assert "'invscaling' begins again" in notice
+    (notice,) = fedavg(SGDClassifier(), WARDS, 1, train=lambda model, data: model.fit(*data).set_params(eta0=0.5))[1]
+    assert "has changed eta0" in notice
+
+
 def test_a_small_spread_far_from_zero_is_not_lost():
     silos = [(x + 1e10, y) for x, y in WARDS[1:2] * 2]
     arrays, _ = fedavg(make_pipeline(StandardScaler(), SGDClassifier()), silos, 2)

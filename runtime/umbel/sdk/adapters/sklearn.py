@@ -9,12 +9,12 @@ from typing import Any
 import numpy as np
 
 from umbel.sdk.adapters import sklearn_state as state
-from umbel.sdk.adapters.arguments import takes_context
+from umbel.sdk.adapters.arguments import gets_context, takes_context
 from umbel.sdk.adapters.common import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
 from umbel.sdk.adapters.examples import Count, ExamplesOf, Loader
 from umbel.sdk.adapters.returned import split
 from umbel.sdk.adapters.scikit import missing_classes, scalers
-from umbel.sdk.adapters.scikit.estimators import Estimators, check_solver, starts_cold
+from umbel.sdk.adapters.scikit.estimators import Estimators, check_solver, noticing_restarts, starts_cold
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
 from umbel.sdk.model_file import ModelFile, ModelFileError
@@ -173,6 +173,7 @@ class SklearnClient(Adapter):
     ) -> None:
         super().__init__(train, evaluate, examples, steps)
         self._estimators = estimators
+        self._knows_round = gets_context(train)
         self._pool_scalers = pool_scalers
 
     def initial(self, ctx: Context) -> dict[str, Any]:
@@ -218,7 +219,7 @@ class SklearnClient(Adapter):
         for epoch in self._epochs(ctx):
             returned = None
             try:
-                with until_deadline(ctx):
+                with until_deadline(ctx), noticing_restarts(last, self._knows_round, ctx):
                     returned = self._train(model, epoch, ctx)
             except ValueError as error:
                 self._check_classes(model, error)

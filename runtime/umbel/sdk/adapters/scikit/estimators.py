@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 import numpy as np
@@ -13,8 +14,10 @@ from sklearn.neural_network import MLPClassifier, MLPRegressor
 
 from umbel.sdk.adapters import sklearn_state as state
 from umbel.sdk.adapters.arguments import build
+from umbel.sdk.adapters.lasting.unsaved_values import noticing
 from umbel.sdk.context import Context
 from umbel.sdk.local_solver import SolverCheck, SolverSettings
+from umbel.sdk.reported_metrics import Remark
 
 
 def starts_cold(estimator: Any) -> bool:
@@ -35,6 +38,23 @@ def check_solver(estimator: Any, ctx: Context) -> None:
     else:
         return
     SolverCheck(ctx).observe(settings)
+
+
+def noticing_restarts(estimator: Any, knows_round: bool, ctx: Context) -> AbstractContextManager[None]:
+    """Applies to one call of `train`, and names the schedules that the next round's new estimator will lack.
+
+    ``knows_round``: `train` takes the context, so it can set the estimator up for each round.
+    """
+    is_perceptron = isinstance(estimator, MLPClassifier | MLPRegressor)
+    if is_perceptron and estimator.solver == "sgd" and estimator.learning_rate != "constant":
+        text = f"learning_rate={estimator.learning_rate!r} begins again in each round; to lower the rate over all "
+        ctx._progress.remarks += (Remark("schedule", text + "rounds, compute learning_rate_init from ctx.round"),)
+
+    def read() -> dict[str, str]:
+        settings = estimator.get_params() if hasattr(estimator, "get_params") and not knows_round else {}
+        return {name: repr(value) for name, value in settings.items() if isinstance(value, float)}
+
+    return noticing(read, "the next round's estimator lacks", "set it before each fit, from ctx.round", ctx)
 
 
 class Estimators:

@@ -102,6 +102,7 @@ def contributions(
     """
     found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
     found |= {name: np.zeros_like(array) for name, array in found.items() if _is_inherited(array, round_)}
+    outdated = _after_growing_range(model, parameters)
     for position, (prefix, step, _) in enumerate(_poolable(model)):
         statistics: Statistics | None = getattr(step, COLLECTED, None)
         if statistics is not None and statistics.examples:
@@ -110,7 +111,8 @@ def contributions(
             received = found[prefix + BUFFER]
             rounds = _rounds(received)
             # What a step has seen before the steps in front of it were agreed on is forgotten.
-            rows = statistics.contribution(kept[prefix + BUFFER], received[1:], max(0, rounds - position), factor)
+            counted = 0 if prefix in outdated else max(0, rounds - position)
+            rows = statistics.contribution(kept[prefix + BUFFER], received[1:], counted, factor)
             found[prefix + BUFFER] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
     return found
 
@@ -145,14 +147,34 @@ def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
 
 
 def last_remarks(model: Any, parameters: Mapping[str, Any], kept: Mapping[str, Any]) -> Iterator[Remark]:
-    """Yields a notice for each scaler whose range in the job's last round does not cover this silo's values yet."""
+    """Yields a notice for each scaler that does not have the pooled data's scale in the job's last round."""
+    outdated = _after_growing_range(model, parameters)
     for prefix, step, _ in _poolable(model):
         statistics, name = getattr(step, COLLECTED, None), prefix + BUFFER
+        if statistics is not None and prefix in outdated:
+            text = f"{type(step).__name__} follows a step whose scale was still changing in the last round"
+            yield Remark(f"{prefix} outdated", f"{text}; raise spec.rounds.total")
         if not (isinstance(statistics, Extremes) and name in kept):
             continue
         if statistics.is_beyond(kept[name], parameters[name][1:]):
             text = f"{type(step).__name__} has not reached the range of the pooled data by the last round"
             yield Remark(f"{prefix} range", f"{text}; raise spec.rounds.total")
+
+
+def _after_growing_range(model: Any, parameters: Mapping[str, Any]) -> set[str]:
+    """Returns the prefixes of the steps whose inputs differ from the last round's because a range in front has grown.
+
+    The change reaches one more step in each round. ``parameters`` has the scales that the last round has used.
+    """
+    found, after_range, changed = set(), False, False
+    for prefix, step, _ in _poolable(model):
+        if changed:
+            found.add(prefix)
+        statistics = getattr(step, COLLECTED, None)
+        after_range |= isinstance(statistics, Extremes)
+        for name, array in state.of_scaler(step) if after_range and statistics else ():
+            changed |= not np.allclose(array, parameters[prefix + name], rtol=1e-6, atol=1e-12)
+    return found
 
 
 def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
