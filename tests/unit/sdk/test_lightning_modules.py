@@ -76,6 +76,14 @@ def test_an_optimizer_in_an_attribute_gives_the_same_weights_with_a_restart_in_e
         assert (steady.model["w"].item(), restarted.model["w"].item()) == (weight, weight)
 
 
+def clip(module):
+    module.trainer.gradient_clip_val = 0.1
+
+
+def replace_a_layer(module):
+    module.backbone = copy.copy(module.backbone)
+
+
 def switch_to_adam(module):
     module.trainer.optimizers = [torch.optim.Adam(module.parameters())]
 
@@ -86,6 +94,8 @@ def switch_to_adam(module):
         (Lightning(lambda shipped: [shipped.ModelPruning("l1_unstructured", amount=0.2)]), "pruning"),
         (Lightning(at_epoch_start=switch_to_adam), "other optimizer"),
         (Lightning(at_epoch_start=lambda module: module.hparams.update(beta=0.5)), "attribute hparams.beta"),
+        (Lightning(at_epoch_start=clip), "attribute trainer.gradient_clip_val"),
+        (Lightning(at_epoch_start=replace_a_layer), "other layer"),
     ],
 )
 def test_what_the_next_round_lacks_gets_one_notice(script, notice):

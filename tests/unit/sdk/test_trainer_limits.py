@@ -93,6 +93,18 @@ def test_arguments_of_hugging_face_that_restart_in_each_round_are_named(settings
     assert trained(HuggingFace("linear", **settings).app(), 1).notices == notices
 
 
+@pytest.mark.parametrize(("every", "notices"), [(3, []), (4, ["eval_steps"])])
+def test_a_callback_that_would_evaluate_at_other_steps_gets_a_notice(every, notices):
+    from transformers import TrainerCallback
+
+    def trainer(model, data):
+        made = HuggingFace("linear", eval_strategy="steps", eval_steps=every).trainer(model, data)
+        made.add_callback(type("Own", (TrainerCallback,), {"on_evaluate": lambda *_, **__: None}))
+        return made
+
+    assert trained(hugging_face(trainer), 1).notices == notices
+
+
 def test_the_check_changes_no_random_number(monkeypatch):
     drawn = []
 

@@ -50,6 +50,19 @@ def test_the_numbers_and_variables_around_a_keras_model():
     assert any("has changed model.gamma, beta, calls, which" in remark.text for remark in silo.progress.remarks)
 
 
+def test_the_settings_of_a_keras_layer():
+    import keras
+
+    def train(model, data):
+        model.layers[0].momentum *= 0.9
+        model.layers[0].beta_regularizer.l2 *= 3
+
+    model = keras.Sequential([keras.Input((2,)), keras.layers.BatchNormalization(beta_regularizer="l2", name="norm")])
+    silo = Silo(umbel.keras.federate(model, train, max, lambda: ((np.eye(2),) * 2, None)), state={})
+    silo.train()
+    assert any("changed norm.momentum, norm.beta_regularizer.l2," in remark.text for remark in silo.progress.remarks)
+
+
 def test_a_subclass_of_trainer_evaluates_at_the_step_of_the_plain_script(tmp_path, monkeypatch):
     from transformers import Trainer
 

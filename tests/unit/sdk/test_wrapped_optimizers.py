@@ -157,3 +157,51 @@ def test_a_loss_scale_is_restored_if_only_one_of_its_names_was_stored():
         silo.train()
         del state[next(name for name in state if name.endswith("optimizer.scaler"))]
     silo.assert_equals({name: torch.tensor(values) for name, values in MixedPrecision().plain().items()})
+
+
+class AcrossEpochs(Torch):
+    """accelerate does not see where an epoch ends, because the loader is not prepared."""
+
+    def __init__(self):
+        from accelerate import Accelerator
+
+        super().__init__()
+        self.accelerator = Accelerator(cpu=True, gradient_accumulation_steps=4)
+        self.optimizer = self.accelerator.prepare(self.optimizer)
+
+    def epoch(self, model, batches, number):
+        for batch in batches:
+            with self.accelerator.accumulate(model):
+                self.accelerator.backward(model(**batch)["loss"])
+                self.optimizer.step()
+                self.optimizer.zero_grad()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_each_silo_accumulates_across_the_ends_of_its_own_epochs(restarts, monkeypatch):
+    monkeypatch.setattr("accelerate.state.GradientState._shared_state", {})  # of all accelerators in the process
+    app = AcrossEpochs().app()
+    silos = [Silo(deepcopy(app), rounds=ROUNDS, state={}) for _ in range(2)]
+    for silo in silos * ROUNDS:
+        silo.app = AcrossEpochs().app() if restarts else silo.app
+        silo.train()
+    for tensor, values in AcrossEpochs().plain().items():
+        np.testing.assert_allclose([silo.model[tensor] for silo in silos], [values] * 2, atol=1e-6, err_msg=tensor)
+
+
+@pytest.mark.parametrize(("wrap", "notices"), [(Lookahead, ["optimizer in process"]), (accelerated, [])])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_wrapper_that_train_makes_gets_a_notice_if_it_has_its_own_state(wrap, notices, restarts):
+    class WrappedInTrain(Torch):
+        def __init__(self):
+            super().__init__(lambda *_, **__: None)
+
+        def epoch(self, model, batches, number):
+            self.optimizer = self.optimizer or wrap(torch.optim.Adam(model.parameters()))
+            super().epoch(model, batches, number)
+
+    silo = Silo(WrappedInTrain().app(), state={})
+    silo.train()
+    silo.app = WrappedInTrain().app() if restarts else silo.app
+    silo.train()
+    assert silo.notices == notices

@@ -203,7 +203,7 @@ class ReloadedLoader(TrainerPart):
 
 
 class UnsavedChanges(TrainerPart):
-    """The changes that only get a notice: to the kind of optimizer, and to numbers in hparams or the data module."""
+    """The changes that only get a notice: another optimizer or layer, clipping, hparams and the data module."""
 
     def __init__(self, module: Any, state: dict[str, Any], ctx: Context) -> None:
         super().__init__("unsaved", state, ctx)
@@ -211,10 +211,18 @@ class UnsavedChanges(TrainerPart):
 
     def restore(self) -> None:
         self._first_kinds, self._first_numbers = self._kinds(), self._numbers()
+        self._first_layers = dict(self._module.named_modules())
 
     def _entry(self) -> dict[Any, Any]:
         if self._kinds() != self._first_kinds:
             self._tell(OTHER_OPTIMIZER)
+        layers = self._module.named_modules()
+        if names := [name for name, layer in layers if self._first_layers.get(name, layer) is not layer]:
+            text = (
+                f"a hook has replaced the layer '{names[0]}', but each round begins with the original one; if the "
+                "training depends on it, replace it in `on_train_epoch_start`, and compare self.current_epoch with >="
+            )
+            self._tell(Remark("other layer", text))
         if name := next(iter(changes(self._first_numbers, self._numbers())), None):
             text = f"Umbel does not save {name}; if the training depends on it, compute it from trainer.current_epoch"
             self._tell(Remark(f"attribute {name}", text))
@@ -226,6 +234,7 @@ class UnsavedChanges(TrainerPart):
     def _numbers(self) -> dict[str, Any]:
         data = self._module.trainer.datamodule
         tables = {"hparams": vars(self._module).get("_hparams"), "datamodule": getattr(data, "__dict__", None)}
+        tables["trainer"] = {"gradient_clip_val": self._module.trainer.gradient_clip_val}
         return {
             f"{owner}.{name}": value
             for owner, table in tables.items()

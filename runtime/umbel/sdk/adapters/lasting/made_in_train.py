@@ -125,6 +125,7 @@ class MadeInTrain:
         # The only client that has stepped each optimizer, or None if several have.
         self._only_user: weakref.WeakKeyDictionary[Optimizer, str | None] = weakref.WeakKeyDictionary()
         self._unscheduled: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # at their first step in this training
+        self._outer: weakref.WeakSet[Optimizer] = weakref.WeakSet()  # wrappers with their own state or scheduler
         self._has_state = False  # some optimizer has had a state, such as momentum
         self._stale: list[Survivor] = []  # schedulers that are further than this silo's state says
         self._false_alarms, self._trained, self._scheduled = 0, False, 0
@@ -256,6 +257,8 @@ class MadeInTrain:
                 ctx._progress.remarks += (LATE,)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)
+                if any(kept in saving.wrapped_by(outer) for outer in {*self._outer} - {*self._optimizers()}):
+                    ctx._progress.remarks += (saving.IN_PROCESS,)  # its steps run no hook, so it is no survivor
         self._trained = True
 
     def optimizers(self) -> weakref.WeakSet[Optimizer]:
@@ -319,6 +322,13 @@ class MadeInTrain:
 
     def _search(self, schedulers: bool) -> list[Any]:
         optimizers, found = saving.find(self._module)
+        scheduled = {id(getattr(scheduler, "optimizer", None)) for scheduler in found}
+        self._outer |= {
+            outer
+            for outer in optimizers
+            for inner in saving.wrapped_by(outer)
+            if id(outer) in scheduled or getattr(outer, "state", None) is not getattr(inner, "state", None)
+        }
         parts = {
             id(part) for scheduler in found for part in getattr(scheduler, "_schedulers", ())
         }  # their parent stores them

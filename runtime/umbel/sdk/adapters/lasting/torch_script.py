@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import sys
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from types import SimpleNamespace
@@ -29,6 +30,7 @@ from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
 SCALER = "scaler/"  # before a GradScaler's name in the silo's state
+BATCHES = "accelerator/"  # before the name of an Accelerator
 FROZEN = "frozen-by-train"  # in the silo's state: the names that the last call of `train` has left frozen
 OF_FRAMEWORKS = (  # attributes that torch, accelerate and Lightning set themselves
     *("training", "_flat_weights", "_flat_weight_refs", "_is_accelerate_prepared", "_trainer", "_device", "_dtype"),
@@ -113,6 +115,7 @@ class ScriptState:
                 stack.enter_context(part.training(state, ctx, user))
             if _can_carry(ctx) and not self.numbered:
                 stack.enter_context(self._carried_scalers(state, ctx))
+                stack.enter_context(self._carried_accelerators(state))
             if self._has_keep and not self.numbered:
                 variables = self._variables
                 stack.enter_context(other_modules.watched(self._module, variables.values(), variables.objects, ctx))
@@ -156,6 +159,8 @@ class ScriptState:
                 stack.enter_context(part.rehearsing())
             for scaler in self._scalers().values():
                 stack.callback(scaler.load_state_dict, scaler.state_dict())
+            for accelerator in self._accelerators().values():
+                stack.callback(setattr, accelerator, "step", accelerator.step)
             yield
 
     def _users(self, guest: object) -> list[tuple[CarriedValues, object]]:
@@ -215,6 +220,20 @@ class ScriptState:
             if name not in before:
                 text = f"`train` has made the GradScaler {name.lstrip('.')}, so a restart resets it; if it is to last, "
                 ctx._progress.remarks += (Remark("scaler", text + "make it at the top of the file"),)
+
+    def _accelerators(self) -> dict[str, Any]:
+        kind = getattr(sys.modules.get("accelerate"), "Accelerator", None)
+        variables = self._variables.values() if kind else {}
+        return {name: value for name, value in variables.items() if kind in type(value).__mro__}
+
+    @contextlib.contextmanager
+    def _carried_accelerators(self, state: dict[str, Any]) -> Iterator[None]:
+        """Carries the count of batches by which `Accelerator.accumulate` times the optimizer's steps."""
+        for name, accelerator in self._accelerators().items():
+            accelerator.step = int(state.get(BATCHES + name, 0))
+        yield
+        for name, accelerator in self._accelerators().items():
+            state[BATCHES + name] = np.array(accelerator.step, np.int64)
 
 
 def _can_carry(ctx: Context) -> bool:

@@ -23,6 +23,11 @@ ADDED = Remark(
     "a callback has added parameters to the optimizer, and a new one lacks them in the next round; leave them "
     "trainable until `on_train_begin`, and write `layer.requires_grad_(False)` there",
 )
+EVALUATION_STEPS = Remark(
+    "eval_steps",
+    "eval_steps counts from 0 in each round, so your callback's `on_evaluate` runs at other steps than in one long "
+    'training; choose a divisor of the steps of a round, or eval_strategy="epoch"',
+)
 SAW_START = "callbacks-saw-start"  # in the state of a silo that has trained in the first round
 MISSED_START = Remark(
     "missed start",
@@ -96,6 +101,8 @@ def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any]
         control = type(handler).on_train_begin(handler, *given, **named)
         for part in parts:
             part.restore()
+        if _evaluates_at_other_steps(trainer, own):
+            ctx._progress.remarks += (EVALUATION_STEPS,)
         return control
 
     def on_train_end(*given: Any, **named: Any) -> Any:
@@ -113,6 +120,12 @@ def continued(trainer: Any, of_job: Callable[[bool], Any], state: dict[str, Any]
     finally:
         for name in methods:
             delattr(handler, name)
+
+
+def _evaluates_at_other_steps(trainer: Any, callbacks: list[Any]) -> bool:
+    if trainer.args.eval_strategy != "steps" or not trainer.state.max_steps % trainer.state.eval_steps:
+        return False
+    return any(getattr(callback.on_evaluate, "__func__", None) not in EMPTY_HOOKS for callback in callbacks)
 
 
 def _with_job_counters(

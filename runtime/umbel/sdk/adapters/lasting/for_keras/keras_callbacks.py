@@ -70,7 +70,7 @@ class KeptCallbacks:
         def read() -> dict[str, str]:
             found = script_variables(self._train, is_scalar).items()
             around = {name: repr(it if isinstance(it, NUMBERS) else it.numpy()) for name, (it, _) in found}
-            return numbers_of(model, "model") | around
+            return _settings(model) | around
 
         return noticing(read, SHARED, "set it from the epoch, in a callback's `on_epoch_begin`", ctx)
 
@@ -103,3 +103,16 @@ def begins_again(callback: Any, ctx: Context) -> Iterator[None]:
 
 def _numbers(callback: Any) -> dict[str, str]:
     return {name: repr(value) for name, value in vars(callback).items() if isinstance(value, NUMBERS)}
+
+
+def _settings(model: Any) -> dict[str, str]:
+    """Returns the numbers of a model, of its layers, and of their regularizers, constraints and losses."""
+    kinds = (keras.Regularizer, keras.constraints.Constraint, keras.Loss)
+    found: dict[str, str] = {}
+    for layer in model._flatten_layers():
+        prefix = "model" if layer is model else layer.name
+        found |= numbers_of(layer, prefix)
+        for name, part in vars(layer).items():
+            if issubclass(type(part), kinds):
+                found |= numbers_of(part, f"{prefix}.{name}")
+    return found
