@@ -147,3 +147,73 @@ def test_a_setup_behind_a_flag_is_done_once_in_a_process_that_evaluates_first():
     silo.evaluate()
     silo.train()
     assert stages == ["validate"]
+
+
+def weighted_by(read, **hooks):
+    return with_hooks(Validating, training_step=lambda module, batch: module(**batch)["loss"] * read(module), **hooks)
+
+
+def evaluation_notices(silo):
+    return [remark.about for remark in silo.app.evaluate(silo.model, silo.context()).metrics.remarks]
+
+
+def after_all_rounds(script):
+    """Returns a silo that has had a new client after each round."""
+    silo = Silo(script.app(), rounds=ROUNDS, state={})
+    for _ in range(ROUNDS):
+        silo.train()
+        silo.app = script.app()
+    return silo
+
+
+@pytest.mark.parametrize(
+    ("read", "notices"),
+    [
+        (lambda module: module.trainer.callback_metrics.get("val_loss", 1.0), ["earlier metric"]),
+        (lambda module: "val_loss" not in module.trainer.callback_metrics, ["earlier metric"]),
+        (lambda module: module.trainer.callback_metrics.get("never_logged", 1.0), []),
+    ],
+)
+def test_looking_for_a_metric_of_the_last_round_gets_a_notice(read, notices):
+    assert after_all_rounds(weighted_by(read)).notices == notices
+
+
+def test_the_line_for_a_metric_of_the_last_round_gives_the_plain_scripts_weights():
+    script = weighted_by(lambda it: 1 / (1 + float(it.current_epoch and it.trainer.callback_metrics["val_loss"])))
+    with pytest.raises(KeyError, match="on_train_epoch_end"):
+        after_all_rounds(script)
+
+    def keep(module):
+        module.last = float(module.trainer.callback_metrics["val_loss"])
+
+    silo = after_all_rounds(weighted_by(lambda it: 1 / (1 + getattr(it, "last", 0)), on_train_epoch_end=keep))
+    silo.assert_equals({name: torch.tensor(values) for name, values in script.plain().items()})
+    assert silo.notices == []
+
+
+@pytest.mark.parametrize(("counter", "expected"), [("current_epoch", ROUNDS - 1), ("global_step", ROUNDS * len(ROWS))])
+def test_a_metric_that_depends_on_a_counter_gets_a_notice_whose_lines_correct_it(counter, expected):
+    def logging(name, **hooks):
+        return with_hooks(Validating, validation_step=lambda it, _: it.log("val_loss", getattr(it, name, 0)), **hooks)
+
+    assert evaluation_notices(after_all_rounds(logging(counter))) == [f"{counter} in evaluation"]
+
+    def keep(module, *_):
+        module.trained = getattr(module, counter)
+
+    silo = after_all_rounds(logging("trained", on_train_batch_end=keep))
+    assert (silo.evaluate()["loss"], evaluation_notices(silo)) == (expected, [])
+
+
+@pytest.mark.parametrize("bar", ["RichProgressBar", "TQDMProgressBar"])
+def test_what_lightning_reads_itself_gets_no_notice(bar, tmp_path):
+    script = Validating()
+    shipped = script.package.callbacks
+
+    def trainer(epochs):
+        callbacks = [getattr(shipped, bar)(), shipped.ModelCheckpoint(monitor="val_loss")]
+        return Trainer(max_epochs=epochs, accelerator="cpu", default_root_dir=tmp_path, callbacks=callbacks)
+
+    script.trainer = trainer
+    silo = after_all_rounds(script)
+    assert silo.notices == evaluation_notices(silo) == []

@@ -13,6 +13,7 @@ import torch
 from umbel.sdk.adapters.arguments import build
 from umbel.sdk.adapters.examples import Count, Examples, Loader
 from umbel.sdk.adapters.lasting.lightning_changes import numbers_put_back
+from umbel.sdk.adapters.lasting.lightning_reads import noticing_counters
 from umbel.sdk.adapters.lasting.trainer_check import CheckedConfigs, until_round_is_needed
 from umbel.sdk.adapters.lightning_hooks import interruptible, keep_sigterm, package_of
 from umbel.sdk.adapters.splits import is_data_module
@@ -21,6 +22,7 @@ from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import WholeDataset
 from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import WithRemarks
 from umbel.sdk.seeding import seed_globals
 
 OF_LOADER = "/dataloader_idx_"
@@ -180,10 +182,12 @@ class LightningClient(TrainerClient):
         keep_sigterm(trainer)
         trainer.limit_val_batches = trainer.limit_test_batches = 1.0  # the metrics count for all held-out examples
         measure = trainer.validate if _has(module, "validation_step") else trainer.test
-        with interruptible(), apart, _pooled_metrics(module) as pooled:
+        with interruptible(), apart, _pooled_metrics(module) as pooled, noticing_counters(trainer) as notices:
             measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
         logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
-        return logged | {name: values[0] for name, values in pooled.items() if len(values) == 1}
+        measured = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})
+        measured.remarks = tuple(sorted(notices))
+        return measured
 
     def _held_out_count(self, batches: Loader) -> int:
         return sum(map(self._examples.count, _several(batches) or [batches]))

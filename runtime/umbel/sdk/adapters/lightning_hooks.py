@@ -28,6 +28,7 @@ from umbel.sdk.adapters.lasting.lightning_parts import (
     ReloadedLoader,
     UnsavedChanges,
 )
+from umbel.sdk.adapters.lasting.lightning_reads import EarlierMetrics
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, may_be_ordered
 from umbel.sdk.reported_metrics import Remark
@@ -246,6 +247,7 @@ class RoundHooks:
             *(AddedParameters(module, number, self.undo, *where) for number in numbers),
             *filter(None, [self._accumulation]),
             UnsavedChanges(module, *where),
+            EarlierMetrics(trainer, *where),
             ReloadedLoader(course, *where),
         ]
 
