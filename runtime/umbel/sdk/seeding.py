@@ -79,7 +79,11 @@ def _mixed(one: NDArray[np.uint32], other: NDArray[np.uint32]) -> NDArray[np.uin
 
 def seed_globals(seed: int, round_: int, silo: str) -> None:
     """Seeds the generators that the user's libraries use by default: random, numpy, and torch if it is imported. Keras
-    takes its seeds from the first."""
+    takes its seeds from the first.
+
+    TensorFlow's global seed is left unset on purpose. A traced function keeps the seed of its tracing, and each
+    `tf.random.set_seed` rewinds it, so it would draw the same numbers in every round and in every simulated silo.
+    """
     seed_each(*seeds_of(seed, round_, [silo])[0])
 
 

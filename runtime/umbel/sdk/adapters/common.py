@@ -154,6 +154,7 @@ class Adapter(Client):
             update = self._fit(parameters, ctx)
         self._state = {}
         ctx._progress.close()
+        ctx._progress.remarks += tuple(self._examples.remarks())
         if is_normalized(ctx) and self._counts_only_calls(ctx):
             ctx._progress.remarks += (UNSEEN_STEPS,)
         if ctx._progress.miscounted and update.metrics:

@@ -14,6 +14,7 @@ from umbel.sdk.adapters.arguments import takes_positional
 from umbel.sdk.adapters.splits import splits_of
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import WholeDataset, is_whole, length_of
+from umbel.sdk.reported_metrics import Remark
 
 Loader = Iterable[Any]
 ExamplesOf = Callable[..., Any]  # (ctx) or (); returns two loaders, a LightningDataModule or a DatasetDict
@@ -23,6 +24,15 @@ log = logging.getLogger("umbel.client")
 
 NO_BATCHES: list[Any] = []  # the held-out data of a silo that has none
 STREAM_SECONDS = 300.0  # for counting the examples of a dataset without a length
+
+UNBATCHED = (
+    "the %s tf.data.Dataset has no visible batch(), so this silo's weight may be wrong: each element was counted as a "
+    "batch; call batch() in `examples`, or write federate(…, num_examples=…), with `len` if each element is one example"
+)
+REPEATED = (
+    "the %s tf.data.Dataset has a repeat(), so this silo's weight may be wrong: each repetition of an example was "
+    "counted; leave out repeat() and set config.epochs, or write federate(…, num_examples=…)"
+)
 
 
 class Examples:
@@ -53,6 +63,21 @@ class Examples:
         if self.declared_count is None or batches is NO_BATCHES:
             return self._inferred_count(batches)
         return self.declared_count(batches)
+
+    def remarks(self) -> Iterator[Remark]:
+        """Yields a notice for each tf.data.Dataset whose inferred count may be wrong. It reads no data.
+
+        The count stays, because nothing tells an example from a batch that was made outside of tf.data.
+        """
+        tensorflow = sys.modules.get("tensorflow")
+        if tensorflow is None or self._loaded is None or self.declared_count is not None:
+            return
+        for name, dataset in zip(("training", "held-out"), self._loaded, strict=True):
+            if hasattr(dataset, "element_spec") and isinstance(dataset, tensorflow.data.Dataset):
+                if not (_is_batched(dataset) or _counts_as_one(dataset.element_spec)):
+                    yield Remark(f"unbatched {name}", UNBATCHED % name)
+                if _is_repeated(dataset):
+                    yield Remark(f"repeated {name}", REPEATED % name)
 
     def _inferred_count(self, batches: Loader) -> int:
         is_training = self._loaded is not None and batches is self._loaded[0]
@@ -125,6 +150,40 @@ def _read_through(batches: Loader) -> int:
     return counted
 
 
+def _inputs_of(dataset: Any) -> list[Any]:
+    """Returns the datasets from which a tf.data.Dataset was derived. TensorFlow has no public method for this."""
+    return list(getattr(dataset, "_inputs", list)())
+
+
+def _is_batched(dataset: Any) -> bool:
+    """Whether each branch of a tf.data pipeline has a `batch`, with no `unbatch` after it."""
+    pending = [dataset]
+    while pending:
+        kind = type(stage := pending.pop()).__name__
+        if not kind.endswith("BatchDataset"):
+            if kind.endswith("UnbatchDataset") or not (inputs := _inputs_of(stage)):
+                return False
+            pending += inputs
+    return True
+
+
+def _is_repeated(dataset: Any) -> bool:
+    """Whether a tf.data pipeline has a `repeat` after its branches have joined. One branch may repeat a constant."""
+    while len(inputs := _inputs_of(dataset)) == 1:
+        if type(dataset).__name__.endswith("RepeatDataset"):
+            return True
+        dataset = inputs[0]
+    return False
+
+
+def _counts_as_one(element_spec: Any) -> bool:
+    """Whether `size_of` gives 1 for each element of a tf.data.Dataset."""
+    try:
+        return size_of(element_spec) == 1
+    except (TypeError, ValueError, IndexError):  # the shape is not known in advance
+        return False
+
+
 def _is_loader(part: Any) -> bool:
     """Whether this is a loader of batches with a dataset behind it, like torch's."""
     return hasattr(part, "dataset") and hasattr(part, "batch_size")
@@ -192,7 +251,8 @@ def size_of(batch: Any) -> int:
         return 1
     if isinstance(batch, Mapping):
         parts = list(batch.values())
-        arrays = [part for part in parts if getattr(part, "shape", None)]
+        # In TensorFlow, the empty shape of a single value is true too.
+        arrays = [part for part in parts if getattr(part, "shape", None) and not _is_single(part)]
         if _is_row(batch) or (not arrays and any(map(_is_single, parts))):
             return 1
         return _rows(next(part for part in arrays or parts if part is not None))
