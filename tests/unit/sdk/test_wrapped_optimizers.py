@@ -74,6 +74,11 @@ class BareTensors(Lookahead):
             fast.data.copy_(self.state.setdefault(self.key(fast), fast.data.clone()).lerp_(fast.data, 0.5))
 
 
+def by_index(inner):
+    indexes = {parameter: index for index, parameter in enumerate(inner.param_groups[0]["params"])}
+    return BareTensors(inner, indexes.get)
+
+
 class Reloaded(Torch):
     """`load_state_dict` gives the inner optimizer new groups, which the wrapper does not share."""
 
@@ -126,6 +131,7 @@ SCRIPTS = {
     "mixed precision": MixedPrecision,
     "bare tensors": partial(wrapped, BareTensors, "none"),
     "state by id": partial(wrapped, partial(BareTensors, key=id), "none"),
+    "state by index": partial(wrapped, by_index, "none"),
     "reloaded": Reloaded,
     "pausing": Pausing,
     "partly outside": PartlyOutside,
@@ -203,5 +209,33 @@ def test_a_wrapper_that_train_makes_gets_a_notice_if_it_has_its_own_state(wrap, 
     silo = Silo(WrappedInTrain().app(), state={})
     silo.train()
     silo.app = WrappedInTrain().app() if restarts else silo.app
+    silo.train()
+    assert silo.notices == notices
+
+
+@pytest.mark.parametrize(("wrap", "notices"), [(Lookahead, ["optimizer in process"]), (accelerated, [])])
+def test_the_wrapper_also_gets_a_notice_if_its_optimizer_was_made_before(wrap, notices):
+    class WrappedLater(Torch):
+        def epoch(self, model, batches, number):
+            self.optimizer = wrap(self.optimizer)
+            super().epoch(model, batches, number)
+
+    silo = Silo(WrappedLater().app(), state={})
+    silo.train()
+    assert silo.notices == notices
+
+
+@pytest.mark.parametrize(("steps", "notices"), [(4, ["accelerator"]), (3, [])])
+def test_an_accelerator_that_train_makes_gets_a_notice_if_batches_are_left_over(steps, notices, monkeypatch):
+    from accelerate import Accelerator
+
+    class AcceleratedLater(Torch):
+        def epoch(self, model, batches, number):
+            self.accelerator = Accelerator(cpu=True, gradient_accumulation_steps=steps)
+            self.optimizer = self.accelerator.prepare(self.optimizer)
+            AcrossEpochs.epoch(self, model, batches, number)
+
+    monkeypatch.setattr("accelerate.state.GradientState._shared_state", {})
+    silo = Silo(AcceleratedLater().app(), state={})
     silo.train()
     assert silo.notices == notices

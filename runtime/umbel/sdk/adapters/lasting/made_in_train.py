@@ -257,9 +257,15 @@ class MadeInTrain:
                 ctx._progress.remarks += (LATE,)
             if survivor.reused:
                 state[REUSED] = np.ones((), np.uint8)
-                if any(kept in saving.wrapped_by(outer) for outer in {*self._outer} - {*self._optimizers()}):
-                    ctx._progress.remarks += (saving.IN_PROCESS,)  # its steps run no hook, so it is no survivor
+        if self._has_unstored_wrapper():
+            ctx._progress.remarks += (saving.IN_PROCESS,)
         self._trained = True
+
+    def _has_unstored_wrapper(self) -> bool:
+        """Whether a lasting optimizer has a wrapper that is no survivor, because its steps run no hook."""
+        lasting = [*self._earlier, *(survivor.reference() for survivor in self._survivors.values() if survivor.reused)]
+        unstored = {*self._outer} - {*self._optimizers()}
+        return any(inner in lasting for outer in unstored for inner in saving.wrapped_by(outer))
 
     def optimizers(self) -> weakref.WeakSet[Optimizer]:
         """Returns the optimizers among the survivors."""

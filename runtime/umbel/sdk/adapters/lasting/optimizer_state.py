@@ -21,7 +21,6 @@ from umbel.sdk.reported_metrics import Remark
 
 Groups = list[dict[str, Any]]
 
-BY_ID = "id of parameter {}"  # stored in place of the key of ``state[id(parameter)]``
 IN_PROCESS = Remark(
     "optimizer in process",
     "`train` keeps an optimizer whose state Umbel cannot store, so a restart would change the result; make it and its "
@@ -133,11 +132,11 @@ def serialized_with(optimizer: Optimizer, schedulers: Sequence[LRScheduler], par
     """Returns the state of an optimizer and its schedulers. A parameter is stored as its place in ``parameters``."""
     places = {parameter: place for place, parameter in enumerate(parameters)}
     groups = [group | {"params": [places[p] for p in group["params"]]} for group in optimizer.param_groups]
-    state: dict[Any, Any] = {
-        places[key] if isinstance(key, torch.Tensor) else key: value for key, value in optimizer.state.items()
+    names = {key: name for name, key in _integer_keys(parameters).items()}
+    state = {
+        places[key] if isinstance(key, torch.Tensor) else names.get(key, key): value
+        for key, value in optimizer.state.items()
     }
-    ids: dict[Any, str] = {id(parameter): BY_ID.format(place) for parameter, place in places.items()}
-    state = {ids.get(key, key): value for key, value in state.items()}
     return to_bytes((groups, _moved(state, torch.device("cpu")), [scheduler.state_dict() for scheduler in schedulers]))
 
 
@@ -148,9 +147,9 @@ def load_with(
     groups, state, schedules = from_bytes(data)
     set_groups(optimizer, [group | {"params": [parameters[place] for place in group["params"]]} for group in groups])
     optimizer.state.clear()
-    ids = {BY_ID.format(place): id(parameter) for place, parameter in enumerate(parameters)}
+    keys = _integer_keys(parameters)
     optimizer.state.update(
-        {parameters[key] if isinstance(key, int) else ids.get(key, key): value for key, value in state.items()}
+        {parameters[key] if isinstance(key, int) else keys.get(key, key): value for key, value in state.items()}
     )
     for scheduler, saved in zip(schedulers, schedules, strict=False):
         scheduler.load_state_dict(saved)
@@ -178,6 +177,15 @@ def follow_parameters(optimizer: Optimizer) -> None:
                 continue
             for name in state.keys() - ({"step"} if counts_on_host else set()):
                 state[name] = _moved(state[name], parameter.device)
+
+
+def _integer_keys(parameters: list[torch.Tensor]) -> dict[str, int]:
+    """Returns the keys of ``state[id(parameter)]`` and ``state[index]``, by the names that are stored for them.
+
+    A stored integer stands for the parameter itself.
+    """
+    ids = {f"id of parameter {place}": id(parameter) for place, parameter in enumerate(parameters)}
+    return ids | {f"integer key {index}": index for index in range(len(parameters))}
 
 
 def _in_attributes(optimizer: Optimizer) -> list[Optimizer]:

@@ -115,7 +115,7 @@ class ScriptState:
                 stack.enter_context(part.training(state, ctx, user))
             if _can_carry(ctx) and not self.numbered:
                 stack.enter_context(self._carried_scalers(state, ctx))
-                stack.enter_context(self._carried_accelerators(state))
+                stack.enter_context(self._carried_accelerators(state, ctx))
             if self._has_keep and not self.numbered:
                 variables = self._variables
                 stack.enter_context(other_modules.watched(self._module, variables.values(), variables.objects, ctx))
@@ -227,13 +227,21 @@ class ScriptState:
         return {name: value for name, value in variables.items() if kind in type(value).__mro__}
 
     @contextlib.contextmanager
-    def _carried_accelerators(self, state: dict[str, Any]) -> Iterator[None]:
+    def _carried_accelerators(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
         """Carries the count of batches by which `Accelerator.accumulate` times the optimizer's steps."""
-        for name, accelerator in self._accelerators().items():
+        before = self._accelerators()
+        for name, accelerator in before.items():
             accelerator.step = int(state.get(BATCHES + name, 0))
         yield
         for name, accelerator in self._accelerators().items():
             state[BATCHES + name] = np.array(accelerator.step, np.int64)
+            is_new = name not in before and accelerator not in before.values()
+            if is_new and accelerator.step % accelerator.gradient_accumulation_steps:
+                text = (
+                    f"`train` has made the Accelerator {name}, so a restart resets its count of accumulated batches; "
+                    "if it is to last, make it at the top of the file"
+                )
+                ctx._progress.remarks += (Remark("accelerator", text),)
 
 
 def _can_carry(ctx: Context) -> bool:
