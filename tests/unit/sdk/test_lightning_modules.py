@@ -12,7 +12,7 @@ from lightning import LightningModule, Trainer
 import umbel
 
 from .framework_scripts import Lightning
-from .lightning_scripts import Reloading, Validating
+from .lightning_scripts import Reloading, Validating, halve
 from .silo import Silo
 from .torch_scripts import ROUNDS, ROWS
 from .trainer_scripts import with_hooks
@@ -217,3 +217,22 @@ def test_what_lightning_reads_itself_gets_no_notice(bar, tmp_path):
     script.trainer = trainer
     silo = after_all_rounds(script)
     assert silo.notices == evaluation_notices(silo) == []
+
+
+def test_a_number_that_an_evaluation_changes_with_a_flag_gets_a_notice_whose_line_corrects_it():
+    def setup(module, stage):
+        module.ready = True
+
+    def halve_in_fit(module):
+        if module.trainer.state.fn == "fit":
+            halve(module)
+
+    script = with_hooks(Validating, setup=setup)
+    assert evaluation_notices(Silo(script.app())) == ["factor changed in evaluation"]
+    silo = Silo(
+        with_hooks(Validating, setup=setup, on_validation_epoch_end=halve_in_fit).app(), rounds=ROUNDS, state={}
+    )
+    for _ in range(ROUNDS):
+        assert evaluation_notices(silo) == []
+        silo.train()
+    silo.assert_equals({name: torch.tensor(values) for name, values in script.plain().items()})

@@ -22,7 +22,7 @@ from umbel.sdk.api import Client, ReturnError, Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import WholeDataset
 from umbel.sdk.pooled import Pooled
-from umbel.sdk.reported_metrics import WithRemarks
+from umbel.sdk.reported_metrics import Remark, WithRemarks
 from umbel.sdk.seeding import seed_globals
 
 OF_LOADER = "/dataloader_idx_"
@@ -176,13 +176,14 @@ class LightningClient(TrainerClient):
         if trainer.barebones:
             raise Unsupported("a Trainer with barebones=True logs no metrics; use logger=False instead")
         repeats_hooks = _has(module, "validation_step") and trainer.limit_val_batches  # `fit` calls them too
-        apart = numbers_put_back(module) if repeats_hooks else contextlib.nullcontext()
+        notices: set[Remark] = set()
+        apart = numbers_put_back(module, notices) if repeats_hooks else contextlib.nullcontext()
         if not trainer.optimizers:
             trainer.optimizers, trainer.strategy.lr_scheduler_configs = NoOptimizers(), NoOptimizers()
         keep_sigterm(trainer)
         trainer.limit_val_batches = trainer.limit_test_batches = 1.0  # the metrics count for all held-out examples
         measure = trainer.validate if _has(module, "validation_step") else trainer.test
-        with interruptible(), apart, _pooled_metrics(module) as pooled, noticing_counters(trainer) as notices:
+        with interruptible(), apart, _pooled_metrics(module) as pooled, noticing_counters(trainer, notices):
             measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
         logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
         measured = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})

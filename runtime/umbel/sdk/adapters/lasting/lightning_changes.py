@@ -188,11 +188,11 @@ def _numbers(group: dict[str, Any]) -> dict[str, float]:
 
 
 @contextlib.contextmanager
-def numbers_put_back(module: Any) -> Iterator[None]:
+def numbers_put_back(module: Any, notices: set[Remark]) -> Iterator[None]:
     """Undoes the block's changes to the numbers among the module's attributes.
 
     If a flag or another object has changed too, all stay. A number may describe the object, and the flag may guard
-    something that must be done only once.
+    something that must be done only once. ``notices`` then gets one that names both.
     """
     metric = sys.modules["torchmetrics"].Metric  # Lightning has imported it
     tables = [vars(part) for part in module.modules() if not isinstance(part, metric)]
@@ -201,7 +201,17 @@ def numbers_put_back(module: Any) -> Iterator[None]:
         yield
     finally:
         changed = [changes(marks, _marks(table)) for marks, table in zip(before, tables, strict=True)]
-        if all({ObjectMark, bool}.isdisjoint(map(type, pair)) for pairs in changed for pair in pairs.values()):
+        kinds = [(name, {*map(type, pair)}) for pairs in changed for name, pair in pairs.items()]
+        others = [name for name, types in kinds if types & {ObjectMark, bool}]
+        numbers = [name for name, types in kinds if not types & {ObjectMark, bool}]
+        if others and numbers:
+            text = (
+                f"the evaluation of the global model has changed {', '.join(numbers[:4])}, and Umbel cannot undo that "
+                f"because {others[0]} has changed too; if the training depends on it, make the change under "
+                '`if self.trainer.state.fn == "fit":`'
+            )
+            notices.add(Remark(f"{numbers[0]} changed in evaluation", text))
+        elif numbers:
             for table, pairs in zip(tables, changed, strict=True):
                 for name, (old, _) in pairs.items():
                     if old is ABSENT:

@@ -67,12 +67,12 @@ def _missing_metric(name: str) -> Remark:
 
 
 @contextlib.contextmanager
-def noticing_counters(trainer: Any) -> Iterator[set[Remark]]:
-    """Yields a set, which gets a notice for each counter that a step or hook of the evaluation reads as 0."""
+def noticing_counters(trainer: Any, notices: set[Remark]) -> Iterator[None]:
+    """Adds a notice for each counter that a step or hook of the evaluation reads as 0."""
     kind: type = type(trainer)
-    trainer._umbel_notices, trainer.__class__ = set(), _watching_counters(kind)
+    trainer._umbel_notices, trainer.__class__ = notices, _watching_counters(kind)
     try:
-        yield trainer._umbel_notices
+        yield
     finally:
         trainer.__class__ = kind
         del trainer._umbel_notices
