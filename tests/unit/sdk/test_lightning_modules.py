@@ -14,7 +14,7 @@ import umbel
 from .framework_scripts import Lightning
 from .lightning_scripts import Reloading, Validating, halve
 from .silo import Silo
-from .torch_scripts import ROUNDS, ROWS
+from .torch_scripts import LOADER, ROUNDS, ROWS
 from .trainer_scripts import with_hooks
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]
@@ -171,7 +171,7 @@ def after_all_rounds(script):
     [
         (lambda module: module.trainer.callback_metrics.get("val_loss", 1.0), ["earlier metric"]),
         (lambda module: "val_loss" not in module.trainer.callback_metrics, ["earlier metric"]),
-        (lambda module: module.trainer.callback_metrics.get("never_logged", 1.0), []),
+        (lambda module: 1.0, []),
     ],
 )
 def test_looking_for_a_metric_of_the_last_round_gets_a_notice(read, notices):
@@ -180,7 +180,7 @@ def test_looking_for_a_metric_of_the_last_round_gets_a_notice(read, notices):
 
 def test_the_line_for_a_metric_of_the_last_round_gives_the_plain_scripts_weights():
     script = weighted_by(lambda it: 1 / (1 + float(it.current_epoch and it.trainer.callback_metrics["val_loss"])))
-    with pytest.raises(KeyError, match="on_train_epoch_end"):
+    with pytest.raises(KeyError, match="val_loss"):
         after_all_rounds(script)
 
     def keep(module):
@@ -191,18 +191,31 @@ def test_the_line_for_a_metric_of_the_last_round_gives_the_plain_scripts_weights
     assert silo.notices == []
 
 
-@pytest.mark.parametrize(("counter", "expected"), [("current_epoch", ROUNDS - 1), ("global_step", ROUNDS * len(ROWS))])
-def test_a_metric_that_depends_on_a_counter_gets_a_notice_whose_lines_correct_it(counter, expected):
-    def logging(name, **hooks):
-        return with_hooks(Validating, validation_step=lambda it, _: it.log("val_loss", getattr(it, name, 0)), **hooks)
+def test_the_watched_metrics_are_still_the_trainers_own_dict():
+    held = []
 
-    assert evaluation_notices(after_all_rounds(logging(counter))) == [f"{counter} in evaluation"]
+    def compare(module):
+        assert module.trainer.callback_metrics is held[-1]
 
-    def keep(module, *_):
-        module.trained = getattr(module, counter)
+    hooks = {"on_train_start": lambda it: held.append(it.trainer.callback_metrics), "on_train_epoch_end": compare}
+    assert after_all_rounds(with_hooks(Validating, **hooks)).notices == []
+    assert list(map(type, held)) == [dict] * ROUNDS
 
-    silo = after_all_rounds(logging("trained", on_train_batch_end=keep))
-    assert (silo.evaluate()["loss"], evaluation_notices(silo)) == (expected, [])
+
+@pytest.mark.parametrize("counter", ["current_epoch", "global_step"])
+def test_a_metric_that_depends_on_a_counter_gets_a_notice(counter):
+    script = with_hooks(Validating, validation_step=lambda it, _: it.log("val_loss", getattr(it, counter)))
+    assert evaluation_notices(after_all_rounds(script)) == [f"{counter} in evaluation"]
+
+
+def test_a_metric_can_follow_the_round_in_a_silo_that_has_not_trained_in_it():
+    def module(ctx):
+        return with_hooks(Validating, validation_step=lambda it, _: it.log("val_loss", ctx.round)).module()
+
+    silo = Silo(umbel.lightning.federate(module, lambda: Validating().trainer(1), lambda: (LOADER, LOADER)))
+    silo.train()
+    silo.round = 3
+    assert (silo.evaluate()["loss"], evaluation_notices(silo)) == (3, [])
 
 
 @pytest.mark.parametrize("bar", ["RichProgressBar", "TQDMProgressBar"])
@@ -211,7 +224,11 @@ def test_what_lightning_reads_itself_gets_no_notice(bar, tmp_path):
     shipped = script.package.callbacks
 
     def trainer(epochs):
-        callbacks = [getattr(shipped, bar)(), shipped.ModelCheckpoint(monitor="val_loss")]
+        callbacks = [
+            getattr(shipped, bar)(),
+            shipped.ModelCheckpoint(monitor="val_loss"),
+            shipped.LearningRateMonitor(),
+        ]
         return Trainer(max_epochs=epochs, accelerator="cpu", default_root_dir=tmp_path, callbacks=callbacks)
 
     script.trainer = trainer

@@ -247,7 +247,7 @@ class RoundHooks:
             *(AddedParameters(module, number, self.undo, *where) for number in numbers),
             *filter(None, [self._accumulation]),
             UnsavedChanges(module, *where),
-            EarlierMetrics(trainer, *where),
+            EarlierMetrics(trainer, self.undo, *where),
             ReloadedLoader(course, *where),
         ]
 

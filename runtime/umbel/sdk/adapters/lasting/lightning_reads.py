@@ -7,92 +7,86 @@ a validation hook that acts in one epoch would act a second time when Umbel eval
 from __future__ import annotations
 
 import contextlib
-from collections import OrderedDict
-from collections.abc import Iterator
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from typing import Any
 
 from umbel.sdk.adapters.lasting.trainer_state import TrainerPart
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 
-COUNTERS = ("current_epoch", "global_step")
-
-
-class WatchedMetrics(dict[str, Any]):
-    """A trainer's ``callback_metrics`` that records the names that were looked up in vain."""
-
-    missed: frozenset[str] = frozenset()
-
-    def __contains__(self, name: Any) -> bool:
-        if not (found := super().__contains__(name)):
-            self.missed |= {name}
-        return found
-
-    def __missing__(self, name: str) -> Any:
-        self.missed |= {name}
-        raise KeyError(_missing_metric(name).text)
-
-    def get(self, name: str, default: Any = None) -> Any:
-        return self[name] if name in self else default  # noqa: SIM401
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        """A copy, such as one in a checkpoint, needs no Umbel and can be loaded with ``weights_only``."""
-        return OrderedDict, (list(self.items()),)
+BEFORE_A_STEP = ("on_train_epoch_start", "on_train_batch_start", "training_step", "optimizer_step")  # hooks
+EARLIER_METRIC = Remark(
+    "earlier metric",
+    "trainer.callback_metrics lacks the last epoch's values when a round begins; if the training depends on one, keep "
+    'it in `on_train_epoch_end`, as in `self.last = float(self.trainer.callback_metrics["val_loss"])`',
+)
 
 
 class EarlierMetrics(TrainerPart):
     """The metrics that a plain script would still have from the last epoch."""
 
-    def __init__(self, trainer: Any, state: dict[str, Any], ctx: Context) -> None:
+    def __init__(self, trainer: Any, undo: contextlib.ExitStack, state: dict[str, Any], ctx: Context) -> None:
         super().__init__("metrics", state, ctx)
-        self._connector, self._metrics = trainer._logger_connector, WatchedMetrics()
+        self._trainer, self._undo = trainer, undo
+        self._first_seen: set[str] | None = None  # the names that were logged when the script first looked
 
     def restore(self) -> None:
-        if self._ctx.round > 1:
-            self._connector._callback_metrics = self._metrics = WatchedMetrics(self._connector._callback_metrics)
+        self._undo.enter_context(_watched(self._trainer, ("callback_metrics",), self._note_read))
+        for callback in self._trainer.callbacks:
+            if hasattr(callback, "_extract_stats"):  # where LearningRateMonitor adds to the metrics
+                callback._extract_stats = partial(self._unwatched, callback._extract_stats)
+                self._undo.callback(vars(callback).pop, "_extract_stats", None)
+
+    def _note_read(self, hook: str, name: str, metrics: dict[str, Any]) -> None:
+        if self._first_seen is None and hook in BEFORE_A_STEP:
+            self._first_seen = set(metrics)
+
+    def _unwatched(self, method: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+        before = self._first_seen
+        returned = method(*arguments, **named)
+        self._first_seen = before
+        return returned
 
     def _entry(self) -> dict[Any, Any]:
-        if names := self._metrics.missed and self._metrics.missed.intersection(self._connector.callback_metrics):
-            self._tell(_missing_metric(min(names)))
+        if self._first_seen is not None and self._trainer.callback_metrics.keys() - self._first_seen:
+            self._tell(EARLIER_METRIC)
         return {}
 
 
-def _missing_metric(name: str) -> Remark:
-    return Remark(
-        "earlier metric",
-        f"trainer.callback_metrics lacks {name!r} until this round logs it; if the training depends on the last "
-        f"epoch's value, write `self.last = float(self.trainer.callback_metrics[{name!r}])` in `on_train_epoch_end`",
-    )
+def noticing_counters(trainer: Any, notices: set[Remark]) -> contextlib.AbstractContextManager[None]:
+    """Adds a notice for each counter that a step or hook of the evaluation reads as 0."""
+
+    def note_read(hook: str, name: str, count: int) -> None:
+        if not count:
+            text = (
+                f"{name} is 0 when Umbel evaluates the global model; if a metric depends on it, let the module's "
+                "factory take `ctx`, and compute the value from ctx.round when the metric is measured"
+            )
+            notices.add(Remark(f"{name} in evaluation", text))
+
+    return _watched(trainer, ("current_epoch", "global_step"), note_read)
 
 
 @contextlib.contextmanager
-def noticing_counters(trainer: Any, notices: set[Remark]) -> Iterator[None]:
-    """Adds a notice for each counter that a step or hook of the evaluation reads as 0."""
+def _watched(trainer: Any, names: tuple[str, ...], note_read: Callable[[str, str, Any], None]) -> Iterator[None]:
+    """Calls ``note_read(hook, name, value)`` when a hook reads one of these properties of the trainer."""
     kind: type = type(trainer)
-    trainer._umbel_notices, trainer.__class__ = notices, _watching_counters(kind)
+    trainer._umbel_note_read = lambda *read: note_read(*read)  # deepcopy shares a function, but not a method
+    trainer.__class__ = _watching(kind, names)
     try:
         yield
     finally:
         trainer.__class__ = kind
-        del trainer._umbel_notices
+        vars(trainer).pop("_umbel_note_read", None)
 
 
 @cache
-def _watching_counters(kind: type) -> type:
-    def watched(name: str) -> property:
-        notice = Remark(
-            f"{name} in evaluation",
-            f"{name} is 0 when Umbel evaluates the global model; if a metric depends on it, write `self.trained = 0` "
-            f"in `__init__` and `self.trained = self.{name}` in `on_train_batch_end`, and read that instead",
-        )
+def _watching(kind: type, names: tuple[str, ...]) -> type:
+    def read(name: str, trainer: Any) -> Any:
+        value = getattr(kind, name).__get__(trainer)
+        if hook := getattr(trainer.lightning_module, "_current_fx_name", None):
+            trainer._umbel_note_read(hook, name, value)
+        return value
 
-        def read(trainer: Any) -> Any:
-            value = getattr(kind, name).__get__(trainer)
-            if not value and getattr(trainer.lightning_module, "_current_fx_name", None):  # the running hook
-                trainer._umbel_notices.add(notice)
-            return value
-
-        return property(read)
-
-    return type(kind.__name__, (kind,), {name: watched(name) for name in COUNTERS})
+    return type(kind.__name__, (kind,), {name: property(partial(read, name)) for name in names})
