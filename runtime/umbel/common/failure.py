@@ -1,0 +1,112 @@
+"""What may be said outside a silo about a failure in it: one of four reasons, and where the code raised.
+
+A job's author cannot read a silo's log, and an exception's message may quote the silo's data. So the message never
+leaves. The reason always does. The exception's type, file and line leave only if the site allows it.
+
+A reason follows from an exception's type, and never from its message. One of Umbel's own exceptions declares its reason
+in the class attribute ``failure``.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+import traceback
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from umbel.errors import UmbelError, is_library
+
+CODE: Final = "Code"  # the job's code raised, crashed, or returned what cannot be sent
+MEMORY: Final = "Memory"  # the machine or a GPU ran out of memory
+DATA: Final = "Data"  # the silo's data is missing, or is not what the job declares
+POLICY: Final = "Policy"  # the silo's own rules forbid what the job asks for
+REASONS: Final = (CODE, MEMORY, DATA, POLICY)
+
+LONGEST: Final = 200  # characters of an exception's text
+MOST_CAUSES = 8
+
+# The frameworks' own types for a full device, by module. A module that was never imported has raised nothing.
+OUT_OF_MEMORY = {"torch.cuda": "OutOfMemoryError", "tensorflow.errors": "ResourceExhaustedError"}
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """Why a silo failed. ``exception`` is like ``KeyError in client.py, line 12``, or empty."""
+
+    reason: str
+    exception: str = ""
+
+    @classmethod
+    def of(cls, error: BaseException, client: str = "") -> Failure:
+        """``client``: the job's client as ``module:object``, whose package is the job's code even if installed."""
+        return cls(reason_of(error), exception_text(error, client))
+
+    @classmethod
+    def read(cls, given: object) -> Failure | None:
+        """Reads what `as_json` has made, from a source that is not trusted. Returns None if it names no reason."""
+        if not isinstance(given, Mapping) or given.get("reason") not in REASONS:
+            return None
+        return cls(given["reason"], bounded(given.get("exception")))
+
+    def as_json(self) -> dict[str, str]:
+        return {"reason": self.reason} | ({"exception": self.exception} if self.exception else {})
+
+
+def bounded(text: object, longest: int = LONGEST) -> str:
+    """Returns one line of printable characters, or an empty one for anything but a string."""
+    if not isinstance(text, str):
+        return ""
+    return " ".join("".join(c if c.isprintable() else " " for c in text[:longest]).split())
+
+
+def reason_of(error: BaseException) -> str:
+    """Returns the reason of the first exception that has one, among this one and its causes. Otherwise it is `CODE`."""
+    for each in _with_causes(error):
+        if _is_out_of_memory(each):
+            return MEMORY
+        if isinstance(each, UmbelError) and (declared := getattr(each, "failure", CODE)) in (MEMORY, DATA, POLICY):
+            return str(declared)
+    return CODE
+
+
+def exception_text(error: BaseException, client: str = "") -> str:
+    """Returns the exception's type and the innermost place in the job's code, if it has passed through there.
+
+    If one of Umbel's own exceptions only passes on another, then that other one is described.
+    """
+    for each in _with_causes(error):
+        error = each
+        if not isinstance(each, UmbelError):
+            break
+    package = _location(client)
+    places = [
+        f" in {os.path.basename(frame.filename)}, line {frame.lineno}"
+        for frame in traceback.extract_tb(error.__traceback__)
+        if not is_library(frame.filename) or frame.filename.startswith(package)
+    ]
+    return bounded(type(error).__name__ + "".join(places[-1:]))
+
+
+def _location(client: str) -> tuple[str, ...]:
+    """Returns the folders of the client's package, or the file of its module."""
+    name = client.partition(":")[0].partition(".")[0]
+    found = vars(sys.modules[name]) if name in sys.modules and name != "umbel" else {}
+    return (*(folder + os.sep for folder in found.get("__path__", ())), *filter(None, [found.get("__file__")]))
+
+
+def _with_causes(error: BaseException) -> Iterator[BaseException]:
+    cause: BaseException | None = error
+    for _ in range(MOST_CAUSES):  # causes can form a circle
+        if cause is None:
+            return
+        yield cause
+        cause = cause.__cause__
+
+
+def _is_out_of_memory(error: BaseException) -> bool:
+    if isinstance(error, MemoryError) or (isinstance(error, OSError) and error.errno == errno.ENOMEM):
+        return True
+    return any(isinstance(error, getattr(sys.modules.get(module), name, ())) for module, name in OUT_OF_MEMORY.items())

@@ -1,0 +1,126 @@
+"""A job's table of silos: what its author learns about each one, and the warnings that follow from it.
+
+The server, the job's status, the console and the report share these rows, so that they say the same. A row never tells
+what a silo did in a particular round. Rows come from other processes and machines, so reading one trusts nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+from umbel.common.failure import CODE, DATA, MEMORY, POLICY, REASONS, bounded
+
+APPROVAL_PENDING: Final = "ApprovalPending"
+DENIED: Final = "Denied"
+WAITING_FOR_TURN: Final = "WaitingForTurn"
+STARTING: Final = "Starting"
+CONNECTED: Final = "Connected"
+ENDED: Final = "Ended"
+UNKNOWN: Final = "Unknown"
+STATES: Final = (APPROVAL_PENDING, DENIED, WAITING_FOR_TURN, STARTING, CONNECTED, ENDED, UNKNOWN)
+
+ALL: Final = "All"
+SOME: Final = "Some"
+NONE: Final = "None"
+ROUNDS: Final = (ALL, SOME, NONE)
+
+LONGEST_NAME = 253
+MOST_NAMES = 5  # in one warning
+MOST_FAILURES = 5  # warnings about different exceptions
+
+ASK_FOR_LOG = "ask the silo's administrator for the client's log"
+FAILED = {  # what happened, and what to do
+    CODE: ("the job's code failed in {}", f"correct the code, or {ASK_FOR_LOG}"),
+    MEMORY: ("{} ran out of memory", "use smaller batches, or give the client more memory"),
+    DATA: ("the data of {} does not fit the job", ASK_FOR_LOG),
+    POLICY: ("the rules of {} forbid what the job asks for", "ask the silo's administrator which rule it is"),
+}
+MISSED = {  # why a silo took no part, by its last state
+    APPROVAL_PENDING: "the approval was still pending; ask the silo's administrator for it, and run the job again",
+    DENIED: "the job was denied there; ask the silo's administrator why, or remove the silo from spec.silos",
+    WAITING_FOR_TURN: "it was busy with other jobs; run the job again when the silo is free",
+}
+NOT_IN_A_ROUND = "no round used its work, because it was absent, too late or never selected; " + ASK_FOR_LOG
+
+
+@dataclass(frozen=True, slots=True)
+class SiloRow:
+    """What is known about one listed silo. An empty field means none, or unknown.
+
+    ``failure`` is one of `umbel.common.failure.REASONS`. ``rounds`` says in how many of the committed rounds the silo
+    was, and is set only once the job has ended.
+    """
+
+    name: str
+    state: str
+    failure: str = ""
+    exception: str = ""
+    rounds: str = ""
+
+    @classmethod
+    def read(cls, given: object) -> SiloRow:
+        """Reads a row from JSON. Text is bounded, and an invalid field is dropped."""
+        fields = given if isinstance(given, Mapping) else {}
+        failure = _one_of(REASONS, fields.get("failure"))
+        return cls(
+            bounded(fields.get("name"), LONGEST_NAME),
+            _one_of(STATES, fields.get("state")) or UNKNOWN,
+            failure,
+            bounded(fields.get("exception")) if failure else "",
+            _one_of(ROUNDS, fields.get("rounds")),
+        )
+
+    def as_json(self) -> dict[str, str]:
+        return {field: value for field, value in asdict(self).items() if value}
+
+
+def from_status(status: Mapping[str, Any], listed: Iterable[str]) -> list[SiloRow]:
+    """Returns a row for each listed silo, from a server's status.
+
+    ``silos`` has the rows, and ``otherSilos`` may have one row without a name that holds for all the others. A silo
+    about which the status says nothing is `UNKNOWN`, as all are with a server older than 0.4.
+    """
+    given = status.get("silos")
+    rows = {row.name: row for row in map(SiloRow.read, given if isinstance(given, list) else ())}
+    others = SiloRow.read(status.get("otherSilos")).as_json()
+    return [rows.get(name) or SiloRow.read(others | {"name": name}) for name in listed]
+
+
+def warnings(rows: Iterable[SiloRow]) -> list[str]:
+    """Returns a sentence for each way in which silos have failed, or have missed the whole job. Their number and length
+    are bounded."""
+    rows = list(rows)
+    failing = [row for row in rows if row.failure]
+    detailed = len({(row.failure, row.exception) for row in failing}) <= MOST_FAILURES
+    failed: dict[tuple[str, str], list[SiloRow]] = {}
+    for row in failing:
+        failed.setdefault((row.failure, row.exception if detailed else ""), []).append(row)
+    missed: dict[str, list[SiloRow]] = {}
+    for row in rows:
+        if row.rounds == NONE and not row.failure:
+            missed.setdefault(MISSED.get(row.state, NOT_IN_A_ROUND), []).append(row)
+    return [
+        *(_failed(reason, exception, group) for (reason, exception), group in failed.items()),
+        *(f"the job ended without {_names(group)}: {why}" for why, group in missed.items()),
+    ]
+
+
+def _failed(reason: str, exception: str, rows: Sequence[SiloRow]) -> str:
+    happened, remedy = FAILED[reason]
+    where = f" ({exception})" if exception else ""
+    whose = "their" if len(rows) > 1 else "its"
+    without = f", and the job ended without {whose} work" if all(row.rounds == NONE for row in rows) else ""
+    return f"{happened.format(_names(rows))}{where}{without}; {remedy}"
+
+
+def _names(rows: Sequence[SiloRow]) -> str:
+    names = [row.name for row in rows[:MOST_NAMES]]
+    if len(rows) > MOST_NAMES:
+        names.append(f"{len(rows) - MOST_NAMES} more")
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def _one_of(allowed: Sequence[str], given: object) -> str:
+    return given if isinstance(given, str) and given in allowed else ""
