@@ -79,7 +79,7 @@ lint: .venv/.test  ## ruff, mypy --strict, import-linter
 	.venv/bin/mypy
 	.venv/bin/lint-imports
 
-bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations, as docs/performance.md explains
+bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations, as docs/reference/performance.md explains
 	$(PY) benchmarks/rounds.py
 	$(PY) benchmarks/rounds.py --http --only 4x100
 	$(PY) benchmarks/lines.py --int8

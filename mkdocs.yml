@@ -35,68 +35,72 @@ validation:
 not_in_nav: /runbooks/
 
 nav:
-  - Home: index.md
-  - Tutorial: tutorial.md
-  - Demo: demo.md
-  - How-to:
-      - Train:
-          - frameworks.md
-          - writing-a-client.md
-          - choosing.md
-          - flower.md
-          - metrics.md
-          - medical-images.md
-          - large-models.md
-          - custom-algorithms.md
-          - model.md
-          - running.md
-          - simulation.md
-          - examples.md
-      - Protect:
-          - secure-aggregation.md
-          - differential-privacy.md
-          - dp-sgd.md
-          - audit.md
-          - data-protection.md
-      - Analyze:
-          - analytics.md
-          - adjusted-analyses.md
-          - multicenter.md
-          - tables.md
-          - trees.md
-          - programs.md
-      - Operate:
-          - install.md
-          - kubernetes.md
-          - silos.md
-          - configure-a-silo.md
-          - hpc.md
-          - devices.md
-          - platforms.md
-          - monitoring.md
+  - Home:
+      - index.md
+      - tutorial.md
+      - demo.md
       - troubleshooting.md
       - upgrading.md
+  - Train:
+      - train/frameworks.md
+      - train/writing-a-client.md
+      - train/running.md
+      - train/kubernetes.md
+      - train/model.md
+      - Go further:
+          - train/choosing.md
+          - train/simulation.md
+          - train/metrics.md
+          - train/medical-images.md
+          - train/large-models.md
+          - train/flower.md
+          - train/custom-algorithms.md
+          - train/examples.md
+  - Analyze:
+      - analyze/analytics.md
+      - analyze/adjusted-analyses.md
+      - analyze/multicenter.md
+      - analyze/tables.md
+      - analyze/trees.md
+      - analyze/programs.md
+  - Run the hub:
+      - install.md
+      - hub/silos.md
+      - hub/monitoring.md
+      - hub/failures.md
+      - Go further:
+          - hub/platforms.md
+          - hub/devices.md
+  - Run a silo:
+      - silo/configure-a-silo.md
+      - silo/data-protection.md
+      - silo/audit.md
+      - silo/hpc.md
+  - Privacy:
+      - security.md
+      - privacy/secure-aggregation.md
+      - privacy/differential-privacy.md
+      - privacy/dp-sgd.md
   - Reference:
-      - job.md
-      - site.md
-      - conditions.md
-      - algorithms.md
-      - cli.md
-      - python.md
-      - client-reference.md
-      - server.md
+      - reference/job.md
+      - reference/site.md
+      - reference/cli.md
+      - reference/python.md
+      - reference/conditions.md
+      - reference/algorithms.md
+      - reference/client-reference.md
+      - reference/server.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md
-      - protocol.md
-      - http.md
-      - secure-aggregation-protocol.md
-      - conformance.md
-      - support.md
-      - sizing.md
-      - performance.md
-      - glossary.md
-  - Concepts:
-      - security.md
-      - failures.md
-      - architecture.md
-      - contributing.md
+      - reference/sizing.md
+      - reference/performance.md
+      - reference/support.md
+      - reference/glossary.md
+      - Clients in other languages:
+          - reference/protocol.md
+          - reference/http.md
+          - reference/secure-aggregation-protocol.md
+          - reference/conformance.md
+      - Change Umbel:
+          - architecture.md
+          - contributing.md

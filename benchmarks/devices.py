@@ -4,8 +4,8 @@
     python benchmarks/devices.py --devices 100000 --waiting 2000
 
 The server is the shipped process. The devices are connections of hack/tools/devices, each with mutual TLS, a name of
-its own and the requests of docs/http.md. They send random updates. The output has the seconds until all have joined,
-the server's memory and its share of a core while nothing happens, and the seconds of a round.
+its own and the requests of docs/reference/http.md. They send random updates. The output has the seconds until all
+have joined, the server's memory and its share of a core while nothing happens, and the seconds of a round.
 
 With ``--restart`` the server is then killed in the middle of a further round, and started again. The output says
 whether that round was still committed, and when all devices were back. Both times count from the kill. No more rounds

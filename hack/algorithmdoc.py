@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes docs/algorithms.md from the tables that a manifest is checked against.
+"""Writes docs/reference/algorithms.md from the tables that a manifest is checked against.
 
 .venv/bin/python hack/algorithmdoc.py          # prints it
-.venv/bin/python hack/algorithmdoc.py --write  # replaces docs/algorithms.md
+.venv/bin/python hack/algorithmdoc.py --write  # replaces docs/reference/algorithms.md
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from umbel.manifest import compatibility, protection, rules
 from umbel.manifest.compatibility import CONFLICTS, Setting, equals
 from umbel.manifest.traits import Trait
 
-TARGET = Path(__file__).resolve().parents[1] / "docs" / "algorithms.md"
+TARGET = Path(__file__).resolve().parents[1] / "docs/reference/algorithms.md"
 COLUMNS = {
     "Synchronous": compatibility.SYNCHRONOUS,
     "Buffered": equals("rounds.mode", "Buffered"),
@@ -43,8 +43,9 @@ PAGE = """\
 
 This page lists the built-in strategies and the settings that each one supports. A *strategy* is the rule by which the
 server turns the silos' updates into the next model. Set it with `spec.strategy.name`.
-[Choosing](choosing.md#which-strategy) says which one to use, and [The FederatedJob](job.md#built-in-strategies) lists
-their parameters. `hack/algorithmdoc.py` generates this page from the code.
+[Choosing](../train/choosing.md#which-strategy) says which one to use, and
+[The FederatedJob](job.md#built-in-strategies) lists their parameters. `hack/algorithmdoc.py` generates this page from
+the code.
 
 ## Built-in strategies
 
@@ -71,8 +72,8 @@ as equal weights.
 
 ## With secure aggregation or differential privacy
 
-The first two columns are the levels of [`privacy.secureAggregation`](secure-aggregation.md). The last two are values of
-`unit` in [`privacy.differentialPrivacy`](differential-privacy.md).
+The first two columns are the levels of [`privacy.secureAggregation`](../privacy/secure-aggregation.md). The last two
+are values of `unit` in [`privacy.differentialPrivacy`](../privacy/differential-privacy.md).
 
 {protected}
 
@@ -90,7 +91,7 @@ under `departures`. The terminal and the server's log explain each kind once.
 | `stepCap` | updates | FedNova would multiply an update with very few steps by more than `cap`. |
 | `lossCap` | updates | Under q-FedAvg, a loss exceeds 16 times the previous round's mean. In round 1, that mean is taken to be 1. For q above 4, the factor is 2^(16/q) instead of 16. |
 | `rescaleCap` | updates | A partial update would need a larger factor than `rounds.rescaleCap`. |
-| `siteWeight` | updates | A silo's site has [chosen its weight](running.md#a-weight-for-each-silo). |
+| `siteWeight` | updates | A silo's site has [chosen its weight](../train/running.md#a-weight-for-each-silo). |
 | `bufferClip` | values | Krum or MultiKrum has selected a buffer value that is among the `faulty` largest or smallest. |
 | `rounding` | the round, once | The weighted updates are so small that rounding them for the exact sum may change them by more than 1 %. |
 

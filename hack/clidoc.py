@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes docs/cli.md from the help of every command.
+"""Writes docs/reference/cli.md from the help of every command.
 
 .venv/bin/python hack/clidoc.py          # prints it
-.venv/bin/python hack/clidoc.py --write  # replaces docs/cli.md
+.venv/bin/python hack/clidoc.py --write  # replaces docs/reference/cli.md
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ import click
 
 from umbel.cli.main import umbel
 
-TARGET = Path(__file__).resolve().parents[1] / "docs" / "cli.md"
+TARGET = Path(__file__).resolve().parents[1] / "docs/reference/cli.md"
 WIDTH = 100
 
 HEAD = """\
 # Command line
 
 The `--help` of every command. `umbel agent`, `hub`, `model`, `pool` and `silo` come with the package
-[`umbel-operator`](install.md#the-python-packages). [Running a job](running.md#exit-codes) has the exit codes. This page
-is made from the code by `hack/clidoc.py`.
+[`umbel-operator`](../install.md#the-python-packages). [Running a job](../train/running.md#exit-codes) has the exit
+codes. This page is made from the code by `hack/clidoc.py`.
 """
 
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes docs/job.md from the models that read a manifest, so that the two cannot disagree.
+"""Writes docs/reference/job.md from the models that read a manifest, so that the two cannot disagree.
 
 .venv/bin/python hack/jobdoc.py          # prints it
-.venv/bin/python hack/jobdoc.py --write  # replaces docs/job.md
+.venv/bin/python hack/jobdoc.py --write  # replaces docs/reference/job.md
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.fields.scalars import PATTERN_WORDS
 
-TARGET = Path(__file__).resolve().parents[1] / "docs" / "job.md"
+TARGET = Path(__file__).resolve().parents[1] / "docs/reference/job.md"
 SEPARATOR = " Default: "  # in a description: what an absent field means, where that is computed
 WIDTH = 120
 # A line does not break within code, or before a word that Markdown would take for the start of a list.
@@ -50,7 +50,7 @@ Unknown fields and duplicate keys are refused, and a field that is null counts a
 - `model.keep.metric` is `loss` or a listed metric that says which values are `better`.
 - Exactly one of `silos`, `siloSelector` and `pool`. The selector needs `rounds.quorum`, and a pool `rounds.updates`.
 - The strategy rules out some settings: see [Algorithms](algorithms.md#compatibility).
-- `analysis` and `app.program` rule out the settings of training: see [Programs](programs.md#the-manifest).
+- `analysis` and `app.program` rule out the settings of training: see [Programs](../analyze/programs.md#the-manifest).
 - `tracking` names `mlflow`, `tensorboard` or both.
 
 `umbel run`, `umbel simulate` and `kubectl apply` refuse a manifest that breaks these rules, all with the same message.

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Writes docs/python.md from the signatures and docstrings of the public names.
+"""Writes docs/reference/python.md from the signatures and docstrings of the public names.
 
 It reads the sources and imports none of them, so it needs no framework. A docstring has a description, and then the
 sections `Args:`, `Attributes:`, `Raises:` and `Example:`. tests/unit/sdk/test_public_names.py checks them.
 
 .venv/bin/python hack/pythondoc.py          # prints it
-.venv/bin/python hack/pythondoc.py --write  # replaces docs/python.md
+.venv/bin/python hack/pythondoc.py --write  # replaces docs/reference/python.md
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-TARGET = ROOT / "docs" / "python.md"
+TARGET = ROOT / "docs/reference/python.md"
 WIDTH, CODE_WIDTH = 120, 100
 # Umbel's own modules call these members; a user's code does not.
 INTERNAL = {"Context.turn_to", "Algorithm.close", "Algorithm.step", "Algorithm.state", "Algorithm.restore"}
@@ -60,7 +60,7 @@ HEAD = """\
 # Python API
 
 This page has every public name of `import umbel`, with its parameters and an example. If you are new to Umbel, begin
-with [Writing a client](writing-a-client.md), which shows how the parts go together."""
+with [Writing a client](../train/writing-a-client.md), which shows how the parts go together."""
 
 ABOUT_EXAMPLES = """\
 The examples assume `import numpy as np` and `import umbel`. A block that begins with a file name, such as

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Writes the list of fields in docs/site.md from the models that read a site file, so that the two cannot disagree.
+"""Writes the list of fields in docs/reference/site.md from the models that read a site file.
 
 .venv/bin/python hack/sitedoc.py          # prints the page
-.venv/bin/python hack/sitedoc.py --write  # replaces the list in docs/site.md
+.venv/bin/python hack/sitedoc.py --write  # replaces the list in docs/reference/site.md
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import jobdoc
 
 from umbel_operator.agent.settings.site import SiteFile
 
-TARGET = Path(__file__).resolve().parents[1] / "docs" / "site.md"
+TARGET = Path(__file__).resolve().parents[1] / "docs/reference/site.md"
 BEGIN, END = "<!-- fields: made by hack/sitedoc.py -->\n", "<!-- end of fields -->\n"
 BY_NAME = ".NAME."  # stands between a mapping and the fields of its entries
 
@@ -24,7 +24,7 @@ Schema = Mapping[str, Any]
 
 
 def page() -> str:
-    """Returns docs/site.md with a new list between the two marks."""
+    """Returns docs/reference/site.md with a new list between the two marks."""
     before, _, rest = TARGET.read_text("utf-8").partition(BEGIN)
     _, _, after = rest.partition(END)
     schema = SiteFile.model_json_schema(by_alias=True)

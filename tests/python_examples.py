@@ -1,4 +1,4 @@
-"""Runs the examples in the docstrings of the public names, which docs/python.md shows."""
+"""Runs the examples in the docstrings of the public names, which docs/reference/python.md shows."""
 
 from __future__ import annotations
 

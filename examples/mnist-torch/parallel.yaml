@@ -1,4 +1,4 @@
-# mnist-torch with clients that may be several processes each: `docs/hpc.md` runs them on several nodes of a site.
+# mnist-torch with clients that may be several processes each: `docs/silo/hpc.md` runs them on several nodes of a site.
 #   umbel run examples/mnist-torch/parallel.yaml
 apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob

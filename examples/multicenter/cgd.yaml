@@ -1,5 +1,5 @@
 # Interferon gamma against serious infections in chronic granulomatous disease: 128 patients in 13 centers, five of
-# which have four patients. docs/multicenter.md explains the settings.
+# which have four patients. docs/analyze/multicenter.md explains the settings.
 #   umbel simulate examples/multicenter/cgd.yaml $(python examples/multicenter/data.py cgd runs/tables)
 apiVersion: umbel.dev/v1alpha1
 kind: FederatedJob

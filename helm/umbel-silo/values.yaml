@@ -6,7 +6,7 @@ global: {}
 # For the `condition` of a parent chart that has this chart as a dependency. This chart does not read it.
 enabled: true
 
-# The site file: the silo's name, what may run here, its data sets. docs/site.md explains it.
+# The site file: the silo's name, what may run here, its data sets. docs/reference/site.md explains it.
 site: {}
   # silo: Name of the silo, as the hub knows it.
   # policy.approval: Manual: each job waits for umbel agent approve. Auto: a job that the policy allows runs at once;

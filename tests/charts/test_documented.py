@@ -1,4 +1,4 @@
-"""`docs/kubernetes.md` tried on one machine, word for word."""
+"""`docs/train/kubernetes.md` tried on one machine, word for word."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def terminal(cluster_a: Cluster, tmp_path: Path) -> Iterator[Terminal]:
 
 
 def test_the_pages_commands_train_to_a_model(terminal: Terminal, tmp_path: Path) -> None:
-    section = SECTION.search((ROOT / "docs/kubernetes.md").read_text())
+    section = SECTION.search((ROOT / "docs/train/kubernetes.md").read_text())
     assert section is not None
     started, invited, applied = (root_commands(block[2]) for block in FENCE.finditer(section[1]))
     for command in started:

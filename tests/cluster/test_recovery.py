@@ -1,4 +1,4 @@
-"""Runs the recovery benchmark on the tests' clusters, with the arguments that `docs/performance.md` gives."""
+"""Runs the recovery benchmark on the tests' clusters, with the arguments that `docs/reference/performance.md` gives."""
 
 from __future__ import annotations
 

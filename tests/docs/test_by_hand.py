@@ -1,4 +1,4 @@
-"""A job on several machines, by the commands of docs/running.md and docs/server.md alone.
+"""A job on several machines, by the commands of docs/train/running.md and docs/reference/server.md alone.
 
 The machines are folders of this one: the page's host name and ports are replaced, nothing else.
 """
@@ -23,7 +23,7 @@ from .text import ROOT, blocks
 
 pytestmark = pytest.mark.process
 
-RUNNING, SERVER = ROOT / "docs/running.md", ROOT / "docs/server.md"
+RUNNING, SERVER = ROOT / "docs/train/running.md", ROOT / "docs/reference/server.md"
 SILOS = ("silo-1", "silo-2", "silo-3")
 
 

@@ -46,7 +46,7 @@ def test_commands(block: Block, tmp_path: Path) -> None:
 
 def as_promised(said: str) -> None:
     """The end of `make run`, line for line but for its numbers."""
-    (shown,) = [block for block in blocks("") if block.page == ROOT / "docs/running.md"]
+    (shown,) = [block for block in blocks("") if block.page == ROOT / "docs/train/running.md"]
     lines = shown.text.splitlines()
     for line, printed in zip(lines, said.splitlines()[-len(lines) :], strict=True):
         assert line.split()[0] == printed.split()[0]

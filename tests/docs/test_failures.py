@@ -35,7 +35,7 @@ from .text import ROOT, items
 
 FAULTS = {
     f"{title.strip()}: {fault.partition(' - ')[0]}": fault
-    for section in (ROOT / "docs/failures.md").read_text("utf-8").split("\n## ")[1:]
+    for section in (ROOT / "docs/hub/failures.md").read_text("utf-8").split("\n## ")[1:]
     for title, _, body in [section.partition("\n")]
     for fault in items(body.partition("In more detail:")[0])
 }
@@ -200,7 +200,7 @@ MEASURED = {
 
 
 def test_measured_times_match_the_performance_page() -> None:
-    page = (ROOT / "docs/performance.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/performance.md").read_text("utf-8")
     said = {fault: re.findall(r"([\d.]+) s measured", text) for fault, text in FAULTS.items()}
     told = {
         fault: re.findall(rf"^\| {killed} \| ([\d.]+) \|$", page, re.MULTILINE) for fault, killed in MEASURED.items()

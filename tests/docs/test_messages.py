@@ -128,7 +128,7 @@ def field_pattern() -> str:
         (r"(?<=`)umbel [^`]+(?=`)", is_command, "umbel model get --out x"),
         (r"(?<![\w-])--[a-z][a-z-]+[a-z](?![\w{-])", is_option, "--state-folder"),
         (field_pattern(), is_field, "spec.server.memory"),
-        (r"(?:'[^']+' in )?docs/[\w/-]+\.md(?:#[\w-]+)?", is_page, "docs/silos.md#nowhere"),
+        (r"(?:'[^']+' in )?docs/[\w/-]+\.md(?:#[\w-]+)?", is_page, "docs/hub/silos.md#nowhere"),
     ],
     ids=["commands", "options", "fields", "pages"],
 )

@@ -21,7 +21,7 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
         assert not re.findall(r'<(?:script|link|img)\b[^>]*\b(?:src|href)="(?:https?:)?//', text), name
     assert f'href="{FORGE}/runtime/umbel/core/coordinator.py"' in html["architecture.html"]
     assert 'href="hub-chart.html"' in html["install.html"]
-    assert re.search(r"<ul>\s*<li>Default: ", html["job.html"]), "a field's default is a nested item"
+    assert re.search(r"<ul>\s*<li>Default: ", html["reference/job.html"]), "a field's default is a nested item"
     with_diagram = {name for name, text in html.items() if '<pre class="mermaid">' in text}
     assert "architecture.html" in with_diagram
     for name, text in html.items():
@@ -34,4 +34,5 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
 
 def test_the_index_links_every_page() -> None:
     indexed = {link.partition("#")[0] for link in links(ROOT / "docs/index.md")}
-    assert {page.name for page in (ROOT / "docs").glob("*.md")} - indexed == {"index.md"}
+    manual = {page.relative_to(ROOT / "docs").as_posix() for page in (ROOT / "docs").rglob("*.md")}
+    assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md"}

@@ -15,7 +15,7 @@ from .text import ROOT, blocks
 
 pytestmark = pytest.mark.process
 
-PAGE = ROOT / "docs/model.md"
+PAGE = ROOT / "docs/train/model.md"
 BLOCKS = [block.text for block in blocks("python") if block.page == PAGE]
 LOADING = {  # heading -> what the block leaves
     "PyTorch": "model",

@@ -20,7 +20,7 @@ from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES, SITE_
 from .text import ROOT, Block, anchors, blocks, items, links, pages, tracked
 
 WIDTH = 120
-SERVER = (ROOT / "docs/server.md").read_text("utf-8")
+SERVER = (ROOT / "docs/reference/server.md").read_text("utf-8")
 # In pieces, so that this file may be searched too.
 REGISTRIES = tuple(
     ".".join(name)
@@ -72,12 +72,12 @@ def test_python_compiles(block: Block) -> None:
 @pytest.mark.parametrize(
     ("page", "script"),
     [
-        ("docs/job.md", "hack/jobdoc.py"),
-        ("docs/algorithms.md", "hack/algorithmdoc.py"),
-        ("docs/cli.md", "hack/clidoc.py"),
-        ("docs/python.md", "hack/pythondoc.py"),
+        ("docs/reference/job.md", "hack/jobdoc.py"),
+        ("docs/reference/algorithms.md", "hack/algorithmdoc.py"),
+        ("docs/reference/cli.md", "hack/clidoc.py"),
+        ("docs/reference/python.md", "hack/pythondoc.py"),
         ("crds/federatedjobs.yaml", "hack/crdgen.py"),
-        ("docs/site.md", "hack/sitedoc.py"),
+        ("docs/reference/site.md", "hack/sitedoc.py"),
         ("docs/protocol/vectors/version-1.json", "hack/vectors.py"),
     ],
 )
@@ -88,7 +88,7 @@ def test_fields_are_documented_from_the_models(page: str, script: str) -> None:
 
 
 def test_the_python_reference_has_every_public_name() -> None:
-    told = re.findall(r"^#+ `umbel\.(\w+)`$", (ROOT / "docs/python.md").read_text("utf-8"), re.MULTILINE)
+    told = re.findall(r"^#+ `umbel\.(\w+)`$", (ROOT / "docs/reference/python.md").read_text("utf-8"), re.MULTILINE)
     assert sorted(told) == dir(umbel)
 
 
@@ -98,7 +98,7 @@ def test_the_readmes_manifest_is_valid() -> None:
 
 
 def test_the_support_matrix_names_tests_that_exist() -> None:
-    page = (ROOT / "docs/support.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/support.md").read_text("utf-8")
     rows = "\n".join(re.findall(r"^\| what \| status \| tests.*\n((?:\|.*\n)+)", page, re.MULTILINE))
     named = [name for row in rows.split("\n") if row for name in re.findall(r"`(.*?)`", row.split("|")[3])]
     assert named
@@ -106,7 +106,7 @@ def test_the_support_matrix_names_tests_that_exist() -> None:
 
 
 def test_every_example_is_listed() -> None:
-    table = (ROOT / "docs/examples.md").read_text("utf-8").partition("| example |")[2]
+    table = (ROOT / "docs/train/examples.md").read_text("utf-8").partition("| example |")[2]
     told = re.findall(r"^\| `([\w-]+)(?:/\*)?` \|", table.partition("\n\n")[0], re.MULTILINE)
     assert sorted(told) == sorted(folder.name for folder in (ROOT / "examples").iterdir() if folder.is_dir())
 
@@ -141,7 +141,7 @@ def test_every_reason_is_documented(reason: str) -> None:
 
 
 def test_every_option_of_a_slurm_site_is_documented() -> None:
-    page = (ROOT / "docs/site.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/site.md").read_text("utf-8")
     told = page.partition("`slurm.options` takes these options:")[2].partition(", because")[0]
     own = {"partition", "account", "qos"}  # fields of their own
     assert set(re.findall(r"`([\w-]+)`", told)) == (SITE_OPTIONS | CLASHES.keys()) - own

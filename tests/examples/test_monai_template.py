@@ -16,7 +16,7 @@ import umbel
 
 pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("default")]
 
-PAGE = Path(__file__).parents[2] / "docs/medical-images.md"
+PAGE = Path(__file__).parents[2] / "docs/train/medical-images.md"
 CONFIG = {"batchSize": 1}
 
 

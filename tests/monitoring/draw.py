@@ -1,4 +1,4 @@
-"""Draws the previews of docs/monitoring.md, from the healthy jobs that the tests play: `make pictures`."""
+"""Draws the previews of docs/hub/monitoring.md, from the healthy jobs that the tests play: `make pictures`."""
 
 from __future__ import annotations
 

@@ -141,7 +141,7 @@ def test_every_metric_of_the_server_is_on_a_page_or_known_not_to_be() -> None:
 
 # ---- the page of the docs
 
-DOCS = (ROOT / "docs/monitoring.md").read_text("utf-8")
+DOCS = (ROOT / "docs/hub/monitoring.md").read_text("utf-8")
 
 
 @pytest.mark.parametrize("name", OF_A_JOB)
@@ -165,5 +165,5 @@ def test_exactly_the_agents_own_metrics_are_documented() -> None:
 
 
 def test_exactly_the_existing_alerts_are_documented() -> None:
-    told = re.findall(r"^- \[`(\w+)`\]\(runbooks/\1\.md\) \((\w+)\): .+$", DOCS, re.MULTILINE)
+    told = re.findall(r"^- \[`(\w+)`\]\(\.\./runbooks/\1\.md\) \((\w+)\): .+$", DOCS, re.MULTILINE)
     assert told == [(alert.name, alert.severity) for group in alerts.GROUPS for alert in group.alerts]

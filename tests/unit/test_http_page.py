@@ -1,4 +1,4 @@
-"""The bytes and statuses in docs/http.md, on which client authors rely, agree with the code."""
+"""The bytes and statuses in docs/reference/http.md, on which client authors rely, agree with the code."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.http import upload as http_upload
 from umbel.wire.http.codes import STATUS
 
-PAGE = (Path(__file__).parents[2] / "docs/http.md").read_text("utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/reference/http.md").read_text("utf-8")
 
 
 def test_the_bytes_to_compare_with() -> None:

@@ -150,5 +150,5 @@ def test_every_refusal_has_a_check() -> None:
 
 
 def test_the_page_lists_every_check() -> None:
-    page = (EXAMPLE.parents[1] / "docs/conformance.md").read_text()
+    page = (EXAMPLE.parents[1] / "docs/reference/conformance.md").read_text()
     assert [name for name, check in suite.CHECKS.items() if f"`{name}` | {check.promise}" not in page] == []

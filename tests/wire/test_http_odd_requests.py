@@ -1,4 +1,4 @@
-"""Requests that HTTP allows and libraries make: they get the answer of docs/http.md."""
+"""Requests that HTTP allows and libraries make: they get the answer of docs/reference/http.md."""
 
 from __future__ import annotations
 

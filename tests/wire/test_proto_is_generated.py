@@ -1,4 +1,4 @@
-"""umbel_pb2 is generated from umbel.proto, and docs/protocol.md explains all its names."""
+"""umbel_pb2 is generated from umbel.proto, and docs/reference/protocol.md explains all its names."""
 
 from __future__ import annotations
 
@@ -49,4 +49,4 @@ def named() -> list[str]:
 
 @pytest.mark.parametrize("name", named())
 def test_the_page_on_the_protocol_explains_every_code_and_message(name: str) -> None:
-    assert name in (ROOT / "docs" / "protocol.md").read_text()
+    assert name in (ROOT / "docs/reference/protocol.md").read_text()

@@ -1,4 +1,4 @@
-"""Plays the protocol from Hello to Stored, as docs/protocol.md describes it."""
+"""Plays the protocol from Hello to Stored, as docs/reference/protocol.md describes it."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from .target import Kubernetes, Object, Registry, new_object, restricted_pod
 from .waiting import rolled_out, wait
 
 NAME, PORT = "prometheus", 9090
-# The demo's jobs last only seconds, and their data is public. docs/monitoring.md advises 15 s or more.
+# The demo's jobs last only seconds, and their data is public. docs/hub/monitoring.md advises 15 s or more.
 INTERVAL = "5s"
 # For each of Prometheus's jobs: the namespaces of the pods, their labels, and the port of their metrics.
 TARGETS = {

@@ -1,5 +1,6 @@
 // Thousands of devices of a pool for benchmarks/devices.py, each with a connection of its own. They speak the protocol
-// of docs/http.md and send the same update in every round. The program prints "joined" once each has joined at least once.
+// of docs/reference/http.md and send the same update in every round.
+// The program prints "joined" once each has joined at least once.
 package main
 
 import (

@@ -1,8 +1,8 @@
 """The table of settings that are incompatible with a strategy.
 
-The manifest's refusals, the CRD's rules (hack/crdgen.py) and the matrix in docs/algorithms.md come from `CONFLICTS`, so
-they have the same verdicts and the same words. A combination belongs here only if it can never give a correct result.
-One that merely might not belongs in `risks`.
+The manifest's refusals, the CRD's rules (hack/crdgen.py) and the matrix in docs/reference/algorithms.md come from
+`CONFLICTS`, so they have the same verdicts and the same words. A combination belongs here only if it can never give a
+correct result. One that merely might not belongs in `risks`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ masks to its update. The masks that two silos share cancel in the sum, and the o
 
 This package promises two things. The server learns the sum and no single update. And the model has the same bits as
 without secure aggregation, because each silo weights and rounds its update as the server otherwise would.
-docs/secure-aggregation.md has the exceptions.
+docs/privacy/secure-aggregation.md has the exceptions.
 
 Code outside this package does not ask whether a job has secure aggregation. `server_side` has the interface that the
 server and the simulation call, and `umbel.client.aggregation` has that of the silo. Behind them, `rounds` and

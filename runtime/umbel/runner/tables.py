@@ -64,7 +64,7 @@ def checked(tables: Tables, option: str) -> Tables:
     except ValidationError as error:
         first = error.errors()[0]
         place = f"{option}: {'.'.join(map(str, first['loc']))}".removesuffix(": ")
-        raise CliError(f"{place}: {first['msg']}; see docs/tables.md") from None
+        raise CliError(f"{place}: {first['msg']}; see docs/analyze/tables.md") from None
     return {dataset: table.model_dump(by_alias=True, exclude_unset=True) for dataset, table in read.items()}
 
 

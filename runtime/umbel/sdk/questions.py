@@ -1,6 +1,6 @@
 """The interface of programs: the questions that a silo answers, and the function at the server that asks them.
 
-A program sees only the sums of the silos' answers. `question` has an example, and docs/programs.md the manual.
+A program sees only the sums of the silos' answers. `question` has an example, and docs/analyze/programs.md the manual.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from umbel.sizing.job import JobNeeds, Transfers, job_needs
 from umbel.tensors.layout import Layout
 
 MEMORY_SETTING, VOLUME_SETTING = "spec.server.resources.limits.memory", "spec.server.checkpoint.size"
-SPOOL = ", or see docs/large-models.md for spec.server.spool"
+SPOOL = ", or see docs/train/large-models.md for spec.server.spool"
 
 
 class ServerTooSmall(UmbelError):

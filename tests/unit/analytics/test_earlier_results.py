@@ -75,7 +75,7 @@ def test_imputation_and_propensity_weights_under_secure_aggregation(tmp_path):
 
 
 def test_the_manuals_steps_run(tmp_path):
-    manual = (Path(__file__).parents[3] / "docs/adjusted-analyses.md").read_text("utf-8")
+    manual = (Path(__file__).parents[3] / "docs/analyze/adjusted-analyses.md").read_text("utf-8")
     compared, summarized, study = map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL))
     steps = analyse(tmp_path, incomplete(), study["columns"], *study["steps"], *compared, *summarized)["steps"]
     assert [step.get("failed") for step in steps] == [None] * 6

@@ -167,7 +167,7 @@ def test_the_manuals_table_has_these_numbers() -> None:
         seconds = math.ceil(spooled.transfers.seconds(10 * SLOW_LINK))
         rows.append(f"| {billions} billion | {' | '.join(need.advised for need in needs)} | {seconds} s |")
     table = "\n".join(rows)
-    assert table in (ROOT / "docs/large-models.md").read_text("utf-8"), f"put these rows into the page:\n{table}"
+    assert table in (ROOT / "docs/train/large-models.md").read_text("utf-8"), f"put these rows into the page:\n{table}"
 
 
 @linux_only

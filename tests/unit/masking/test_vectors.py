@@ -1,4 +1,4 @@
-"""The published vectors are current, and follow from docs/secure-aggregation-protocol.md without Umbel's code."""
+"""The published vectors are current, and follow from docs/reference/secure-aggregation-protocol.md alone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long a server waits for its members after the end. The times are those of docs/protocol.md."""
+"""How long a server waits for its members after the end. The times are those of docs/reference/protocol.md."""
 
 from __future__ import annotations
 

@@ -13,5 +13,5 @@ with a common source. `questions` and `row_weights` are what the silos compute f
 `rare_parts` looks inside expressions, and `variation` at the silos in which a model's term varies.
 
 The promise is to the readers of a result, and holds within one job. The server sees every sum before these checks, and
-different jobs are not compared. docs/analytics.md lists what remains possible.
+different jobs are not compared. docs/analyze/analytics.md lists what remains possible.
 """

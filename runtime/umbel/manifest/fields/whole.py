@@ -2,14 +2,14 @@
 
 The same manifest runs on a laptop, in a simulation and on a cluster, and must mean the same in each. So its fields are
 defined once, as the pydantic models in this folder. `umbel run`, the server and the operator all parse a manifest with
-them, and the CustomResourceDefinition and docs/job.md are generated from them. A field's description is therefore what
-users read in the manual and in `kubectl explain`.
+them, and the CustomResourceDefinition and docs/reference/job.md are generated from them. A field's description is
+therefore what users read in the manual and in `kubectl explain`.
 
 The models promise:
 
 - An instance is frozen, and each of its fields has a valid type and range. Unknown fields of the spec are refused.
 - The limits of a single field fit into an OpenAPI schema, so the API server refuses what a local run refuses.
-  docs/job.md lists the few exceptions.
+  docs/reference/job.md lists the few exceptions.
 - A manifest of an earlier release keeps its meaning: a new field has a default that means what its absence meant.
 
 The models do not compare fields with each other, and leave defaults that depend on other fields as None.

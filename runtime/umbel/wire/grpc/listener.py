@@ -25,8 +25,8 @@ Context = Any  # grpc.aio.ServicerContext: grpcio ships no types
 
 
 def options(limits: Limits) -> list[tuple[str, int]]:
-    """Returns gRPC's limits against faulty and hostile peers. `docs/protocol.md` lists those that a client can
-    notice."""
+    """Returns gRPC's limits against faulty and hostile peers. `docs/reference/protocol.md` lists those that a client
+    can notice."""
     pending = max(2 * limits.members, 64)
     return [
         ("grpc.compression_enabled_algorithms_bitset", 1),

@@ -1,5 +1,5 @@
-"""What both sides of the HTTP transport agree on: the status for each code of a refusal, as in docs/http.md, and two
-headers."""
+"""What both sides of the HTTP transport agree on: the status for each code of a refusal, as in
+docs/reference/http.md, and two headers."""
 
 from __future__ import annotations
 

@@ -219,7 +219,7 @@ def test_a_missing_file(tmp_path: Path) -> None:
 
 def test_the_examples_of_the_documentation() -> None:
     docs = Path(__file__).parents[4] / "docs"
-    text = (docs / "site.md").read_text() + (docs / "configure-a-silo.md").read_text()
+    text = (docs / "reference/site.md").read_text() + (docs / "silo/configure-a-silo.md").read_text()
     blocks = re.findall(r"^```yaml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     assert len(blocks) >= 2
     for block in blocks:
