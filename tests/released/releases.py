@@ -11,14 +11,15 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50")]  # the oldest first
+RELEASES = [HERE / commit for commit in ("4c7f213", "1e9b297", "7df7c50", "a2fa4c27")]  # the oldest first
 
 
 def files(pattern: str) -> pytest.MarkDecorator:
     """Run a test with each file of that pattern, from every release, as its argument ``file``."""
     found = [file for release in RELEASES for file in sorted(release.glob(pattern))]
     assert found, f"no release has a file {pattern}"
-    return pytest.mark.parametrize("file", found, ids=lambda file: str(file.relative_to(HERE)))
+    cases = [pytest.param(file, marks=[pytest.mark.frameworks] if "torch" in file.name else []) for file in found]
+    return pytest.mark.parametrize("file", cases, ids=lambda file: str(file.relative_to(HERE)))
 
 
 def each() -> pytest.MarkDecorator:

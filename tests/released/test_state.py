@@ -50,9 +50,10 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
         assert load_file(silo / "state/model.safetensors").keys() >= LOCAL
 
 
-@files("stopped-run-with-results.tar.gz")
+@files("stopped-run-with-results*.tar.gz")
 def test_a_stopped_run_ends_with_the_models_of_its_release(file: Path, tmp_path: Path) -> None:
-    """With a buffer, a private tensor and a best model; the run of 7df7c50 also has SCAFFOLD and secure aggregation.
+    """With a buffer, a private tensor and a best model; from 7df7c50 on also with SCAFFOLD and secure aggregation.
+    The run with torch has an optimizer, a scheduler and a counter in each silo, and a server that spools.
 
     1e9b297 rounded bfloat16 weights after every step. Today's server does not, so these may differ by that rounding.
     """

@@ -24,4 +24,4 @@ def test_nothing_is_gone(release: Path, tmp_path: Path) -> None:
     )
     assert compared.returncode == 0, compared.stdout + compared.stderr
     is_new = "+ umbel.Algorithm\n" in compared.stdout
-    assert is_new == (release.name != "7df7c50"), "a name is new only for the releases that lacked it"
+    assert is_new == (release.name in ("4c7f213", "1e9b297")), "a name is new only for the releases that lacked it"

@@ -1,0 +1,16 @@
+# Commands and options that this release added.
+- line: run job.yaml --ranks 2
+- line: run job.yaml --dry-run --try-train
+- line: report run/ --export tables/
+- line: build job/ --push registry.example.org/fl/job --plain-http
+- line: client --server grpcs://hub:8443 --tls tls/ --state state/ --client a:b --dataset d --table table.yaml --weight 500 --ranks 2 --allow-old-encoding
+- line: agent approve research/ct --site site.yaml --digest 3e23e8160039
+- line: agent audit --site site.yaml --job research/ct
+- line: agent audit --site site.yaml --export
+- line: agent ledger --site site.yaml --rebuild
+- line: agent show research/ct --site site.yaml --html
+- line: agent show --manifest job.yaml --site site.yaml
+- line: hub run --submitters-checked
+- line: hub uninstall --release umbel
+- line: model logs ct --pod-label team=research
+- line: model report ct --export tables/ --out ct.html
