@@ -50,7 +50,7 @@ def main() -> None:
     parser.add_argument("--steps", type=int, nargs="+", default=[1, 200], help="of a round")
     options = parser.parse_args()
     sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "unit"))
-    stand_in = importlib.import_module("sdk.second_device.device")
+    stand_in = importlib.import_module("frameworks.second_device.device")
     with tempfile.TemporaryDirectory(prefix="umbel-bench-") as folder:
         stand_in.install(str(stand_in.compiled(Path(folder))))
     print("| steps of a round | copies of the correction (aim: 1) |\n|---|---|")

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from umbel.sdk.adapters.jax import federate, load
+from umbel.frameworks.jax.adapter import federate, load
 
 __all__ = ["federate", "load"]

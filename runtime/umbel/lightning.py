@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from umbel.sdk.adapters.lightning import federate
-from umbel.sdk.adapters.torch_api import load
+from umbel.frameworks.lightning.adapter import federate
+from umbel.frameworks.torch.api import load
 
 __all__ = ["federate", "load"]

@@ -7,6 +7,16 @@ import sys
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
+_ADAPTERS = {
+    **{name: f"{name}.adapter" for name in ("jax", "keras", "lightning", "sklearn", "torch", "transformers")},
+    "torch_api": "torch.api",
+    "torch_many": "torch.many",
+    # A silo's stored state may name classes of these two.
+    "lasting.attributes": "inferred.attributes",
+    "lasting.lightning_epochs": "inferred.lightning.epochs",
+}
+# Folders that are gone. Each is imported as an empty package, because Python sets its modules as its attributes.
+DISSOLVED = ("umbel.client.adapters", "umbel.sdk.adapters", "umbel.sdk.adapters.lasting")
 MOVED = {
     "umbel.aggregation.strategies": "umbel.algorithms",
     **{
@@ -15,15 +25,16 @@ MOVED = {
     },
     "umbel.cli.errors": "umbel.errors",
     "umbel.cli.notebook": "umbel.api",
-    **{f"umbel.client.{name}": f"umbel.sdk.{name}" for name in ("adapters", "api", "context", "many", "proximal")},
+    **{f"umbel.client.{name}": f"umbel.sdk.{name}" for name in ("api", "context", "many", "proximal")},
     **{
-        f"umbel.client.adapters.{name}": f"umbel.sdk.adapters.{name}"
+        f"umbel.client.adapters.{name}": f"umbel.frameworks.{_ADAPTERS[name]}"
         for name in ("jax", "keras", "sklearn", "torch", "torch_many")
     },
     **{
         f"umbel.{name}": f"umbel.common.{name}"
         for name in ("backoff", "continuing", "exit_codes", "files", "imports", "kept_log", "lifeline", "pinned_keys")
     },
+    **{f"umbel.sdk.adapters.{old}": f"umbel.frameworks.{new}" for old, new in _ADAPTERS.items()},
     "umbel.values": "umbel.common.values",
     "umbel.wire.grpc_transport": "umbel.wire.grpc.transport",
     "umbel.wire.http_transport": "umbel.wire.http.transport",
@@ -35,6 +46,8 @@ class Aliases:
     """A finder and loader for `sys.meta_path`. Both names give the same module, and therefore the same classes."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name in DISSOLVED:
+            return ModuleSpec(name, None, is_package=True)
         return ModuleSpec(name, self) if name in MOVED else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

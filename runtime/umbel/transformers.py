@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from umbel.sdk.adapters.torch_api import load
-from umbel.sdk.adapters.transformers import federate
+from umbel.frameworks.torch.api import load
+from umbel.frameworks.transformers.adapter import federate
 
 __all__ = ["federate", "load"]

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 import umbel
 from umbel.cli.new import new_command
-from umbel.flower.client import FlowerClient
+from umbel.frameworks.flower.client import FlowerClient
 
 from .reference import APPS, Rounds, on_flower
 

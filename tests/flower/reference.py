@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from umbel.flower.library import flwr
+from umbel.frameworks.flower.library import flwr
 
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of the typer that Flower needs
     flower = flwr()

@@ -9,8 +9,8 @@ import click
 
 from umbel.client.loader import imports_from
 from umbel.errors import CliError
-from umbel.flower.conversion import convert
-from umbel.flower.library import FlowerError
+from umbel.frameworks.flower.conversion import convert
+from umbel.frameworks.flower.library import FlowerError
 from umbel.manifest.built import Job
 from umbel.manifest.fields.app import MAX_NAME
 

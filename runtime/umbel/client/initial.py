@@ -27,9 +27,9 @@ from umbel.client.loader import LoadError, load
 from umbel.client.usercode import breakpoints, shared_imports
 from umbel.common import exit_codes, lifeline
 from umbel.errors import UmbelError, described, place_of
+from umbel.frameworks.common.adapter import Adapter
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
-from umbel.sdk.adapters.common import Adapter
 from umbel.sdk.api import Buffer, Client, Frozen, Tensors, Unsupported
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.sdk.adapters.lasting import state as lasting
+from umbel.sdk import adapter_state
 
 State = Mapping[str, NDArray[Any]]
 
@@ -21,7 +21,7 @@ OWN = "umbel/"
 USER = "umbel/user/"  # ctx.state
 ALGORITHM = "umbel/algorithm/"  # control variates, a personal model
 PERSONAL = "umbel/personal/"  # the buffers of a personal model
-ADAPTER = USER + lasting.PREFIX  # what an adapter carries over the rounds, such as an optimizer's momentum
+ADAPTER = USER + adapter_state.PREFIX  # what an adapter carries over the rounds, such as an optimizer's momentum
 PERSONAL_ADAPTER = "umbel/personal-adapter/"  # the same for the training of a personal model
 RESIDUAL = "umbel/residual/"  # what a codec has left out
 

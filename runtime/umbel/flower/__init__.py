@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from umbel.flower.client import federate
-from umbel.flower.library import FlowerError
+from umbel.frameworks.flower.client import federate
+from umbel.frameworks.flower.library import FlowerError
 
 __all__ = ["FlowerError", "federate"]

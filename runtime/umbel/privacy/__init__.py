@@ -12,7 +12,7 @@ charged before it begins, also one that fails. A value that cannot be bounded is
 - `server` adds the noise for members, and releases the metrics. It builds on `umbel.aggregation`.
 - `silo` adds the noise to a silo's metrics, and checks that its code can train privately. It builds on `umbel.sdk`.
 - `attempts` counts a silo's attempts on its disk.
-- `dp_sgd` has the limits of one private training. `umbel.sdk.adapters.torch_dp` carries it out, beside the torch
+- `dp_sgd` has the limits of one private training. `umbel.frameworks.torch.dp_sgd` carries it out, beside the torch
   adapter that it extends.
 - `counts` says how metrics are counted, so that one example has a bounded effect.
 - `randomness` and `opacus` supply secret random numbers, and `endorsement` ties a client's key to its agent.

@@ -1,1 +1,1 @@
-"""What a user's code imports: the client's interface, its context, and the adapters of frameworks."""
+"""What a user's code imports: the client's interface and its context."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import numpy as np
@@ -16,7 +17,8 @@ def as_array(value: Any) -> Array:
     or holds bfloat16.
     """
     if callable(getattr(value, "detach", None)):
-        from umbel.sdk.adapters import torch_module
-
-        return torch_module.as_array(value)  # type: ignore[no-any-return]
+        torch, value = sys.modules["torch"], value.detach().cpu()
+        if value.dtype == torch.bfloat16:  # its bits pass as integers
+            return np.asarray(value.view(torch.uint16).numpy().view("bfloat16"))
+        value = value.numpy()
     return np.asarray(value)

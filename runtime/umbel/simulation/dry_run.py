@@ -12,8 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from umbel.core.task_batch import TaskBatch
+from umbel.frameworks.common.adapter import Adapter
 from umbel.partition import parts
-from umbel.sdk.adapters.common import Adapter
 from umbel.sdk.api import Unsuitable
 from umbel.simulation.clients import ClientError
 from umbel.simulation.one_by_one import OneByOne

@@ -19,7 +19,7 @@ from umbel.core.caller import UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
-from umbel.sdk.adapters.common import Adapter
+from umbel.frameworks.common.adapter import Adapter
 from umbel.sdk.api import Client, Unsuitable
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import as_count

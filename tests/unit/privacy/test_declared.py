@@ -16,8 +16,8 @@ from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
 from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
+from umbel.frameworks.torch.dp_sgd import clipping
 from umbel.privacy.budget import Allowance
-from umbel.sdk.adapters.torch_dp import clipping
 
 from .scripts import DATA, Silo, network, sgd
 

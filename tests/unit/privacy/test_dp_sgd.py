@@ -17,9 +17,9 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 from torch.utils.data import DataLoader, SubsetRandomSampler, TensorDataset, default_collate
 
+from umbel.frameworks.torch.dp_sgd import noise, probe
 from umbel.privacy import randomness
 from umbel.privacy.budget import ORDERS, Allowance, _conversion
-from umbel.sdk.adapters.torch_dp import noise, probe
 
 from .scripts import DATA, TOKENS, Silo, mean, network, script, sgd
 

@@ -14,7 +14,7 @@ from torch.utils.checkpoint import checkpoint
 from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset
 
 import umbel
-from umbel.sdk.adapters.torch_dp import comparison, gradient_counts
+from umbel.frameworks.torch.dp_sgd import comparison, gradient_counts
 from umbel.sdk.reported_metrics import valid_metrics
 
 from .scripts import DATA, Silo, network, sgd

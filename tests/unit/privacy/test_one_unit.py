@@ -11,8 +11,8 @@ from torch import nn
 from torch.utils.data import ConcatDataset, DataLoader, Subset, TensorDataset, random_split
 
 import umbel
-from umbel.sdk.adapters.by_example.counting import by_example
-from umbel.sdk.adapters.torch_dp.units import units_of
+from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.torch.dp_sgd.units import units_of
 
 from .scripts import DATA, Silo, mean, script
 from .test_declared import declared

@@ -7,7 +7,7 @@ import logging
 from umbel.client.checked_client import AppError, SiloInfo
 from umbel.client.ranks.place import Place
 from umbel.core.task_batch import JoinedJob
-from umbel.sdk.adapters.parallel.led_client import LedClient
+from umbel.frameworks.torch.parallel.led_client import LedClient
 from umbel.sdk.api import ReturnError, Unsupported
 from umbel.sdk.context import Context
 

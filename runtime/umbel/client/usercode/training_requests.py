@@ -17,7 +17,7 @@ from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message, TaskRequest
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob
-from umbel.sdk.adapters.parallel.led_client import LedClient
+from umbel.frameworks.torch.parallel.led_client import LedClient
 from umbel.sdk.api import Client
 from umbel.sdk.context import Dataset
 from umbel.wire.child import ChildMessage

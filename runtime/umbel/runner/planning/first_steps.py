@@ -14,9 +14,9 @@ from pathlib import Path
 from umbel.core.caller import METRIC, UNCHANGED
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import CliError, UmbelError
+from umbel.frameworks.common.adapter import MISCOUNTED
 from umbel.job import FederatedJob
 from umbel.runner.tables import Tables
-from umbel.sdk.adapters.common import MISCOUNTED
 from umbel.sdk.api import Client, Unsuitable
 from umbel.sdk.steps import NO_PLAN, Progress
 from umbel.simulation.clients import ClientError

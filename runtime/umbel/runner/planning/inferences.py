@@ -21,10 +21,10 @@ from umbel.client.initial import make
 from umbel.client.loader import load
 from umbel.common import lifeline
 from umbel.errors import CliError, described
+from umbel.frameworks.common.adapter import Adapter
 from umbel.job import FederatedJob
 from umbel.runner.planning.first_steps import NOT_TRIED, first_steps
 from umbel.runner.tables import Tables
-from umbel.sdk.adapters.common import Adapter
 from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context, Dataset
 from umbel.sdk.seeding import seed_globals

@@ -1,0 +1,221 @@
+"""The common part of all adapters: the user's functions, the examples, and the loop over epochs."""
+
+from __future__ import annotations
+
+import contextlib
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Self
+
+from umbel.frameworks.common import remedies
+from umbel.frameworks.common.arguments import with_context
+from umbel.frameworks.common.by_example.counting import CountedMetrics, by_example
+from umbel.frameworks.common.examples import Count, Examples, ExamplesOf, Loader
+from umbel.frameworks.common.returned import by_name
+from umbel.sdk.adapter_state import adapter_state
+from umbel.sdk.api import Client, Evaluation, Unsupported, Update
+from umbel.sdk.batches import Batches
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of, passes_of
+from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
+from umbel.sdk.reported_metrics import Remark, with_declared_names
+from umbel.sdk.steps import TimeUp
+
+Train = Callable[..., Any]  # (model, batches) or (model, batches, ctx)
+Evaluate = Callable[..., Mapping[str, float]]
+Steps = int | Callable[[Context], int] | None  # of a round, in place of epochs
+
+MISCOUNTED = Remark(
+    "miscounted",
+    "`train` got only a part of an epoch, but may have divided its metrics by the length of a whole one, so they are "
+    "left out; count the batches or examples in the loop",
+)
+
+
+def epochs(ctx: Context) -> float:
+    given = ctx.config.get("epochs", 1)
+    try:
+        return float(given)
+    except (TypeError, ValueError):
+        raise ValueError(f"spec.app.config.epochs is {given!r}; it must be a number, 0 or more") from None
+
+
+@contextlib.contextmanager
+def until_deadline(ctx: Context, in_place: Callable[[], bool] = lambda: True) -> Iterator[None]:
+    """Keeps the work of a function that cannot cope with the end of its batches: it asks for more for ever, calls
+    `next`, or divides by their number. ``in_place``: whether the work is in the model that the function got."""
+    progress = ctx._progress
+    progress.interruptible = True
+    try:
+        yield
+    except (TimeUp, StopIteration, ZeroDivisionError):
+        if not (progress.cut and progress.done and in_place()):
+            raise
+        progress.doubtful = True
+
+
+def refuse_proximal(ctx: Context) -> None:
+    """Raises Unsupported if the strategy needs the proximal term or another one, because this adapter cannot add it to
+    an optimizer's steps."""
+    if ctx._terms.needed:
+        raise Unsupported(
+            f"this adapter cannot add to the gradients what {ctx.strategy} needs; write an umbel.Client with "
+            "umbel.Proximal, or `strategy: {name: FedAvg}`"
+        )
+    if ctx.strategy_parameters.get("mu", 0.0):
+        raise Unsupported(
+            f"this adapter cannot add the proximal term that {ctx.strategy} has with spec.strategy.parameters.mu; "
+            "write an umbel.Client with umbel.Proximal, or set mu to 0"
+        )
+
+
+class Adapter(Client):
+    """A client made of a script's functions. Each framework has a subclass.
+
+    ``_train`` and ``_evaluate`` are the user's functions. They are always called with the context as third argument.
+    ``how_frozen``, ``how_buffers`` and ``how_stops`` tell the user of ``--dry-run`` how the framework marks such
+    tensors, and from what it is inferred whether a training can stop early.
+    """
+
+    evaluates_by_example = True  # so it may release metrics under differential privacy
+    how_frozen = ""
+    how_buffers: str
+    how_stops = "the source of the loops in `train`"
+
+    def __init__(self, train: Train, evaluate: Evaluate, examples: ExamplesOf, steps: Steps = None) -> None:
+        self._steps = steps
+        self._stops_early: bool | None = None
+        self._train = with_context(train, "train")
+        self._evaluate: Evaluate = with_context(evaluate, "evaluate")
+        self._examples = Examples(examples)
+        self._shown: Context | None = None
+        self._state: dict[str, Any] = {}  # during a training: the adapter's part of the silo's committed state
+
+    def __getstate__(self) -> dict[str, Any]:
+        """A copy of the client is for another silo, and gets a context of its own."""
+        return {**vars(self), "_shown": None}
+
+    def declare(self, num_examples: Count, stops_early: bool | None) -> Self:
+        """Takes the arguments of `federate` that replace an inference. Raises TypeError."""
+        if num_examples is not None and not callable(num_examples):
+            raise TypeError(
+                f"num_examples is {num_examples!r}; it must be a function that counts the examples of a silo's "
+                "loader, such as `lambda batches: len(batches.dataset)`"
+            )
+        if not isinstance(stops_early, bool | None):
+            raise TypeError(f"stops_early is {stops_early!r}; it must be True or False")
+        self._examples.declared_count, self._stops_early = num_examples, stops_early
+        return self
+
+    def declarations(self) -> Iterator[str]:
+        """Yields a line for each argument of `declare`: what it says, or what is inferred in its place."""
+        if self._examples.declared_count is None:
+            yield "the examples, a silo's weight, are inferred from its data; declare federate(…, num_examples=…)"
+        else:
+            yield "the examples, a silo's weight, are declared by num_examples"
+        if self._stops_early is None:
+            yield (
+                f"whether all planned steps would be made is inferred from {self.how_stops} when a deadline cuts "
+                "them; declare federate(…, stops_early=False), or True"
+            )
+        else:
+            effect = "counts as it is" if self._stops_early else "can be scaled to the planned steps"
+            yield f"work that a deadline cuts {effect}, as declared by stops_early={self._stops_early}"
+
+    def planned(self, ctx: Context) -> str:
+        """Describes the length of this silo's training in a round."""
+        ctx = self._same_context(ctx)
+        count, steps = self._length(ctx)
+        lengths = [length_of(loader) for loader in passes_of(self._examples.train(ctx), count, steps, 1)]
+        if None in lengths:
+            return "no planned steps, since the loader has no length; declare federate(…, steps=…)"
+        source = "config.epochs × the loader's length" if steps is None else "declared by steps"
+        return f"{sum(filter(None, lengths))} planned steps a round ({source})"
+
+    def check_job(self, job: Context) -> None:
+        """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
+
+    def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
+        """Raises Unsupported if the model that `initial` has just made cannot be trained in such rounds. There is no
+        data yet. ``zeros``: if the job starts from a file, the names of its tensors that hold only zeros."""
+
+    def share_with(self, another: Self) -> None:
+        """Give a copy for another virtual client what is costly to make and the same for all of them."""
+
+    def num_examples(self, ctx: Context) -> int:
+        return self._examples.count(self._examples.train(self._same_context(ctx)))
+
+    def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        ctx = self._same_context(ctx)
+        ctx._progress.stops_early = self._stops_early
+        with remedies.added(), adapter_state(ctx) as self._state:
+            update = self._fit(parameters, ctx)
+        self._state = {}
+        ctx._progress.close()
+        ctx._progress.remarks += tuple(self._examples.remarks())
+        if is_normalized(ctx) and self._counts_only_calls(ctx):
+            ctx._progress.remarks += (UNSEEN_STEPS,)
+        if ctx._progress.miscounted and update.metrics:
+            ctx._progress.remarks += (MISCOUNTED,)
+            return replace(update, metrics={})
+        return update
+
+    def _counts_only_calls(self, ctx: Context) -> bool:
+        """Whether a finished training has no more known steps than calls of `train`."""
+        progress = ctx._progress
+        return not (progress.recounted or progress.reported or progress.cut) and progress.done <= self._length(ctx)[0]
+
+    def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        ctx = self._same_context(ctx)
+        test = ctx._seeded(self._examples.test(ctx))
+        if not (count := self._held_out_count(test)):
+            raise Unsupported("this silo has no held-out examples, so it does not evaluate the model")
+        with remedies.added():
+            measured = by_name(self._measure_held_out(parameters, test, ctx))
+        return Evaluation(measured.examples if isinstance(measured, CountedMetrics) else count, measured)
+
+    def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """Under differential privacy, one example must have a bounded effect on the metrics."""
+        if ctx._dp_sgd is None:
+            return self._measure(parameters, batches, ctx)
+        return by_example(partial(self._measure, parameters, ctx=ctx), batches, ctx._dp_sgd.metrics)
+
+    def _held_out_count(self, batches: Loader) -> int:
+        return self._examples.count(batches)
+
+    def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
+        ctx = self._same_context(ctx)
+        measured = by_name(self._measure(parameters, ctx._seeded(self._examples.train(ctx)), ctx))
+        measured = with_declared_names(measured, ["loss"], "evaluate")
+        if "loss" not in measured:
+            raise Unsupported("the strategy asks for the training loss: let `evaluate` return a metric named loss")
+        return float(measured["loss"])
+
+    def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
+        """Yields the batches for each call of `train` in this round."""
+        return self._epochs_of(self._examples.train(ctx), ctx)
+
+    def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
+        count, steps = self._length(ctx)
+        return ctx.epochs(loader, count, steps=steps)
+
+    def _length(self, ctx: Context) -> tuple[float, int | None]:
+        """Returns the epochs of a round, and the steps that replace them if there are any."""
+        steps = self._steps(ctx) if callable(self._steps) else self._steps
+        return epochs(ctx) if steps is None else 1, steps
+
+    def _same_context(self, ctx: Context) -> Context:
+        """Returns the one context object that the user's functions see, updated to ``ctx``. So a context that they keep
+        stays valid."""
+        self._shown = ctx if self._shown is None else self._shown.turn_to(ctx)
+        return self._shown
+
+    @abstractmethod
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        """Trains for one round."""
+
+    @abstractmethod
+    def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """Returns the metrics of a model over batches."""

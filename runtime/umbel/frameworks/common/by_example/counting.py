@@ -1,0 +1,189 @@
+"""Evaluates a model so that one example has a bounded effect on the metrics, whatever `evaluate` computes.
+
+`evaluate` gets one example at a time, in the form of the held-out data. Umbel turns each result into counts with a
+total weight of at most 1, and adds these up. The batch has the example twice, because many scripts fail on one row.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from umbel.frameworks.common.by_example import copies
+from umbel.frameworks.common.by_example.copies import Example
+from umbel.frameworks.common.examples import Loader
+from umbel.frameworks.common.returned import by_name
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.privacy import counts
+from umbel.privacy.counts import ACCURACY
+from umbel.sdk import pooled
+from umbel.sdk.bounded_counts import BoundedCounts
+from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float, with_declared_names
+
+_LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
+ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
+COPIES = 2
+SAME_VALUE = 0.01  # allows for a mean of batches, of which the last is smaller
+ONE_AT_A_TIME = (
+    "under differential privacy `evaluate` gets one held-out example at a time, so all its labels are the same; leave "
+    "out metrics that need several classes, and give Keras its held-out data as arrays"
+)
+NOT_COUNTED = (
+    "no held-out example has counts for {name}, so this silo sends only noise for it; return `umbel.metrics.{name}` of "
+    "one class, even if all labels are the same"
+)
+REMEDIES = {
+    ACCURACY: "return the share of right answers, and in place of a balanced accuracy `umbel.metrics.recall` of one "
+    "class",
+    **dict.fromkeys((counts.PRECISION, counts.RECALL), "use a threshold that does not depend on the other examples"),
+    counts.AUC: f"give it probabilities that spread over its {counts.BINS} bins, and do not depend on other examples",
+}
+
+Evaluate = Callable[[Loader], Any]
+
+
+class CountedMetrics(WithRemarks):
+    """A dict of metrics by name that also holds the number of evaluated ``examples``. The noise is divided by it."""
+
+    def __init__(self, metrics: Mapping[str, Any], examples: int) -> None:
+        super().__init__(metrics)
+        self.examples = examples
+
+
+def by_example(
+    evaluate: Evaluate, held_out: Loader, wanted: Collection[str], persons: Callable[[Any], Any] | None = None
+) -> Mapping[str, float]:
+    """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
+    of the last example, and are there only to tell the silo's people that they are not released.
+
+    ``wanted``: the metrics that the job releases. Those with several counts are there even if no example adds to them.
+    Otherwise an `evaluate` that returns a recall only for positives would show whether the silo has one. Raises
+    Unsupported.
+    """
+    totals: dict[str, Any] = {name: np.zeros(counts.SIZES[name]) for name in wanted if name != ACCURACY}
+    by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row
+    units, rows, checked, returned = 0, 0, False, {}
+    for unit in _units_of(held_out, persons):
+        units, rows = units + 1, rows + len(unit)
+        for example in unit:
+            returned = _metrics(evaluate, example(COPIES))
+            for name, own in _counts(returned, wanted):
+                if name != ACCURACY and name not in by_row:
+                    _check_counts(evaluate, example, name)
+                totals[name] = totals.get(name, 0) + own / len(unit)
+                by_row[name] = by_row.get(name, 0) + own
+            if not checked and 0 < (share := _accuracy(returned) or 0) < 1 - ROUNDING:
+                checked = True
+                _check_share(evaluate, example, share)
+    if not units:
+        return {}
+    found = {
+        name: total / units if name == ACCURACY else BoundedCounts.from_shares(name, total / units)
+        for name, total in totals.items()
+    }
+    means = CountedMetrics({**returned, **found} if isinstance(returned, Mapping) else found, units)
+    values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
+    uncounted = (Remark(f"{name} not counted", NOT_COUNTED.format(name=name)) for name in totals if name not in by_row)
+    means.remarks = (*uncounted, *_differences(evaluate, held_out, values))
+    return means
+
+
+def _differences(evaluate: Evaluate, held_out: Loader, counted: Mapping[str, float]) -> Iterator[Remark]:
+    """Yields a remark for each metric whose value on all held-out data is not the one that was ``counted``. The counts
+    are complete by now, and this call cannot fail, so what the silo sends does not depend on it."""
+    try:
+        returned = _metrics(evaluate, held_out) if counted else {}
+        whole = {name: as_float(returned[name]) for name in counted}
+    except Exception:
+        return
+    for name, value in counted.items():
+        if abs(whole[name] - value) > SAME_VALUE:
+            how = "as a mean over" if name == ACCURACY else "by the counts of"
+            text = (
+                f"{name} is {whole[name]:.3g} on all held-out data, but {value:.3g} {how} single examples, which is "
+                f"what differential privacy releases; {REMEDIES[name]}"
+            )
+            yield Remark(f"{name} is no mean", text)
+
+
+def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
+    try:
+        returned = evaluate(batches)
+    except ValueError as error:
+        error.add_note(ONE_AT_A_TIME)
+        raise
+    return with_declared_names(by_name(returned), counts.SIZES, "evaluate")
+
+
+def _counts(metrics: Any, wanted: Collection[str]) -> Iterator[tuple[str, Any]]:
+    """Yields what one example adds to the counts of each metric. An example with several labels, such as an image with
+    one for each pixel, divides its weight of 1 among them."""
+    if (accuracy := _accuracy(metrics)) is not None:
+        yield ACCURACY, accuracy
+    for name, value in metrics.items() if isinstance(metrics, Mapping) else ():
+        if name not in wanted or not isinstance(value, Pooled) or not value.cells:
+            continue
+        kind, _, label = value.kind.partition(":")
+        keys, weights = np.array(list(value.cells)), np.abs(np.array(list(value.cells.values()), np.float64))
+        if name == value.kind == counts.AUC:
+            places = _bins(keys >> 1) + counts.BINS * (keys & 1)
+            yield name, np.bincount(places, weights, 2 * counts.BINS) / weights.sum()
+        elif name == kind and name in (counts.PRECISION, counts.RECALL) and label.isdigit():
+            actual, predicted = (classes == int(label) for classes in np.divmod(keys, pooled.CLASSES))
+            missed = (actual if name == counts.RECALL else predicted) & (actual != predicted)
+            yield name, np.array([weights[actual & predicted].sum(), weights[missed].sum()]) / weights.sum()
+
+
+def _bins(fine: Any) -> Any:
+    """Returns the bins of the noised counts for those of `umbel.metrics.auc`. Raises Unsupported."""
+    if fine.min() < _LOWEST or fine.max() > _HIGHEST:
+        raise refusal(refusals.NO_PROBABILITY)
+    return np.searchsorted(_EDGES, fine, side="right")
+
+
+def _accuracy(metrics: Any) -> float | None:
+    """Returns the accuracy within its range, with 0 for NaN; None if there is none."""
+    try:
+        value = as_float(metrics.get(ACCURACY) if callable(getattr(metrics, "items", None)) else None)
+    except NotANumber:
+        return None
+    return 0.0 if math.isnan(value) else min(max(value, 0.0), 1.0)
+
+
+def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
+    """Fewer copies have to give a metric fewer labels. They do not if the script reads data of its own, or collects
+    labels from call to call. One row would then be in the counts of all examples."""
+    many, few = (_metrics(evaluate, example(count)).get(name) for count in (2 * COPIES, COPIES))
+    if isinstance(many, Pooled) and isinstance(few, Pooled):
+        labels = sum(few.cells.values())
+        if labels > COPIES and labels >= sum(many.cells.values()):
+            raise refusal(refusals.NO_COUNTS, name)
+
+
+def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:
+    """An example can be partly right, as a sentence or an image with a label for each pixel is. But such a value also
+    comes from a script that divides by the size of its whole dataset, or that reads data of its own."""
+    more = _accuracy(_metrics(evaluate, example(COPIES + 1)))
+    if more is None or not math.isclose(more, share, rel_tol=0.1):
+        raise refusal(refusals.NO_SHARE, "is not divided by the number of examples that it got")
+    try:
+        without = _accuracy(_metrics(evaluate, []))
+    except Exception:  # a script that reads its batches may fail in any way without one
+        return
+    if without in (share, more):  # the second, if it keeps counting from call to call
+        raise refusal(refusals.NO_SHARE, "does not come from these examples")
+
+
+def _units_of(held_out: Loader, persons: Callable[[Any], Any] | None) -> Iterator[list[Example]]:
+    """Yields the examples of each protected unit. A script for another framework may use torch's loaders too."""
+    if "torch" not in sys.modules:
+        return ([example] for example in copies.examples_of(held_out))
+    from umbel.frameworks.torch.dp_sgd.evaluation import held_out_units
+
+    return held_out_units(held_out, persons)

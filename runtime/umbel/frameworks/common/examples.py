@@ -1,0 +1,289 @@
+"""Loads a silo's examples once, with the user's ``examples(ctx)``, and counts them."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.frameworks.common.arguments import takes_positional
+from umbel.frameworks.common.splits import splits_of
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import WholeDataset, is_whole, length_of
+from umbel.sdk.reported_metrics import Remark
+
+Loader = Iterable[Any]
+ExamplesOf = Callable[..., Any]  # (ctx) or (); returns two loaders, a LightningDataModule or a DatasetDict
+Count = Callable[[Any], int] | None  # returns the number of examples in a loader
+
+log = logging.getLogger("umbel.client")
+
+NO_BATCHES: list[Any] = []  # the held-out data of a silo that has none
+STREAM_SECONDS = 300.0  # for counting the examples of a dataset without a length
+
+UNBATCHED = (
+    "the %s tf.data.Dataset has no visible batch(), so this silo's weight may be wrong: each element was counted as a "
+    "batch; call batch() in `examples`, or write federate(…, num_examples=…), with `len` if each element is one example"
+)
+REPEATED = (
+    "the %s tf.data.Dataset has a repeat(), so this silo's weight may be wrong: each repetition of an example was "
+    "counted; leave out repeat() and set config.epochs, or write federate(…, num_examples=…)"
+)
+
+
+class Examples:
+    """A silo's training and held-out batches. The user's ``examples(ctx)`` is called once in the life of the
+    process."""
+
+    def __init__(self, examples: ExamplesOf, applies_hooks: bool = False) -> None:
+        self._applies_hooks = applies_hooks  # of a LightningDataModule
+        self.declared_count: Count = None
+        self._returned: Any = None
+        self._ranks = 1
+        self._examples, self._takes_context = examples, takes_positional(examples)
+        self._loaded: tuple[Loader, Loader] | None = None
+        self._counted: dict[int, int] = {}  # only for streams, by id; they are read once to be counted
+
+    def train(self, ctx: Context) -> Loader:
+        return self._both(ctx)[0]
+
+    def test(self, ctx: Context) -> Loader:
+        return self._both(ctx)[1]
+
+    def as_returned(self, ctx: Context) -> Any:
+        self._both(ctx)
+        return self._returned
+
+    def count(self, batches: Loader) -> int:
+        """Returns the number of examples in one of the two loaders."""
+        if self.declared_count is None or batches is NO_BATCHES:
+            return self._inferred_count(batches)
+        return self.declared_count(batches)
+
+    def remarks(self) -> Iterator[Remark]:
+        """Yields a notice for each tf.data.Dataset whose inferred count may be wrong. It reads no data.
+
+        The count stays, because nothing tells an example from a batch that was made outside of tf.data.
+        """
+        tensorflow = sys.modules.get("tensorflow")
+        if tensorflow is None or self._loaded is None or self.declared_count is not None:
+            return
+        for name, dataset in zip(("training", "held-out"), self._loaded, strict=True):
+            if hasattr(dataset, "element_spec") and isinstance(dataset, tensorflow.data.Dataset):
+                if not (_is_batched(dataset) or _counts_as_one(dataset.element_spec)):
+                    yield Remark(f"unbatched {name}", UNBATCHED % name)
+                if _is_repeated(dataset):
+                    yield Remark(f"repeated {name}", REPEATED % name)
+
+    def _inferred_count(self, batches: Loader) -> int:
+        is_training = self._loaded is not None and batches is self._loaded[0]
+        if self._ranks > 1 and is_training and (sampler := sampler_of_ranks(batches, self._ranks)) is not None:
+            return len(sampler.dataset)
+        if isinstance(batches, tuple | Mapping) and is_whole(batches):
+            parts = list(batches.values() if isinstance(batches, Mapping) else batches)
+            return self.count(parts[0]) if _is_loader(parts[0]) else size_of(batches)
+        if is_whole(batches) or getattr(batches, "shape", None):
+            return size_of(batches)
+        if (known := _known_length(batches)) is not None:
+            return known
+        if length_of(batches) is not None:
+            return sum(size_of(batch) for batch in batches)
+        if id(batches) not in self._counted:
+            log.info("the dataset has no length, so it is read once to count the examples")
+            self._counted[id(batches)] = _read_through(batches)
+        return self._counted[id(batches)]
+
+    def _both(self, ctx: Context) -> tuple[Loader, Loader]:
+        if self._loaded is None:
+            returned = self._examples(ctx) if self._takes_context else self._examples()
+            train, test = map(_as_whole, _pair(self._splits(returned, ctx)))
+            if length_of(train) == 0:
+                log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
+            if _is_iterator(train) or _is_iterator(test):
+                raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
+            self._returned, self._loaded, self._ranks = returned, (train, test), ctx.world_size
+        return self._loaded
+
+    def _splits(self, returned: Any, ctx: Context) -> Any:
+        return splits_of(returned, self._applies_hooks)
+
+
+def sampler_of_ranks(loader: Loader, ranks: int) -> Any:
+    """Returns the DistributedSampler that splits a loader's dataset among so many ranks, or None."""
+    torch = sys.modules.get("torch")
+    sampler: Any = getattr(getattr(loader, "batch_sampler", None), "sampler", None)
+    splits = torch is not None and isinstance(sampler, torch.utils.data.DistributedSampler)
+    return sampler if splits and sampler.num_replicas == ranks else None
+
+
+def _pair(returned: Any) -> tuple[Loader, Loader]:
+    """Returns both loaders. A silo without held-out examples may give None for them."""
+    parts = list(returned) if isinstance(returned, tuple | list | Iterator) else [returned]
+    if len(parts) != 2 or parts[0] is None or _are_columns(parts):
+        kinds = ", ".join(type(part).__name__ for part in parts)
+        raise TypeError(f"`examples` returned ({kinds}); return two: (training batches, held-out batches or None)")
+    return parts[0], NO_BATCHES if parts[1] is None else parts[1]
+
+
+def _is_iterator(loader: Loader) -> bool:
+    try:
+        return iter(loader) is loader
+    except TypeError:
+        kind = type(loader).__name__
+        raise TypeError(f"`examples` returned a {kind}, which has no batches; return a loader or a list") from None
+
+
+def _read_through(batches: Loader) -> int:
+    """Counts the examples of a stream. Raises TypeError if it seems to have no end."""
+    counted, ends_at = 0, time.monotonic() + STREAM_SECONDS
+    for batch in batches:
+        counted += size_of(batch)
+        if time.monotonic() > ends_at:
+            raise TypeError(
+                f"`examples` returned a dataset that has not ended after {STREAM_SECONDS:.0f} s of reading; give the "
+                "dataset a `__len__`, the number of its examples, or write federate(…, num_examples=…)"
+            )
+    return counted
+
+
+def _inputs_of(dataset: Any) -> list[Any]:
+    """Returns the datasets from which a tf.data.Dataset was derived. TensorFlow has no public method for this."""
+    return list(getattr(dataset, "_inputs", list)())
+
+
+def _is_batched(dataset: Any) -> bool:
+    """Whether each branch of a tf.data pipeline has a `batch`, with no `unbatch` after it."""
+    pending = [dataset]
+    while pending:
+        kind = type(stage := pending.pop()).__name__
+        if not kind.endswith("BatchDataset"):
+            if kind.endswith("UnbatchDataset") or not (inputs := _inputs_of(stage)):
+                return False
+            pending += inputs
+    return True
+
+
+def _is_repeated(dataset: Any) -> bool:
+    """Whether a tf.data pipeline has a `repeat` after its branches have joined. One branch may repeat a constant."""
+    while len(inputs := _inputs_of(dataset)) == 1:
+        if type(dataset).__name__.endswith("RepeatDataset"):
+            return True
+        dataset = inputs[0]
+    return False
+
+
+def _counts_as_one(element_spec: Any) -> bool:
+    """Whether `size_of` gives 1 for each element of a tf.data.Dataset."""
+    try:
+        return size_of(element_spec) == 1
+    except (TypeError, ValueError, IndexError):  # the shape is not known in advance
+        return False
+
+
+def _is_loader(part: Any) -> bool:
+    """Whether this is a loader of batches with a dataset behind it, like torch's."""
+    return hasattr(part, "dataset") and hasattr(part, "batch_size")
+
+
+def _as_whole(loader: Loader) -> Loader:
+    """Marks what is no loader but all examples at once: (inputs, targets), or several loaders."""
+    parts = loader if isinstance(loader, tuple | list) else ()
+    return WholeDataset(parts) if parts and (all(map(_is_loader, parts)) or _are_columns(parts)) else loader
+
+
+def _are_columns(parts: Sequence[Any]) -> bool:
+    """Whether these are columns, such as inputs and targets, and no batches.
+
+    They have the same length, and differ in their type or shape. In a list, which may hold batches of texts of
+    different lengths, they differ in their type or number of dimensions. Two equal columns in a tuple are a pair too,
+    unless they are tensors: `torch.split` returns batches in a tuple.
+    """
+    lengths = {_column_length(part) for part in parts}
+    if len(lengths) != 1 or None in lengths:
+        return False
+    shapes = [getattr(part, "shape", (0,)) for part in parts]
+    kinds = {
+        (type(part), len(shape) if isinstance(parts, list) else tuple(shape))
+        for part, shape in zip(parts, shapes, strict=True)
+    }
+    pair = isinstance(parts, tuple) and len(parts) == 2
+    return len(kinds) > 1 or (pair and (parts[0] is parts[1] or not hasattr(parts[0], "requires_grad")))
+
+
+def _column_length(part: Any) -> int | None:
+    """Returns the length of an array or of a list of single values; None for everything else."""
+    if getattr(part, "shape", None):
+        return int(part.shape[0])
+    return len(part) if isinstance(part, list) and part and _is_single(part[0]) else None
+
+
+def _known_length(batches: Loader) -> int | None:
+    """Returns the length of the loader's sampler or dataset, or None if neither has one."""
+    if isinstance(rows := getattr(batches, "num_rows", None), int):  # a dataset of Hugging Face
+        return rows
+    torch = sys.modules.get("torch")
+    if torch is not None and isinstance(batches, torch.utils.data.Dataset):
+        return length_of(batches)
+    if getattr(batches, "batch_sampler", batches) is None:  # each item of the dataset may be a batch
+        return None
+    sampler: Any = getattr(batches, "sampler", None)  # the length of these two is their number of draws
+    if torch is not None and isinstance(sampler, torch.utils.data.WeightedRandomSampler):
+        return int(sampler.weights.count_nonzero())
+    if torch is not None and isinstance(sampler, torch.utils.data.RandomSampler):
+        return len(sampler.data_source)
+    for name in ("sampler", "dataset"):
+        held = getattr(batches, name, None)
+        if held is not None and (length := length_of(held)) is not None:
+            return length
+    return None
+
+
+def size_of(batch: Any) -> int:
+    """Returns the number of examples in a batch: (inputs, targets, …), a mapping of arrays, or one array of inputs.
+
+    A dataset instead of a loader gives single examples, which are single values or have some.
+    """
+    if _is_single(batch):
+        return 1
+    if isinstance(batch, Mapping):
+        parts = list(batch.values())
+        # In TensorFlow, the empty shape of a single value is true too.
+        arrays = [part for part in parts if getattr(part, "shape", None) and not _is_single(part)]
+        if _is_row(batch) or (not arrays and any(map(_is_single, parts))):
+            return 1
+        return _rows(next(part for part in arrays or parts if part is not None))
+    if isinstance(batch, tuple | list) and batch:
+        if isinstance(batch, tuple) and len(batch) > 1 and _is_single(batch[1]):
+            return 1
+        first = next((part for part in batch if part is not None and not _is_single(part)), None)
+        return len(batch) if first is None else _rows(first)
+    return _rows(batch)
+
+
+def _is_row(item: Mapping[Any, Any]) -> bool:
+    """Whether this is one example by the names of Hugging Face: one sequence of tokens, one chat, or one label."""
+    for name, value in item.items():
+        if name in ("label", "labels") and _is_single(value):
+            return True
+        is_sequence = str(name).endswith("input_ids") or name == "messages"
+        if is_sequence and length_of(value) and (_is_single(value[0]) or isinstance(value[0], Mapping)):
+            return True
+    return False
+
+
+def _is_single(value: Any) -> bool:
+    return bool(np.isscalar(value)) or getattr(value, "shape", None) == ()
+
+
+def _rows(inputs: Any) -> int:
+    """Returns the length of the inputs, which may be several arrays or a mapping. A sparse matrix has only a shape, and
+    torch's packed sequences tell how many go on at each step."""
+    if hasattr(inputs, "batch_sizes"):
+        return int(inputs.batch_sizes[0])
+    if isinstance(inputs, tuple | Mapping) and len(inputs):
+        return size_of(inputs)
+    return int(inputs.shape[0]) if getattr(inputs, "shape", None) else len(inputs)

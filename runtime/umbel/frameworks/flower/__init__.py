@@ -1,0 +1,1 @@
+"""Runs apps that were written for Flower."""

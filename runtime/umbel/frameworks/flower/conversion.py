@@ -1,0 +1,140 @@
+"""Derives a job's spec from a Flower app, and lists what will differ from running it on Flower."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from umbel.errors import described
+from umbel.frameworks.flower import project, support
+from umbel.frameworks.flower.client import federate, is_buffer
+from umbel.frameworks.flower.library import FlowerError
+from umbel.frameworks.flower.messages import EVALUATE, TRAIN, FlowerReply
+from umbel.frameworks.flower.own_aggregation import FUNCTIONS, not_averaged
+from umbel.frameworks.flower.plan import ServerAppPlan, plan_of
+from umbel.manifest import rules
+from umbel.manifest.fields.rounds import MAX_METRICS, Privacy
+from umbel.manifest.fields.scalars import METRIC
+from umbel.manifest.traits import Trait
+from umbel.sdk.context import Context, Dataset
+
+TIMEOUT_SECONDS = 3600  # Flower's default where it has one
+AGGREGATING_METRICS = (*FUNCTIONS[TRAIN], *FUNCTIONS[EVALUATE])
+
+
+class Conversion(NamedTuple):
+    """A Flower app as an Umbel job: the arguments of `umbel.Job` in ``spec``, and what will differ from Flower."""
+
+    spec: dict[str, Any]
+    differences: list[str]
+
+
+def convert(folder: Path) -> Conversion:
+    """Trains the first partition once, since only replies name the metrics. Raises FlowerError."""
+    found = project.read(folder)
+    try:
+        plan = plan_of(found.server_app, found.config)
+    except FlowerError:
+        raise
+    except Exception as error:  # the app may raise anything
+        raise FlowerError(f"{folder}: the ServerApp raised {described(error)}") from error
+    name, parameters = plan.equivalent
+    strategy = {"name": name, "parameters": parameters} if parameters else name
+    made = Conversion({"config": found.config, "strategy": strategy}, list(_differences(plan)))
+    _add_silos(made, plan, found.nodes)
+    _add_privacy(made, plan)
+    _add_metrics(made, folder, plan)
+    return made
+
+
+def _add_silos(made: Conversion, plan: ServerAppPlan, nodes: int | None) -> None:
+    phase, unit = ("fit", "clients") if plan.style.legacy else ("train", "nodes")
+    settings = vars(plan.strategy)
+    fraction, fewest = settings[f"fraction_{phase}"], settings[f"min_{phase}_{unit}"]
+    if nodes is None:
+        nodes = max(Privacy().min_cohort, fewest, settings[f"min_available_{unit}"])
+        made.differences.append(f"pyproject.toml does not say how many nodes there are, so spec.silos has {nodes}.")
+    updates = min(nodes, max(int(nodes * fraction), fewest))
+    rounds = {"total": plan.rounds if updates else 0, "timeoutSeconds": math.ceil(plan.timeout or TIMEOUT_SECONDS)}
+    if 0 < updates < nodes:
+        rounds |= {"updates": updates, "overSelection": 1}
+        made.differences.append(f"The {updates} silos of each round are drawn by spec.seed, not as Flower draws them.")
+    made.spec["rounds"] = rounds
+    made.spec["silos"] = [{"name": f"silo-{k}", "dataset": f"partition-{k}-of-{nodes}"} for k in range(1, nodes + 1)]
+
+
+def _add_privacy(made: Conversion, plan: ServerAppPlan) -> None:
+    privacy = made.spec["privacy"] = {"minExamples": 1}
+    made.differences.append(
+        "privacy.minExamples is 1, since an app's weight may count batches. Raise it if it does not."
+    )
+    cohort = made.spec["rounds"].get("updates", len(made.spec["silos"]))
+    if cohort < Privacy().min_cohort:
+        privacy |= {"minCohort": cohort, "allowSmallCohort": True}
+        made.differences.append(f"privacy.allowSmallCohort is set: an average of {cohort} hides no silo's update.")
+    if rules.has(plan.equivalent.name, Trait.SINGLE_UPDATES):
+        privacy["allowIndividualRelease"] = True
+        made.differences.append("privacy.allowIndividualRelease is set, since the strategy looks at single updates.")
+
+
+def _add_metrics(made: Conversion, folder: Path, plan: ServerAppPlan) -> None:
+    silo, evaluates = made.spec["silos"][0], plan.strategy.fraction_evaluate > 0
+    trial = federate(folder).trial(Context(silo["name"], Dataset(silo["dataset"])))
+    replies: list[FlowerReply] = []
+    try:
+        for _ in range(1 + evaluates):
+            replies.append(next(trial))
+    except FlowerError as error:
+        if not replies:
+            raise
+        evaluates = False
+        made.differences.append(f"Evaluation is off, because {error}.")
+    except Exception as error:  # the data may exist only in the silos
+        made.differences.append(f"List the app's metrics in spec.metrics yourself: here it raised {described(error)}.")
+    names = sorted({name for reply in replies for name in reply.metrics} - {"loss"})
+    integers = {name for reply in replies for name, value in reply.metrics.items() if type(value) is int}
+    if _aggregating(plan) and (counts := [name for name in names if name in integers]):
+        names = [name for name in names if name not in counts]
+        made.differences.append(
+            f"spec.metrics leaves out what seem to be counts, which are not summed: {', '.join(counts)}."
+        )
+    averaged = set()
+    for kind, reply in zip((TRAIN, EVALUATE), replies, strict=False):
+        doubts = not_averaged(plan, kind, reply.metrics)
+        made.differences.extend(f"The metric {doubt.sentence}." for name, doubt in doubts.items() if name in names)
+        averaged |= reply.metrics.keys() - {name for name, doubt in doubts.items() if doubt.left_out}
+    names = [name for name in names if name in averaged]
+    made.spec["metrics"] = kept = [name for name in names if re.fullmatch(METRIC, name)][:MAX_METRICS]
+    if lost := [name for name in names if name not in kept]:
+        made.differences.append(f"spec.metrics cannot take these names, or so many: {', '.join(lost)}.")
+    if not evaluates:
+        made.spec["evaluation"] = {"everyRounds": 0}
+
+
+def _aggregating(plan: ServerAppPlan) -> list[str]:
+    """Returns the names of the app's own functions that get the clients' metrics."""
+    given = {name: function for name in AGGREGATING_METRICS if (function := getattr(plan.strategy, name, None))}
+    own = [name for name, function in given.items() if not getattr(function, "__module__", "").startswith("flwr.")]
+    return [*own, *sorted(support.overridden(plan.strategy) & support.OBSERVING)]
+
+
+def _differences(plan: ServerAppPlan) -> Iterator[str]:
+    strategy = plan.strategy
+    yield "spec.rounds decides how many rounds there are and who trains, whatever the app's configuration says."
+    yield "A round needs rounds.quorum updates. The app is not told of the deadline, so late work is lost."
+    yield "Each silo trains once more when it starts, to find its weight. Pass examples= to federate to save that."
+    if not plan.style.legacy:
+        yield "The ServerApp's code after strategy.start does not run. Umbel writes the final model itself."
+    if not plan.initial:
+        yield "The initial model comes from get_parameters at the server, without data. If that fails, pass initial=."
+    if plan.evaluates_centrally:
+        yield "evaluate_fn is not called: only silos evaluate."
+    if 0 < strategy.fraction_evaluate < 1:
+        yield "fraction_evaluate has no effect: all silos evaluate."
+    for name in _aggregating(plan):
+        yield f"{name} is not called: metrics are weighted means over the silos."
+    if any(is_buffer(name, array) for name, array in plan.initial.items()):
+        yield "BatchNorm statistics and integers are buffers: no server optimizer moves them; integers are rounded."

@@ -1,0 +1,96 @@
+"""Turns arrays into Flower's messages, and its replies into arrays and numbers.
+
+Flower has two styles: the message API (``@app.train``), and the legacy one (``client_fn``), whose records have fixed
+names and whose arrays have only positions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from umbel.frameworks.flower.library import FlowerError, flwr
+from umbel.sdk.api import ReturnError
+from umbel.sdk.reported_metrics import as_count
+from umbel.tensors.layout import Array
+
+TRAIN, EVALUATE, GET_PARAMETERS = "train", "evaluate", "get_parameters"
+LEGACY_PREFIX = {TRAIN: "fit", EVALUATE: "evaluate", GET_PARAMETERS: "getparameters"}
+LOSS = {TRAIN: "train_loss", EVALUATE: "eval_loss"}  # as Flower's templates call it
+
+Arrays = dict[str, Array]
+
+
+class FlowerReply(NamedTuple):
+    """A Flower app's reply to a request to train or to evaluate."""
+
+    arrays: Arrays
+    weight: int
+    metrics: dict[str, float]
+
+
+@dataclass(frozen=True)
+class MessageStyle:
+    """The names that an app gives to the parts of a message. The keys are those of Flower's message API."""
+
+    legacy: bool
+    arrays_key: str = "arrays"
+    config_key: str = "config"
+    weight_key: str = "num-examples"
+
+    def content(self, kind: str, arrays: Arrays, config: Mapping[str, Any]) -> Any:
+        ins = f"{LEGACY_PREFIX[kind]}ins"
+        keys = (f"{ins}.parameters", f"{ins}.config") if self.legacy else (self.arrays_key, self.config_key)
+        return flwr().app.RecordDict({keys[0]: to_record(arrays), keys[1]: flwr().app.ConfigRecord(dict(config))})
+
+    def read(self, kind: str, message: Any) -> FlowerReply:
+        """Raises ReturnError, or FlowerError if the app does not handle this kind of message."""
+        if not isinstance(message, flwr().app.Message):
+            raise ReturnError(f"the Flower app's {kind} returned {type(message).__name__}; return a Message")
+        if message.has_error():
+            raise ReturnError(f"the Flower app's {kind} replied with an error: {message.error.reason}")
+        content = message.content
+        values = {name: value for record in content.metric_records.values() for name, value in record.items()}
+        if self.legacy:
+            values = {**_legacy_metrics(kind, content), **values}
+        arrays = {} if kind == EVALUATE else _arrays(kind, content)
+        if kind == GET_PARAMETERS:
+            return FlowerReply(arrays, 0, {})
+        key = "num_examples" if self.legacy else self.weight_key
+        if (weight := as_count(given := values.pop(key, None)) or 0) < 1:
+            raise ReturnError(f"the Flower app's {kind} replied with {key} = {given!r}; give an integer, 1 or more")
+        if "loss" not in values and LOSS[kind] in values:
+            values["loss"] = values.pop(LOSS[kind])
+        return FlowerReply(
+            arrays, weight, {name: value for name, value in values.items() if isinstance(value, int | float)}
+        )
+
+
+def _legacy_metrics(kind: str, content: Any) -> dict[str, Any]:
+    status = content[f"{LEGACY_PREFIX[kind]}res.status"]
+    if status["code"]:
+        raise FlowerError(f"the Flower app cannot {kind}: {status['message']}")
+    return dict(content.get(f"{LEGACY_PREFIX[kind]}res.metrics", {}))
+
+
+def _arrays(kind: str, content: Any) -> Arrays:
+    records = list(content.array_records.values())
+    if len(records) != 1:
+        raise ReturnError(f"the Flower app's {kind} replied with {len(records)} ArrayRecords; send one, with the model")
+    return from_record(records[0])
+
+
+def to_record(arrays: Arrays) -> Any:
+    return flwr().app.ArrayRecord({name: flwr().app.Array(np.asarray(array)) for name, array in arrays.items()})
+
+
+def from_record(record: Any) -> Arrays:
+    # The legacy style has a placeholder without data for an empty list.
+    return {name: array.numpy() for name, array in record.items() if array.data}
+
+
+def numbered(arrays: Iterable[Array]) -> Arrays:
+    return {str(place): array for place, array in enumerate(arrays)}

@@ -1,0 +1,1 @@
+"""The state of a Keras script: schedules, optimizers, callbacks, frozen layers and adapted statistics."""

@@ -1,0 +1,1 @@
+"""The state of a Lightning script that a new `Trainer` would lack."""

@@ -1,0 +1,1 @@
+"""The state of a PyTorch script: optimizers, schedulers, loss scales and declared objects."""

@@ -1,0 +1,275 @@
+"""Looks after what a PyTorch script keeps beside its weights and optimizers.
+
+It carries the module's attributes, GradScalers and what ``keep`` declares. The variables around `train` belong to the
+process, and may count for all silos of a simulation on purpose. So they are only compared, and named in a notice.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+from types import SimpleNamespace
+from typing import Any, Self
+from weakref import WeakKeyDictionary
+
+import numpy as np
+import torch
+
+from umbel.frameworks.inferred.attributes import NUMBERS, Attributes, ObjectMark, changes, mark
+from umbel.frameworks.inferred.carried_values import CarriedValues
+from umbel.frameworks.inferred.script_variables import ScriptScope, attributes_of
+from umbel.frameworks.inferred.torch import declared_objects, other_modules
+from umbel.frameworks.inferred.torch import optimizer_state as saving
+from umbel.frameworks.inferred.torch.declared_objects import DeclaredValues
+from umbel.sdk.adapter_state import PREFIX
+from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+
+SCALER = "scaler/"  # before a GradScaler's name in the silo's state
+BATCHES = "accelerator/"  # before the name of an Accelerator
+FROZEN = "frozen-by-train"  # in the silo's state: the names that the last call of `train` has left frozen
+OF_FRAMEWORKS = (  # attributes that torch, accelerate and Lightning set themselves
+    *("training", "_flat_weights", "_flat_weight_refs", "_is_accelerate_prepared", "_trainer", "_device", "_dtype"),
+    *("_current_fx_name", "_metric_attributes", "_param_requires_grad_state", "_hparams", "_hparams_initial"),
+)
+BY_ROUND = "compute it from ctx.round"
+
+_first_states: WeakKeyDictionary[Any, dict[str, Any]] = WeakKeyDictionary()  # of GradScalers, which silos may share
+
+
+class ScriptVariables:
+    """The variables around `train`, and the argument ``keep``. All copies of a client share them. Raises TypeError."""
+
+    def __init__(self, scope: ScriptScope, keep: Sequence[Any] = ()) -> None:
+        declared_objects.check(keep)
+        self.scope = scope
+        self.names = [kept for kept in keep if isinstance(kept, str)]
+        self.objects = [kept for kept in keep if not isinstance(kept, str)]
+        self._declared: DeclaredValues | None = None
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        return self
+
+    def declaration(self) -> str:
+        """Returns the line for ``--dry-run``."""
+        known = {id(value): name for name, value in self.values().items()}
+        if labels := [*(known.get(id(kept), type(kept).__name__) for kept in self.objects), *self.names]:
+            return f"saved with each round, as declared by keep: {', '.join(labels)}"
+        return "optimizers and the module's numbers are saved with each round; declare more by federate(…, keep=[…])"
+
+    def check(self, ctx: Context) -> None:
+        """Raises Unsupported if ``keep`` cannot be carried in this silo."""
+        if (self.names or self.objects) and not _can_carry(ctx):
+            raise Unsupported(f"keep works neither under DP-SGD nor with several ranks; remove it, and {BY_ROUND}")
+
+    def declared(self, module: torch.nn.Module) -> DeclaredValues:
+        """The module's own optimizers and their schedulers are left to `KeptOptimizers`."""
+        if self._declared is None:
+            self._declared = DeclaredValues("kept", [kept for kept in self.objects if not _trains(kept, module)])
+        return self._declared
+
+    def values(self) -> dict[str, Any]:
+        """Returns the variables by name, with the items of small dicts and the attributes of the script's objects."""
+        declared = set(map(id, self.objects))
+
+        def opens(value: Any) -> bool:
+            is_table = issubclass(kind := type(value), dict) or kind in (Namespace, SimpleNamespace)
+            return id(value) not in declared and (is_table or (self.scope.defines(kind) and _is_unwatched(value)))
+
+        return {name: variable.value for name, variable in self.scope.variables(opens).items()}
+
+
+class ScriptState:
+    """All that is carried for one module, except for its optimizers.
+
+    ``numbered``: the module is that of numbered clients. There may be millions, so they store only what is declared.
+    ``has_keep``: the adapter takes that argument.
+    """
+
+    def __init__(self, module: torch.nn.Module, variables: ScriptVariables, numbered: bool, has_keep: bool) -> None:
+        self._variables, self.numbered, self._has_keep = variables, numbered, has_keep
+        self._module = module
+        within = tuple(f"{name}." for name in variables.names)
+        self._owners = {
+            path: part
+            for path, part in module.named_modules()
+            if not (f"{path}.".startswith(within) or _is_metric(type(part)))
+        }
+        ignored = {*OF_FRAMEWORKS, *(name if "." in name else f".{name}" for name in variables.names)}
+        self._attributes = Attributes("attributes", self._owners, self._remedy, ignored)
+        self._parts: list[CarriedValues] = [] if numbered else [self._attributes]
+        if variables.names:
+            self._parts.append(DeclaredValues("kept-attributes", variables.names, module))
+        self._shared = [variables.declared(module)] if variables.objects else []
+
+    @contextlib.contextmanager
+    def training(self, state: dict[str, Any], ctx: Context, guest: object) -> Iterator[None]:
+        """Applies to one round's training. ``guest`` identifies a silo that shares the module with others."""
+        self._has_keep &= _can_carry(ctx)
+        with contextlib.ExitStack() as stack:
+            for part, user in self._users(guest):
+                stack.enter_context(part.training(state, ctx, user))
+            if _can_carry(ctx) and not self.numbered:
+                stack.enter_context(self._carried_scalers(state, ctx))
+                stack.enter_context(self._carried_accelerators(state, ctx))
+            if self._has_keep and not self.numbered:
+                variables = self._variables
+                stack.enter_context(other_modules.watched(self._module, variables.values(), variables.objects, ctx))
+            stack.callback(self._compare, self._marks(), ctx)
+            yield
+
+    @contextlib.contextmanager
+    def epoch(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
+        """Applies to one call of `train`, and gives a notice if it does not freeze what the last call has frozen.
+
+        A plain script may freeze a layer once and for all. Umbel resets it before each call, and scripts rely on that.
+        """
+        if self.numbered or not self._has_keep:
+            yield
+            return
+        before = _frozen(self._module)
+        yield
+        frozen = _frozen(self._module) - before
+        if thawed := sorted({*bytes(state.pop(FROZEN, b"")).decode().splitlines()} - frozen):
+            text = (
+                f"the last call of `train` left '{thawed[0]}' frozen or in eval mode, and this one does not; Umbel "
+                "resets both before each call. That is fine if it is meant to train again; otherwise, set them in "
+                "every call, as in `if epoch >= 2:`"
+            )
+            ctx._progress.remarks += (Remark("frozen once", text),)
+        if frozen:
+            state[FROZEN] = np.frombuffer("\n".join(sorted(frozen)).encode(), np.uint8)
+
+    @contextlib.contextmanager
+    def evaluating(self, ctx: Context, guest: object) -> Iterator[None]:
+        state = {name.removeprefix(PREFIX): kept for name, kept in ctx.state.items() if str(name).startswith(PREFIX)}
+        with contextlib.ExitStack() as stack:
+            for part, user in self._users(guest):
+                stack.enter_context(part.evaluating(state, ctx, user))
+            yield
+
+    @contextlib.contextmanager
+    def rehearsing(self) -> Iterator[None]:
+        with contextlib.ExitStack() as stack:
+            for part in (*self._parts, *self._shared):
+                stack.enter_context(part.rehearsing())
+            for scaler in self._scalers().values():
+                stack.callback(scaler.load_state_dict, scaler.state_dict())
+            for accelerator in self._accelerators().values():
+                stack.callback(setattr, accelerator, "step", accelerator.step)
+            yield
+
+    def _users(self, guest: object) -> list[tuple[CarriedValues, object]]:
+        return [*((part, guest) for part in self._parts), *((part, guest or self) for part in self._shared)]
+
+    def _remedy(self, names: list[str]) -> str:
+        return f"write federate(…, keep={json.dumps(names[:4])})" if self._has_keep else BY_ROUND
+
+    def _marks(self) -> dict[str, Any]:
+        """Arrays are compared by their values, lists and sets by their lengths, and other objects by identity."""
+        declared = set(map(id, self._variables.objects))
+
+        def by_value(value: Any) -> bool:
+            if type(value) in (np.ndarray, list, set) or (type(value) is torch.Tensor and not value.requires_grad):
+                return not (self.numbered or id(value) in declared)
+            return value is None or issubclass(type(value), NUMBERS)
+
+        return {
+            name: mark(value) if by_value(value) else ObjectMark(id(value))
+            for name, value in self._variables.values().items()
+        }
+
+    def _compare(self, before: dict[str, Any], ctx: Context) -> None:
+        changed = changes(before, self._marks())
+        if made := [name for name, (_, new) in changed.items() if isinstance(new, (ObjectMark, *NUMBERS))]:
+            self._attributes.leave_in_process(f"because the training has also set the variable {made[0]}")
+        if names := [name for name, pair in changed.items() if isinstance(pair[1], NUMBERS) and pair[0] is not ...]:
+            remedy = "hold it in a dict, and write federate(…, keep=[that_dict])" if self._has_keep else BY_ROUND
+            text = (
+                f"the training has changed {', '.join(names[:4])}, which a restart resets and the silos of a "
+                f"simulation share; if the training depends on it, {remedy}"
+            )
+            ctx._progress.remarks += (Remark(f"variable {names[0]}", text),)
+
+    def _scalers(self) -> dict[str, Any]:
+        variables = self._variables.values()
+        optimizers = {name: held for name, held in variables.items() if issubclass(type(held), torch.optim.Optimizer)}
+        holders = optimizers | self._owners  # accelerate puts its scaler into the optimizer
+        tables = {"": variables} | {f"{path}.": vars(holder) for path, holder in holders.items()}
+        return {
+            prefix + name: value
+            for prefix, table in tables.items()
+            for name, value in table.items()
+            if issubclass(type(value), torch.amp.GradScaler) and value.is_enabled()
+        }
+
+    @contextlib.contextmanager
+    def _carried_scalers(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
+        before = self._scalers()
+        # A scaler may have several names, of which an earlier release has stored only one.
+        for name, scaler in sorted(before.items(), key=lambda item: SCALER + item[0] in state):
+            first, saved = _first_states.setdefault(scaler, scaler.state_dict()), state.get(SCALER + name)
+            scaler.load_state_dict(first if saved is None else saving.from_bytes(saved.data))
+        yield
+        for name, scaler in self._scalers().items():
+            state[SCALER + name] = np.frombuffer(saving.to_bytes(scaler.state_dict()), np.uint8)
+            if name not in before:
+                text = f"`train` has made the GradScaler {name.lstrip('.')}, so a restart resets it; if it is to last, "
+                ctx._progress.remarks += (Remark("scaler", text + "make it at the top of the file"),)
+
+    def _accelerators(self) -> dict[str, Any]:
+        kind = getattr(sys.modules.get("accelerate"), "Accelerator", None)
+        variables = self._variables.values() if kind else {}
+        return {name: value for name, value in variables.items() if kind in type(value).__mro__}
+
+    @contextlib.contextmanager
+    def _carried_accelerators(self, state: dict[str, Any], ctx: Context) -> Iterator[None]:
+        """Carries the count of batches by which `Accelerator.accumulate` times the optimizer's steps."""
+        before = self._accelerators()
+        for name, accelerator in before.items():
+            accelerator.step = int(state.get(BATCHES + name, 0))
+        yield
+        for name, accelerator in self._accelerators().items():
+            state[BATCHES + name] = np.array(accelerator.step, np.int64)
+            is_new = name not in before and accelerator not in before.values()
+            if is_new and accelerator.step % accelerator.gradient_accumulation_steps:
+                text = (
+                    f"`train` has made the Accelerator {name}, so a restart resets its count of accumulated batches; "
+                    "if it is to last, make it at the top of the file"
+                )
+                ctx._progress.remarks += (Remark("accelerator", text),)
+
+
+def _can_carry(ctx: Context) -> bool:
+    return ctx._dp_sgd is None and ctx.world_size == 1
+
+
+def _frozen(module: torch.nn.Module) -> set[str]:
+    """Returns the names of the frozen parameters, and of the layers in eval mode unless the whole module is."""
+    layers = {name for name, layer in module.named_modules() if module.training and not layer.training}
+    return layers | {name for name, parameter in module.named_parameters() if not parameter.requires_grad}
+
+
+def _trains(kept: Any, module: torch.nn.Module) -> bool:
+    optimizer = kept.optimizer if isinstance(kept, torch.optim.lr_scheduler.LRScheduler) else kept
+    return isinstance(optimizer, torch.optim.Optimizer) and not {*module.parameters()}.isdisjoint(
+        saving.held(optimizer)
+    )
+
+
+def _is_unwatched(value: object) -> bool:
+    """The numbers of a module, of an optimizer and of its wrapper are carried elsewhere."""
+    held = attributes_of(value).values()
+    wraps = hasattr(type(value), "step") and any(isinstance(part, torch.optim.Optimizer) for part in held)
+    return not (
+        wraps or isinstance(value, torch.nn.Module | torch.optim.Optimizer | torch.optim.lr_scheduler.LRScheduler)
+    )
+
+
+def _is_metric(kind: type) -> bool:
+    """A metric of torchmetrics counts for the log, and its numbers are useless without its tensors."""
+    return any(base.__module__.startswith("torchmetrics.") for base in kind.__mro__)

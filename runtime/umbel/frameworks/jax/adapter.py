@@ -1,0 +1,277 @@
+"""The adapter for JAX: parameters are a pytree, and the user's functions take one and return one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any
+
+import jax
+import numpy as np
+
+from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal
+from umbel.frameworks.common.arguments import takes_positional
+from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
+from umbel.frameworks.common.returned import split
+from umbel.frameworks.inferred.jax_optimizers import OptaxStates
+from umbel.sdk.adapter_state import adapter_state
+from umbel.sdk.api import Buffer, Client, ReturnError, Update
+from umbel.sdk.context import Context
+from umbel.sdk.local_solver import is_normalized
+from umbel.sdk.model_file import ModelFile
+from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.seeding import seed_globals, sequence
+
+COLLECTIONS = {"batch_stats", "opt_state"}  # in Flax
+ARRAYS = (jax.Array, np.ndarray, np.generic)
+
+
+def federate(
+    initial: Any,
+    train: Train,
+    evaluate: Evaluate,
+    examples: ExamplesOf,
+    *,
+    steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+) -> Client:
+    """Makes a client from the functions of a JAX training script.
+
+    Tensors are named by their path in the tree of parameters, such as ``dense.0.w``.
+
+    Args:
+        initial: ``initial(key)`` makes the parameters, any pytree of arrays, from a random key. It may also be such a
+            pytree, for example a pretrained one.
+        train: ``train(parameters, batches)`` trains for one epoch. It is called ``config.epochs`` times a round (by
+            default once), and its batches end early when the round is about to close. It returns the new parameters, or
+            ``(parameters, loss or metrics)``. It may also change them in place, as with modules of Flax NNX.
+        evaluate: ``evaluate(parameters, batches)`` returns metrics by name, as means over the examples.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+
+    Example:
+        ```python
+        # jax_client.py
+        import jax
+        import umbel
+
+        def initial(key):
+            return {"slope": jax.random.normal(key, (1,))}
+
+        def examples(ctx):
+            batches = [(x, 2 * x) for x in ctx.generator.normal(size=(8, 8))]
+            return batches, batches
+
+        def loss(parameters, x, y):
+            return ((parameters["slope"] * x - y) ** 2).mean()
+
+        def train(parameters, batches):
+            for x, y in batches:
+                parameters = jax.tree.map(lambda p, g: p - 0.1 * g, parameters, jax.grad(loss)(parameters, x, y))
+            return parameters
+
+        def evaluate(parameters, batches):
+            return {"loss": sum(loss(parameters, x, y) for x, y in batches) / len(batches)}
+
+        app = umbel.jax.federate(initial, train, evaluate, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("jax_client:app", rounds=5), quiet=True)
+        >>> round(run.model["slope"].item(), 1)
+        2.0
+    """
+    client = JaxClient(initial, train, evaluate, examples, steps)
+    return client.declare(num_examples, stops_early)
+
+
+def load(initial: Any, path: str | os.PathLike[str]) -> Any:
+    """Returns the model of a job as a pytree of parameters.
+
+    It warns if the file lacks parameters, such as private ones. These keep their initial values.
+
+    Args:
+        initial: The function or the pytree that the job gave to `federate`.
+        path: The ``model.safetensors`` that a job has written.
+
+    Raises:
+        UmbelError: A tensor in the file does not fit the pytree.
+
+    Example:
+        With the ``jax_client.py`` of `umbel.jax.federate`:
+
+        >>> from jax_client import initial
+        >>> run = umbel.simulate(umbel.Job("jax_client:app", rounds=5), quiet=True)
+        >>> parameters = umbel.jax.load(initial, run.path / "model.safetensors")
+        >>> round(parameters["slope"].item(), 1)
+        2.0
+    """
+    file, tree = ModelFile(path), _unmarked(_made(initial, 0))
+    own = _parameters(tree)
+    file.check({name: array.shape for name, array in own.items()}, "pass the job's own `initial`")
+    file.warn_of((name, array, True) for name, array in own.items() if name not in file.arrays)
+    leaves = [jax.numpy.array(file.arrays[n]) if n in file.arrays else leaf for n, leaf in _by_name(tree).items()]
+    return jax.tree_util.tree_unflatten(jax.tree_util.tree_structure(tree), leaves)
+
+
+class JaxClient(Adapter):
+    """The client that `umbel.jax.federate` makes."""
+
+    how_buffers = "inferred from the names batch_stats, opt_state and BatchStat; declare others by umbel.buffer(array)"
+
+    def __init__(
+        self,
+        initial: Any,
+        train: Train,
+        evaluate: Evaluate,
+        examples: ExamplesOf,
+        steps: Steps = None,
+    ) -> None:
+        super().__init__(train, evaluate, examples, steps)
+        self._initial = initial
+        self._optimizers = OptaxStates(train)
+        self._made: tuple[dict[str, Any], Any] | None = None
+
+    def initial(self, ctx: Context) -> dict[str, Any]:
+        first = _made(self._initial, ctx.seed)
+        found, buffers = _parameters(_unmarked(first)), _buffers(first)
+        return {name: Buffer(array) if name in buffers else array for name, array in found.items()}
+
+    def check_job(self, job: Context) -> None:
+        refuse_proximal(job)
+
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        refuse_proximal(ctx)
+        if is_normalized(ctx):
+            ctx._progress.remarks += (_assumed_solver(ctx),)
+        self._structure(ctx)  # `initial` may make the optimizer's state
+        with self._optimizers.training(self._state, ctx):
+            return self._train_epochs(parameters, ctx)
+
+    def _train_epochs(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        tree, structure = self._tree(parameters, ctx)
+        metrics: dict[str, float] = {}
+        names = _by_name(tree).keys()
+        for epoch in self._epochs(ctx):
+            before = _by_name(tree)
+            returned = self._train(tree, epoch, ctx)
+            trained, metrics = split(returned, lambda part: _by_name(part).keys() == names)
+            leaves = _by_name(tree if trained is None else trained)
+            if trained is None and all(leaves.get(name) is leaf for name, leaf in before.items()):
+                kind = type(returned).__name__
+                raise ReturnError(f"`train` returned {kind}; return the new parameters, in a tree like the one it got")
+            tree = jax.tree_util.tree_unflatten(structure, [leaves[name] for name in names])  # a dict may be frozen
+        return Update({n: np.asarray(leaf) for n, leaf in _by_name(tree).items() if n in parameters}, metrics)
+
+    def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        tree = self._tree(parameters, ctx)[0]
+        with adapter_state(ctx) as state, self._optimizers.evaluating(state):
+            return self._evaluate(tree, batches, ctx)
+
+    def _tree(self, parameters: Mapping[str, Any], ctx: Context) -> tuple[Any, Any]:
+        """Returns (parameters as the user's tree, its structure). Leaves that are no parameters are as they were made.
+
+        The arrays are copied, because JAX may use the memory of a NumPy array, which holds another model in the next
+        call.
+        """
+        made, structure = self._structure(ctx)
+        leaves = [
+            jax.numpy.array(parameters[n], copy=True) if n in parameters else _renewed(leaf, ctx)
+            for n, leaf in made.items()
+        ]
+        return jax.tree_util.tree_unflatten(structure, leaves), structure
+
+    def _structure(self, ctx: Context) -> tuple[dict[str, Any], Any]:
+        """Returns (first leaves by name, the tree's structure). ``initial`` is called, not only traced, because it may
+        use NumPy."""
+        if self._made is None:
+            tree = _unmarked(_made(self._initial, ctx.seed))
+            seed_globals(ctx.seed, ctx.round, ctx.silo)  # `initial` may have used numpy's generator
+            self._made = _by_name(tree), jax.tree_util.tree_structure(tree)
+        return self._made
+
+
+def _assumed_solver(ctx: Context) -> Remark:
+    """An optimizer of JAX is any function of arrays, so there are no settings to compare with FedNova's."""
+    line = "optax.sgd(rate), without momentum"
+    if momentum := ctx.strategy_parameters.get("momentum"):
+        line = f"optax.sgd(rate, momentum={momentum:g}), with a new state once in each round"
+    return Remark(
+        "unchecked solver",
+        "Umbel cannot check a JAX optimizer, and FedNova misweights silos that take unequal numbers of steps unless it "
+        f"equals {line}, as spec.strategy.parameters.momentum declares; with Adam, write `strategy: {{name: FedAvg}}`",
+    )
+
+
+def _made(initial: Any, seed: int) -> Any:
+    """Returns the first parameters. The user gives them, or a function that makes them and may need no key."""
+    if not callable(initial) or not jax.tree_util.all_leaves([initial]):
+        return initial
+    return initial(jax.random.key(seed)) if takes_positional(initial) else initial()
+
+
+def _parameters(tree: Any) -> dict[str, Any]:
+    """Returns the leaves that are sent, by name."""
+    leaves = jax.tree_util.tree_leaves_with_path(tree)
+    module = not all(_is_number(leaf) for _, leaf in leaves)
+    return {_name(path): np.asarray(leaf) for path, leaf in leaves if _is_parameter(path, leaf, module)}
+
+
+def _unmarked(tree: Any) -> Any:
+    """Returns the tree without the marks of `umbel.buffer`."""
+    return jax.tree_util.tree_map(lambda leaf: leaf.array if isinstance(leaf, Buffer) else leaf, tree)
+
+
+def _buffers(tree: Any) -> set[str]:
+    """Returns the names of leaves that are not trained: what `umbel.buffer` marks, the state of an optimizer, and the
+    statistics of BatchNorm in Flax."""
+
+    def is_buffer(part: Any) -> bool:
+        return isinstance(part, Buffer) or type(part).__name__ == "BatchStat"
+
+    found = set()
+    for path, part in jax.tree_util.tree_leaves_with_path(tree, is_leaf=is_buffer):
+        if is_buffer(part) or not COLLECTIONS.isdisjoint(_name(path).split(".")):
+            inner = part.array if isinstance(part, Buffer) else part
+            found |= {_name((*path, *rest)) for rest, _ in jax.tree_util.tree_leaves_with_path(inner)}
+    return found
+
+
+def _is_number(leaf: Any) -> bool:
+    return isinstance(leaf, (*ARRAYS, int, float, complex)) and not isinstance(leaf, bool)
+
+
+def _is_parameter(path: tuple[Any, ...], leaf: Any, module: bool) -> bool:
+    """Whether a leaf is sent. ``module``: the tree has functions and switches too, as modules of Equinox do. Then plain
+    numbers among the attributes are settings, such as the rate of a dropout."""
+    setting = module and bool(path) and isinstance(path[-1], jax.tree_util.GetAttrKey)
+    return not _is_key(leaf) and (isinstance(leaf, ARRAYS) or (_is_number(leaf) and not setting))
+
+
+def _is_key(leaf: Any) -> bool:
+    """Whether these are random keys, which have no mean. Modules of Flax NNX keep them for dropout."""
+    return isinstance(leaf, jax.Array) and jax.numpy.issubdtype(leaf.dtype, jax.dtypes.prng_key)
+
+
+def _renewed(leaf: Any, ctx: Context) -> Any:
+    """Returns other random keys in each round and silo. Other leaves stay as they are."""
+    if not _is_key(leaf):
+        return leaf
+    seed = sequence(ctx.seed, ctx.round, ctx.silo).generate_state(1)[0]
+    return jax.random.split(jax.random.key(seed, impl=jax.random.key_impl(leaf)), leaf.shape)
+
+
+def _by_name(tree: Any) -> dict[str, Any]:
+    """Returns the leaves of a tree by their paths."""
+    return {_name(path): leaf for path, leaf in jax.tree_util.tree_leaves_with_path(tree)}
+
+
+def _name(path: tuple[Any, ...]) -> str:
+    """Returns the path as keys of dicts, indices of sequences and names of attributes, joined by dots."""
+    return ".".join(str(getattr(k, "key", getattr(k, "idx", getattr(k, "name", k)))) for k in path) or "parameters"

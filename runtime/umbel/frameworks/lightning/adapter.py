@@ -1,0 +1,278 @@
+"""The adapter for Lightning, under both of its import names."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from copy import copy
+from typing import Any
+
+import torch
+
+from umbel.frameworks.common.arguments import build
+from umbel.frameworks.common.examples import Count, Examples, Loader
+from umbel.frameworks.common.splits import is_data_module
+from umbel.frameworks.inferred.lightning.hook_changes import numbers_put_back
+from umbel.frameworks.inferred.lightning.stale_reads import noticing_counters
+from umbel.frameworks.inferred.transformers.trainer_check import CheckedConfigs, until_round_is_needed
+from umbel.frameworks.lightning.hooks import interruptible, keep_sigterm, package_of
+from umbel.frameworks.torch.adapter import Source, TrainerClient
+from umbel.sdk.api import Client, ReturnError, Unsupported
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import WholeDataset
+from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import Remark, WithRemarks
+from umbel.sdk.seeding import seed_globals
+
+OF_LOADER = "/dataloader_idx_"
+ONLY_IN_FIT = (
+    "Umbel evaluates the global model outside `fit`, where a Trainer has no optimizers or schedulers; put this line "
+    "under `if self.trainer.optimizers:`"
+)
+
+
+def federate(
+    module: Source,
+    trainer: Any,
+    examples: Callable[..., Any],
+    *,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+) -> Client:
+    """Makes a client from a LightningModule and its ``Trainer``. The metrics are those that the module logs.
+
+    The trainer's ``max_epochs`` or ``max_steps`` are those of one round. ``current_epoch``, ``global_step`` and the
+    learning-rate schedules continue from round to round.
+
+    Args:
+        module: A function or class that makes the LightningModule, or the module itself, as for `umbel.torch.federate`.
+        trainer: A function that returns the ``Trainer``. It gets ``ctx`` if it takes one argument.
+        examples: ``examples(ctx)`` returns this silo's data: a LightningDataModule, or
+            ``(training loader, held-out loader)``. The second loader may be None.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+
+    Example:
+        ```python
+        # lightning_client.py
+        import lightning
+        import torch
+        import umbel
+        from torch_client import examples  # the example of umbel.torch.federate
+
+        class Line(lightning.LightningModule):
+            def __init__(self):
+                super().__init__()
+                self.layer = torch.nn.Linear(1, 1)
+
+            def training_step(self, batch):
+                return torch.nn.functional.mse_loss(self.layer(batch[0]), batch[1])
+
+            def validation_step(self, batch):
+                self.log("val_loss", self.training_step(batch))
+
+            def configure_optimizers(self):
+                return torch.optim.SGD(self.parameters(), lr=0.1)
+
+        def trainer():
+            return lightning.Trainer(max_epochs=2, logger=False, enable_progress_bar=False, enable_model_summary=False)
+
+        app = umbel.lightning.federate(Line, trainer, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("lightning_client:app", rounds=2), quiet=True)
+        >>> round(run.model["layer.weight"].item(), 1)
+        2.0
+    """
+    if not callable(trainer):
+        raise TypeError("`trainer` must make a Trainer for each round; write `lambda: Trainer(…)`")
+    client = LightningClient(module, trainer, examples)
+    return client.declare(num_examples, stops_early)
+
+
+class NoOptimizers(list[Any]):
+    """An empty list of optimizers or schedulers, whose errors say what to write."""
+
+    def __getitem__(self, index: Any) -> Any:
+        if not (self or isinstance(index, slice)):
+            raise IndexError(ONLY_IN_FIT)
+        return super().__getitem__(index)
+
+
+class LightningExamples(Examples):
+    """A silo's examples, whose data module gets a trainer if it cannot make its loaders without one."""
+
+    def __init__(self, examples: Callable[..., Any], trainer: Callable[..., Any]) -> None:
+        super().__init__(examples, applies_hooks=True)
+        self._trainer: Callable[[Context], Any] = lambda ctx: build(trainer, ctx)  # deepcopy shares a function
+
+    def _splits(self, returned: Any, ctx: Context) -> Any:
+        try:
+            return super()._splits(returned, ctx)
+        except (AttributeError, AssertionError):
+            is_set_up = is_data_module(returned) and "setup" in vars(returned)
+            if not is_set_up:
+                raise
+        returned.trainer = self._trainer(ctx)
+        return super()._splits(returned, ctx)
+
+
+class LightningClient(TrainerClient):
+    """The client that `umbel.lightning.federate` makes."""
+
+    def __init__(self, module: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
+        def make(module: Any, _: Any, ctx: Context) -> Any:
+            return _checked(build(trainer, ctx), module)
+
+        super().__init__(module, make, make, examples)
+        self._examples = LightningExamples(examples, trainer)
+        self._checked = CheckedConfigs()
+
+    def num_examples(self, ctx: Context) -> int:
+        """A silo counts when it joins, so an unsuitable trainer is refused before round 1."""
+        count = super().num_examples(ctx)
+        if count and ctx._dp_sgd is None and repr(ctx.config) not in self._checked:  # DP-SGD has its own refusal
+            self._check_trainer(self._same_context(ctx))
+            self._checked.add(repr(ctx.config))
+        return count
+
+    def _check_trainer(self, ctx: Context) -> None:
+        with until_round_is_needed(ctx):  # the seeding after the factory reads the round too
+            self._module(ctx)
+        if self._made:
+            with until_round_is_needed(ctx):
+                self._optimizers(ctx)  # or one that is made with this trainer would count as kept
+                self._trainer(self._module(ctx).restored(self._guest), ctx)
+
+    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+        return self._train(module, None, ctx)
+
+    def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
+        trainer, data = self._trainer(module, ctx), self._examples.as_returned(ctx)
+        seed_globals(ctx.seed, ctx.round, ctx.silo)  # the script may have called seed_everything
+        if is_data_module(data):
+            trainer.fit(module, datamodule=data)
+        else:
+            held = self._examples.test(ctx)
+            validates = _has(module, "validation_step") and _takes(module.validation_step, held)
+            validates = validates and self._held_out_count(held) > 0
+            trainer.fit(module, self._examples.train(ctx), (_several(held) or held) if validates else None)
+        held_out = {metric.meta.name for metric in trainer.fit_loop.epoch_loop.val_loop._results.result_metrics}
+        logged = _logged(trainer).items()
+        return {name: value for name, value in logged if name not in held_out and not name.startswith(("val_", "val/"))}
+
+    def _call_evaluate(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
+        trainer, data = self._trainer(module, ctx), self._examples.as_returned(ctx)
+        if not (_has(module, "validation_step") or _has(module, "test_step")):
+            raise Unsupported("the module has no `validation_step`; write one, or set spec.evaluation.everyRounds to 0")
+        step = module.validation_step if _has(module, "validation_step") else module.test_step
+        if not _takes(step, batches):
+            raise Unsupported(f"there are several held-out loaders; give `{step.__name__}` the argument dataloader_idx")
+        if several := _several(batches):
+            batches = several
+        if trainer.barebones:
+            raise Unsupported("a Trainer with barebones=True logs no metrics; use logger=False instead")
+        repeats_hooks = _has(module, "validation_step") and trainer.limit_val_batches  # `fit` calls them too
+        notices: set[Remark] = set()
+        apart = numbers_put_back(module, notices) if repeats_hooks else contextlib.nullcontext()
+        if not trainer.optimizers:
+            trainer.optimizers, trainer.strategy.lr_scheduler_configs = NoOptimizers(), NoOptimizers()
+        keep_sigterm(trainer)
+        trainer.limit_val_batches = trainer.limit_test_batches = 1.0  # the metrics count for all held-out examples
+        measure = trainer.validate if _has(module, "validation_step") else trainer.test
+        with interruptible(), apart, _pooled_metrics(module) as pooled, noticing_counters(trainer, notices):
+            measure(module, _with_loader(data, batches) if is_data_module(data) else batches, verbose=False)
+        logged = _over_all_loaders(_logged(trainer), [self._examples.count(loader) for loader in several])
+        measured = WithRemarks(logged | {name: values[0] for name, values in pooled.items() if len(values) == 1})
+        measured.remarks = tuple(sorted(notices))
+        return measured
+
+    def _held_out_count(self, batches: Loader) -> int:
+        return sum(map(self._examples.count, _several(batches) or [batches]))
+
+
+def _checked(trainer: Any, module: Any) -> Any:
+    if (package := package_of(module)) is None:
+        raise ReturnError(
+            f"{type(module).__name__} is not a LightningModule; use umbel.torch.federate for a plain module"
+        )
+    if not isinstance(trainer, package.Trainer):
+        raise ReturnError(f"`trainer` returned {type(trainer).__name__}; return a {package.__name__}.Trainer")
+    if trainer.max_epochs is None and trainer.max_steps < 0:
+        raise ReturnError(
+            "the Trainer has no limit; give it the max_epochs or max_steps of one round: Trainer(max_epochs=1)"
+        )
+    if trainer.strategy.launcher is not None and not trainer.strategy.cluster_environment.creates_processes_externally:
+        raise ReturnError("the Trainer would start processes of its own; give it devices=1")
+    unasked = [
+        callback for callback in trainer.checkpoint_callbacks if type(callback) is package.callbacks.ModelCheckpoint
+    ]
+    for callback in (callback for callback in unasked if callback.dirpath is None and callback.monitor is None):
+        trainer.callbacks.remove(callback)  # it would leave one more copy of the model in each round
+    return trainer
+
+
+def _several(loaders: Loader) -> list[Loader]:
+    """Returns the loaders of a list or a dict of them; none if this is a single loader."""
+    parts = list(
+        loaders.values() if isinstance(loaders, Mapping) else loaders if isinstance(loaders, WholeDataset) else ()
+    )
+    return parts if parts and hasattr(parts[0], "dataset") else []
+
+
+def _takes(step: Callable[..., Any], loaders: Loader) -> bool:
+    """Whether Lightning can call a step of the module with these loaders."""
+    arguments = inspect.getfullargspec(inspect.unwrap(step))
+    return len(_several(loaders)) < 2 or "dataloader_idx" in arguments.args or arguments.varargs is not None
+
+
+def _over_all_loaders(logged: dict[str, Any], counts: list[int]) -> dict[str, Any]:
+    """Lightning logs ``name/dataloader_idx_0`` and so on. A name that each loader has gets its mean over the examples
+    of all of them. ``counts``: those of each loader."""
+    first = f"{OF_LOADER}0"
+    pooled = dict(logged)
+    for name in [name.removesuffix(first) for name in logged if name.endswith(first)]:
+        weights = {f"{name}{OF_LOADER}{number}": count for number, count in enumerate(counts) if count}
+        if weights and weights.keys() <= logged.keys():
+            mean = sum(float(pooled.pop(each)) * count for each, count in weights.items()) / sum(counts)
+            pooled.setdefault(name, mean)
+    return pooled
+
+
+@contextlib.contextmanager
+def _pooled_metrics(module: Any) -> Iterator[dict[str, list[Pooled]]]:
+    """Collects the results of `umbel.metrics` that the module logs, of which Lightning keeps only the number."""
+    found: dict[str, list[Pooled]] = {}
+    original = module.log
+
+    def log(name: str, value: Any, *more: Any, **named: Any) -> None:
+        if isinstance(value, Pooled):
+            found.setdefault(name, []).append(value)
+        original(name, value, *more, **named)
+
+    module.log = log
+    try:
+        yield found
+    finally:
+        del module.log
+
+
+def _with_loader(data: Any, batches: Loader) -> Any:
+    """Returns a data module with the same hooks on batches, whose held-out data are these."""
+    other = copy(data)
+    other.val_dataloader = other.test_dataloader = lambda: batches
+    return other
+
+
+def _has(module: Any, method: str) -> bool:
+    return getattr(type(module), method) is not getattr(package_of(module).LightningModule, method)
+
+
+def _logged(trainer: Any) -> dict[str, Any]:
+    """A value that is logged both by step and by epoch has three names; the plain one has the epoch's value."""
+    logged = trainer.callback_metrics
+    repeated = {f"{name}_{interval}" for name in logged for interval in ("step", "epoch")}
+    return {name: value for name, value in logged.items() if name not in repeated}

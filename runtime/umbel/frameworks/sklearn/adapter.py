@@ -1,0 +1,292 @@
+"""The adapter for scikit-learn: a linear model or a multi-layer perceptron, alone or as the last step of a pipeline."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, refuse_proximal, until_deadline
+from umbel.frameworks.common.arguments import gets_context, takes_context
+from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
+from umbel.frameworks.common.returned import split
+from umbel.frameworks.sklearn import fitted_state as state
+from umbel.frameworks.sklearn import missing_classes, scalers
+from umbel.frameworks.sklearn.estimators import Estimators, check_solver, noticing_restarts, starts_cold
+from umbel.sdk.api import Buffer, Client, ReturnError, Update
+from umbel.sdk.context import Context
+from umbel.sdk.model_file import ModelFile, ModelFileError
+from umbel.sdk.reported_metrics import Remark
+
+ONE_CLASS = Remark(
+    "one class",
+    "`fit` got labels of a single class, from which it can learn nothing, so it kept the weights; "
+    "SGDClassifier learns from them by `partial_fit` with `classes`",
+)
+SGD_STEPS = "sgd/t_"  # in the silo's state, so that `partial_fit` continues its schedule; `fit` resets it anyway
+COLD_START = Remark(
+    "cold start",
+    "this estimator's `fit` ignores the global model, so each round only averages the silos' separate fits; write "
+    "`rounds: {total: 1}` unless a scaler needs more, or learn from round to round with SGDRegressor(), "
+    "SGDClassifier() or LogisticRegression(max_iter=5)",
+)
+
+
+def federate(
+    model: Any,
+    train: Train,
+    evaluate: Evaluate,
+    examples: ExamplesOf,
+    *,
+    features: int,
+    classes: Sequence[Any] | None,
+    outputs: int | None = None,
+    dtype: Any = np.float64,
+    steps: Steps = None,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+    pool_scalers: bool = True,
+) -> Client:
+    """Makes a client from the functions of a scikit-learn training script.
+
+    The model's shape must be known before any data is seen, so ``features``, ``classes``, ``outputs`` and ``dtype``
+    describe the data. Each round starts with a new optimizer.
+
+    Args:
+        model: An unfitted estimator, its class, a pipeline that ends with one, or a function that makes one.
+        train: ``train(model, batches)`` trains for one epoch. It calls ``partial_fit`` for each batch, or ``fit`` for
+            all data, which continues from the received weights. It is called ``config.epochs`` times a round (by
+            default once), and its batches end early when the round is about to close. It may return its loss or
+            metrics.
+        evaluate: ``evaluate(model, batches)`` returns metrics by name, as means over the examples. Like ``train``, it
+            also gets ``ctx`` if it takes a third argument.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
+            None.
+        features: The number of input columns. If a pipeline begins with texts or named columns, it is the number of
+            columns that its first steps make of them.
+        classes: All classes of a classifier, even if a silo lacks some. None for a regressor.
+        outputs: The number of columns of a regressor's targets, if there are several.
+        dtype: The type of the inputs.
+        steps: The number of batches in a round, or a function of ``ctx`` that returns it. With it, ``train`` is called
+            once a round instead of once an epoch.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+        pool_scalers: Whether a pipeline's scalers and imputers get the statistics of the pooled data. A job in which
+            they cannot is refused. With False, each silo fits them once, and the strategy combines these values.
+
+    Example:
+        ```python
+        # sklearn_client.py
+        import numpy as np
+        import umbel
+        from sklearn.linear_model import SGDClassifier
+
+        def examples(ctx):
+            batches = [(x, (x[:, 0] > 0).astype(int)) for x in ctx.generator.normal(size=(4, 25, 2))]
+            return batches[:3], batches[3:]
+
+        def train(model, batches):
+            for x, y in batches:
+                model.partial_fit(x, y, classes=[0, 1])
+
+        def evaluate(model, batches):
+            return {"accuracy": np.mean([model.score(x, y) for x, y in batches])}
+
+        app = umbel.sklearn.federate(SGDClassifier(), train, evaluate, examples, features=2, classes=[0, 1])
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("sklearn_client:app", rounds=3, metrics=["accuracy"]), quiet=True)
+        >>> run.history[-1]["accuracy"] > 0.8
+        True
+    """
+    estimators = Estimators(model, features, classes, outputs, dtype)
+    return SklearnClient(estimators, train, evaluate, examples, steps, pool_scalers=pool_scalers).declare(
+        num_examples, stops_early
+    )
+
+
+def load(
+    model: Any,
+    path: str | os.PathLike[str],
+    *,
+    features: int,
+    classes: Sequence[Any] | None,
+    outputs: int | None = None,
+    dtype: Any = np.float64,
+) -> Any:
+    """Returns the model of a job as a fitted estimator or pipeline.
+
+    Args:
+        model: The model that the job gave to `federate`. If that is a function which needs the context, call it
+            yourself: ``classifier(umbel.Context(config={...}))``.
+        path: The ``model.safetensors`` that a job has written.
+        features: The number of input columns, as given to `federate`.
+        classes: All classes, or None for a regressor, as given to `federate`.
+        outputs: The number of columns of a regressor's targets, as given to `federate`.
+        dtype: The type of the inputs, as given to `federate`.
+
+    Raises:
+        UmbelError: The file does not fit the model.
+
+    Example:
+        With the ``sklearn_client.py`` of `umbel.sklearn.federate`:
+
+        >>> from sklearn.linear_model import SGDClassifier
+        >>> run = umbel.simulate(umbel.Job("sklearn_client:app", rounds=3, metrics=["accuracy"]), quiet=True)
+        >>> model = umbel.sklearn.load(SGDClassifier(), run.path / "model.safetensors", features=2, classes=[0, 1])
+        >>> model.predict([[-2.0, 0.0], [2.0, 0.0]]).tolist()
+        [0, 1]
+    """
+    if not hasattr(model, "get_params") and takes_context(model):
+        raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")
+    file, made = ModelFile(path), Estimators(model, features, classes, outputs, dtype).allocated(Context())
+    arrays = state.arrays(made)
+    shapes = {name: array.shape for name, array in (arrays | scalers.initial(made)).items()}
+    file.check(shapes, "give the model, features and classes that the job gave to `federate`")
+    for name in arrays:  # the files of older jobs have only one set of weights
+        if name not in file.arrays and name.rpartition(".")[2] not in (*state.RUNNING, "t_"):
+            raise ModelFileError(f"{path}: has no {name!r}; a private tensor is only in the silo's own file")
+    state.load(made, file.arrays)
+    scalers.load(made, file.arrays)
+    state.release(made)
+    return made
+
+
+class SklearnClient(Adapter):
+    """The client that `umbel.sklearn.federate` makes."""
+
+    how_buffers = "inferred from the estimator: the statistics of scalers, and counts of steps"
+
+    def __init__(
+        self,
+        estimators: Estimators,
+        train: Train,
+        evaluate: Evaluate,
+        examples: ExamplesOf,
+        steps: Steps = None,
+        *,
+        pool_scalers: bool = True,
+    ) -> None:
+        super().__init__(train, evaluate, examples, steps)
+        self._estimators = estimators
+        self._knows_round = gets_context(train)
+        self._pool_scalers = pool_scalers
+
+    def initial(self, ctx: Context) -> dict[str, Any]:
+        model = self._estimators.allocated(self._same_context(ctx))
+        arrays = {name: self._initial_value(name, array) for name, array in state.arrays(model).items()}
+        statistics = scalers.initial(model) if self._pool_scalers else {}
+        return arrays | {name: Buffer(array) for name, array in statistics.items()}
+
+    def check_job(self, job: Context) -> None:
+        refuse_proximal(job)
+
+    def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
+        model = self._estimators.allocated(self._same_context(Context(config=job.config, seed=job.seed)))
+        if self._pool_scalers:
+            arrays = state.arrays(model)
+            given = () if zeros is None else arrays.keys() - zeros
+            state.load(model, {name: np.full_like(array, name in given) for name, array in arrays.items()})
+            scalers.check(model, job)
+
+    def _initial_value(self, name: str, array: Any) -> Any:
+        """Returns the initial value of one array. A linear model starts at zero. Layers keep the estimator's random
+        values, because from zero all their neurons would stay equal."""
+        own = name.rpartition(".")[2]
+        if own.isdigit():
+            return array.copy()
+        if own == "t_":
+            return Buffer(np.ones_like(array))
+        scaling = any(own in names for names in state.SCALERS.values())
+        return Buffer(np.zeros_like(array)) if scaling else np.zeros_like(array)
+
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        refuse_proximal(ctx)
+        model = self._loaded(parameters, ctx)
+        last = state.parts(model)[-1][1]
+        if self._pool_scalers:
+            scalers.check(model, ctx)
+            scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
+        check_solver(last, ctx)
+        missing_classes.tolerate(last)
+        if state.decays(last):
+            last.t_ = float(self._state.get(SGD_STEPS, 1))
+        metrics: dict[str, float] = {}
+        for epoch in self._epochs(ctx):
+            returned = None
+            try:
+                with until_deadline(ctx), noticing_restarts(last, self._knows_round, ctx):
+                    returned = self._train(model, epoch, ctx)
+            except ValueError as error:
+                self._check_classes(model, error)
+                raise
+            trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
+            model = model if trained is None else trained
+            self._check_classes(model)
+        if state.decays(fitted := state.parts(model)[-1][1]):
+            self._state[SGD_STEPS] = np.asarray(fitted.t_)
+        if missing_classes.had_one_class(last):
+            ctx._progress.remarks += (ONE_CLASS,)
+        if starts_cold(last):
+            ctx._progress.remarks += (COLD_START,)
+        arrays = {n: a for n, a in state.arrays(model).items() if n in parameters}
+        arrays |= self._statistics(model, parameters, ctx)
+        return Update({n: _shaped(a, parameters[n]) for n, a in arrays.items()}, metrics)
+
+    def _statistics(self, model: Any, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
+        """Returns what the silo sends for the scalers of a trained model. They count by examples with any weights."""
+        factor = self.num_examples(ctx) / ctx._weight if ctx._weight and len(state.parts(model)) > 1 else 1.0
+        ctx._progress.remarks += tuple(scalers.note_round(model, parameters, ctx.round, self._state))
+        sent = scalers.contributions(model, parameters, ctx.round, self._state, factor)
+        if self._pool_scalers:
+            ctx._progress.remarks += tuple(scalers.remarks(model, ctx._local_parameters))
+        if ctx.round == ctx.rounds:
+            ctx._progress.remarks += tuple(scalers.last_remarks(model, parameters, self._state))
+        return sent
+
+    def _check_classes(self, model: Any, error: ValueError | None = None) -> None:
+        """Raises ReturnError if the model was fitted to other classes than the job's. Its weights would then belong to
+        others too. ``error``: what scikit-learn raised."""
+        last, classes = state.parts(model)[-1][1], self._estimators.classes
+        found = getattr(last, "classes_", None)
+        if classes is None or not isinstance(found, np.ndarray) or np.array_equal(found, np.unique(classes)):
+            return
+        if not set(found.tolist()) <= set(classes.tolist()):
+            remedy = "list the labels of all silos in `classes` of umbel.sklearn.federate"
+        elif hasattr(last, "partial_fit"):
+            remedy = "if some are missing here, call `partial_fit` with `classes` instead of `fit`"
+        else:
+            remedy = "a silo may lack classes if it fits the linear classifier that `train` gets, such as LinearSVC"
+        raise ReturnError(
+            f"this silo's labels are {_listed(found)}, and the model's classes {_listed(classes)}; {remedy}"
+        ) from error
+
+    def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        model = self._loaded(parameters, ctx)
+        scalers.load(model, parameters)
+        return self._evaluate(model, batches, ctx)
+
+    def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
+        model = self._estimators.allocated(ctx)
+        state.load(model, parameters)
+        return model
+
+
+def _shaped(array: Any, like: Any) -> Any:
+    """Returns the weights in the model's shape. One column of targets gives them another dimension."""
+    if array.size == like.size:
+        return array.reshape(like.shape)
+    if array.ndim > like.ndim:
+        columns = f"outputs={array.shape[0]}"
+        raise ReturnError(f"the targets have several columns; give umbel.sklearn.federate their number: {columns}")
+    return array
+
+
+def _listed(classes: Any) -> str:
+    """Returns the first classes, as a text of bounded length."""
+    shown = [str(value)[:20] for value in classes[:10]]
+    return ", ".join(shown) + (" …" if len(classes) > 10 else "")

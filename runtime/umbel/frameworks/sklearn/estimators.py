@@ -1,0 +1,115 @@
+"""Makes estimators whose arrays exist before any data is seen."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+import numpy as np
+from sklearn.base import clone
+from sklearn.linear_model import SGDClassifier, SGDRegressor
+from sklearn.neural_network import MLPClassifier, MLPRegressor
+
+from umbel.frameworks.common.arguments import build
+from umbel.frameworks.inferred.unsaved_values import noticing
+from umbel.frameworks.sklearn import fitted_state as state
+from umbel.sdk.context import Context
+from umbel.sdk.local_solver import SolverCheck, SolverSettings
+from umbel.sdk.reported_metrics import Remark
+
+
+def starts_cold(estimator: Any) -> bool:
+    """Whether this is an estimator of scikit-learn's own that cannot continue from given weights."""
+    if not type(estimator).__module__.startswith("sklearn.") or hasattr(estimator, "partial_fit"):
+        return False
+    return not getattr(estimator, "warm_start", False) or getattr(estimator, "solver", None) == "liblinear"
+
+
+def check_solver(estimator: Any, ctx: Context) -> None:
+    """Gives a notice if the strategy assumes another optimizer than the one that the estimator is known to use."""
+    if isinstance(estimator, MLPClassifier | MLPRegressor):
+        kind = "SGD" if estimator.solver == "sgd" else f"solver={estimator.solver!r}"
+        settings = SolverSettings(kind, momentum=estimator.momentum, nesterov=estimator.nesterovs_momentum)
+    elif isinstance(estimator, SGDClassifier | SGDRegressor):
+        constant = estimator.learning_rate in ("constant", "adaptive")
+        settings = SolverSettings("SGD" if constant else "a learning rate that changes with each step")
+    else:
+        return
+    SolverCheck(ctx).observe(settings)
+
+
+def noticing_restarts(estimator: Any, knows_round: bool, ctx: Context) -> AbstractContextManager[None]:
+    """Applies to one call of `train`, and names the schedules that the next round's new estimator will lack.
+
+    ``knows_round``: `train` takes the context, so it can set the estimator up for each round.
+    """
+    is_perceptron = isinstance(estimator, MLPClassifier | MLPRegressor)
+    if is_perceptron and estimator.solver == "sgd" and estimator.learning_rate != "constant":
+        text = f"learning_rate={estimator.learning_rate!r} begins again in each round; to lower the rate over all "
+        ctx._progress.remarks += (Remark("schedule", text + "rounds, compute learning_rate_init from ctx.round"),)
+
+    def read() -> dict[str, str]:
+        settings = estimator.get_params() if hasattr(estimator, "get_params") and not knows_round else {}
+        return {name: repr(value) for name, value in settings.items() if isinstance(value, float)}
+
+    return noticing(read, "the next round's estimator lacks", "set it before each fit, from ctx.round", ctx)
+
+
+class Estimators:
+    """A factory of the job's estimator. The arguments are those of `umbel.sklearn.federate`."""
+
+    def __init__(
+        self, model: Any, features: int, classes: Sequence[Any] | None, outputs: int | None, dtype: Any
+    ) -> None:
+        self._source = model
+        self._features = features
+        self._dtype = dtype
+        self.classes = None if classes is None else np.asarray(classes)
+        if self.classes is not None and self.classes.ndim != 1:
+            raise TypeError(f"classes={classes!r}: list the labels, as in classes=[0, 1]")
+        self._targets = () if outputs in (None, 1) else (outputs,)
+
+    def allocated(self, ctx: Context) -> Any:
+        """Returns a new estimator whose arrays exist. scikit-learn creates them only when the estimator is fitted."""
+        is_estimator = hasattr(self._source, "get_params") and not isinstance(self._source, type)
+        model = clone(self._source) if is_estimator else build(self._source, ctx)
+        _, last = state.parts(model)[-1]
+        state.check_kind(last)
+        state.indicate_all_features(model)
+        needs_fit = getattr(last, "early_stopping", False) or getattr(last, "class_weight", None) == "balanced"
+        if last is model and hasattr(last, "partial_fit") and not needs_fit:
+            self._begin(model)
+        else:
+            self._fit_noise(model)
+        if hasattr(last, "get_params") and "warm_start" in last.get_params():
+            last.set_params(warm_start=True)  # `fit` then continues from the received weights
+        state.forget_training(last)
+        warnings.filterwarnings("ignore", "X has feature names, but")  # the inputs that created the arrays had none
+        return model
+
+    def _begin(self, model: Any) -> None:
+        if self.classes is None:
+            model.partial_fit(np.zeros((1, self._features), self._dtype), np.zeros((1, *self._targets)))
+        else:
+            inputs = np.zeros((len(self.classes), self._features), self._dtype)
+            model.partial_fit(inputs, self.classes, classes=self.classes)
+
+    def _fit_noise(self, model: Any) -> None:
+        """Fits the model to noise, with ten examples of every class. Only the shape of the result matters."""
+        kinds = 1 if self.classes is None else len(self.classes)
+        draw = np.random.default_rng(0)
+        noise = draw.normal(size=(10 * kinds, self._features)).astype(self._dtype)
+        positive = draw.uniform(1, 2, size=(10, *self._targets))  # some regressors take no others
+        targets = positive if self.classes is None else np.tile(self.classes, 10)
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            learning = state.unfitted_part(model)
+            try:
+                model.fit(noise, targets)
+            except Exception:  # the pipeline begins with texts or named columns instead of numbers
+                state.check_scalers(learning)
+                learning.fit(noise, targets)
+            else:
+                state.check_nested(model)

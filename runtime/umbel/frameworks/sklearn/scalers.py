@@ -1,0 +1,213 @@
+"""Gives the scalers of a pipeline the scale of the pooled data.
+
+While a silo trains, a scaler's `fit` only collects `statistics`. In the first round the scaler uses the silo's own.
+From the second on, it uses those that the silos have sent, which are the same everywhere.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from umbel.frameworks.sklearn import fitted_state as state
+from umbel.frameworks.sklearn.statistics import Extremes, Floats, Moments, Statistics, statistics_for
+from umbel.sdk.api import Unsupported
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+from umbel.tensors.layout import matches
+
+BUFFER = "pooled_statistics_"  # the name in the model, after that of the step
+COLLECTED = "_umbel_statistics"  # the attribute of a scaler that collects them
+NOT_POOLED = "or write federate(…, pool_scalers=False) to combine the silos' own values like any other buffer"
+
+
+def initial(model: Any) -> dict[str, Floats]:
+    """Returns the empty statistics of each scaler that can be pooled, by their names in the model."""
+    return {
+        prefix + BUFFER: np.zeros((1 + statistics.height, step.n_features_in_))
+        for prefix, step, statistics in _poolable(model)
+    }
+
+
+def load(model: Any, parameters: Mapping[str, Any]) -> None:
+    """Corrects the scalers of a model that was loaded for predictions.
+
+    From the second round on, their arrays are those with which the weights were trained. After the first, they are only
+    the means of the silos' own. Warns if the job ended, for example by `stopWhen`, while a range was still growing.
+    """
+    for prefix, step, statistics in _poolable(model):
+        buffer = parameters.get(prefix + BUFFER)
+        if buffer is not None and _rounds(buffer) == 1:
+            _set_scale(step, statistics, buffer[1:])
+        if buffer is not None and isinstance(statistics, Extremes) and statistics.has_grown(buffer[1:]):
+            warnings.warn(
+                f"{type(step).__name__} had not reached the range of the pooled data when this model was trained; "
+                "let the job run for more rounds",
+                stacklevel=3,
+            )
+
+
+def check(model: Any, ctx: Context) -> None:
+    """Raises Unsupported if a step of a loaded model is about to learn values that cannot be the pooled data's."""
+    for prefix, step in state.parts(model)[:-1]:
+        arrays = dict(state.of_scaler(step))
+        private = any(matches(prefix + name, ctx._local_parameters) for name in arrays)
+        given = any(np.any(array) for array in arrays.values())
+        if not arrays or private or given or getattr(step, "strategy", "") == "constant":
+            continue
+        statistics, remedy = statistics_for(step), state.FITTED
+        if statistics is None:
+            fault = "cannot get the values of the pooled data, which follow from no sums"
+            remedy = f"use StandardScaler or an imputer of means, or {remedy}"
+        elif ctx._single_updates:
+            fault = f"cannot get the values of the pooled data under {ctx.strategy}, which takes no mean of all silos"
+        elif isinstance(statistics, Extremes) and ctx.rounds == 1:
+            fault, remedy = "needs several rounds to find the range of the pooled data", "raise spec.rounds.total"
+        else:
+            continue
+        raise Unsupported(f"{type(step).__name__} {fault}; {remedy}, {NOT_POOLED}")
+
+
+def prepare(model: Any, parameters: Mapping[str, Any], private: Sequence[str], round_: int) -> None:
+    """Makes the scalers of a loaded model collect statistics. ``private``: patterns of names that stay in the silo.
+
+    A scale that has no statistics is left alone: it is private, or was given with the initial model.
+    """
+    for prefix, step, statistics in _poolable(model):
+        received, arrays = parameters.get(prefix + BUFFER), dict(state.of_scaler(step))
+        if received is None or any(matches(prefix + name, private) for name in arrays):
+            continue
+        if _rounds(received):
+            _set_scale(step, statistics, received[1:])
+        elif any(np.any(array) for array in arrays.values()):
+            continue
+        if _is_inherited(received, round_):
+            continue
+        setattr(step, COLLECTED, statistics)
+        step.fit = step.partial_fit = partial(_collect, step, bool(_rounds(received)))
+        step.fit_transform = partial(_collect_and_transform, step)
+
+
+def contributions(
+    model: Any, parameters: Mapping[str, Any], round_: int, kept: dict[str, Any], factor: float
+) -> dict[str, Floats]:
+    """Returns the statistics that a silo sends after its training, by their names in the model.
+
+    ``kept``: the silo's state. It keeps what each scaler has seen last, which also counts in later rounds in which
+    `train` does not fit that scaler. ``factor``: as in `Statistics.contribution`.
+    """
+    found = {name: array for name, array in parameters.items() if name.endswith(f".{BUFFER}")}
+    found |= {name: np.zeros_like(array) for name, array in found.items() if _is_inherited(array, round_)}
+    outdated = _after_growing_range(model, parameters)
+    for position, (prefix, step, _) in enumerate(_poolable(model)):
+        statistics: Statistics | None = getattr(step, COLLECTED, None)
+        if statistics is not None and statistics.examples:
+            kept[prefix + BUFFER] = statistics.observed()
+        if statistics is not None and prefix + BUFFER in kept:
+            received = found[prefix + BUFFER]
+            rounds = _rounds(received)
+            # What a step has seen before the steps in front of it were agreed on is forgotten.
+            counted = 0 if prefix in outdated else max(0, rounds - position)
+            rows = statistics.contribution(kept[prefix + BUFFER], received[1:], counted, factor)
+            found[prefix + BUFFER] = np.vstack([np.full(rows.shape[1], rounds + 1.0), rows])
+    return found
+
+
+def note_round(model: Any, parameters: Mapping[str, Any], round_: int, kept: dict[str, Any]) -> list[Remark]:
+    """Records that the silo trains in this round. Returns a notice for each running mean of which it missed a round."""
+    found = []
+    for prefix, step, _ in _poolable(model):
+        name = prefix + BUFFER
+        if not isinstance(getattr(step, COLLECTED, None), Moments):
+            continue
+        in_turn = name in kept and kept.get(f"{name}/round", round_ - 1) == round_ - 1
+        if _rounds(parameters[name]) and not in_turn:
+            text = (
+                f"{type(step).__name__} weights the silos by how often they send statistics, and this one has not done "
+                "so once in every round, so its values can be far from the pooled data's"
+            )
+            found.append(Remark(f"{prefix} uneven", f"{text}; {state.FITTED}"))
+        kept[f"{name}/round"] = np.array(round_)
+    return found
+
+
+def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
+    """Yields a notice for each step of a trained model whose arrays are only the mean of the silos' own."""
+    for prefix, step in state.parts(model)[:-1]:
+        shared = [name for name, _ in state.of_scaler(step) if not matches(prefix + name, private)]
+        if not shared or "fit" in vars(step) or getattr(step, "strategy", "") == "constant":
+            continue
+        remedy = "train the pipeline that `train` gets" if statistics_for(step) else state.FITTED
+        text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"
+        yield Remark(f"{prefix} mean", f"{text}; {remedy}")
+
+
+def last_remarks(model: Any, parameters: Mapping[str, Any], kept: Mapping[str, Any]) -> Iterator[Remark]:
+    """Yields a notice for each scaler that does not have the pooled data's scale in the job's last round."""
+    outdated = _after_growing_range(model, parameters)
+    for prefix, step, _ in _poolable(model):
+        statistics, name = getattr(step, COLLECTED, None), prefix + BUFFER
+        if statistics is not None and prefix in outdated:
+            text = f"{type(step).__name__} follows a step whose scale was still changing in the last round"
+            yield Remark(f"{prefix} outdated", f"{text}; raise spec.rounds.total")
+        if not (isinstance(statistics, Extremes) and name in kept):
+            continue
+        if statistics.is_beyond(kept[name], parameters[name][1:]):
+            text = f"{type(step).__name__} has not reached the range of the pooled data by the last round"
+            yield Remark(f"{prefix} range", f"{text}; raise spec.rounds.total")
+
+
+def _after_growing_range(model: Any, parameters: Mapping[str, Any]) -> set[str]:
+    """Returns the prefixes of the steps whose inputs differ from the last round's because a range in front has grown.
+
+    The change reaches one more step in each round. ``parameters`` has the scales that the last round has used.
+    """
+    found, after_range, changed = set(), False, False
+    for prefix, step, _ in _poolable(model):
+        if changed:
+            found.add(prefix)
+        statistics = getattr(step, COLLECTED, None)
+        after_range |= isinstance(statistics, Extremes)
+        for name, array in state.of_scaler(step) if after_range and statistics else ():
+            changed |= not np.allclose(array, parameters[prefix + name], rtol=1e-6, atol=1e-12)
+    return found
+
+
+def _poolable(model: Any) -> Iterator[tuple[str, Any, Statistics]]:
+    """Yields the prefix of the names, the step, and new statistics for it."""
+    for prefix, step in state.parts(model)[:-1]:
+        if (statistics := statistics_for(step)) is not None:
+            yield prefix, step, statistics
+
+
+def _rounds(buffer: Floats) -> int:
+    return round(float(buffer[0, 0]))
+
+
+def _is_inherited(buffer: Floats, round_: int) -> bool:
+    """Whether the statistics are from more rounds than this job has had, and so came with its initial model. The silos
+    then keep that model's scale, and clear the statistics, so that it is left alone in later rounds too."""
+    return 0 < round_ <= _rounds(buffer)
+
+
+def _set_scale(step: Any, statistics: Statistics, rows: Floats) -> None:
+    arrays = statistics.arrays(step, rows)
+    for name, array in list(state.of_scaler(step)):
+        setattr(step, name, arrays[name].astype(array.dtype))
+
+
+def _collect(step: Any, agreed: bool, inputs: Any, y: Any = None, **options: Any) -> Any:
+    statistics: Statistics = getattr(step, COLLECTED)
+    statistics.observe(inputs, **options)
+    if not agreed:
+        nothing = np.zeros((statistics.height, step.n_features_in_))
+        _set_scale(step, statistics, statistics.contribution(statistics.observed(), nothing, 0))
+    return step
+
+
+def _collect_and_transform(step: Any, inputs: Any, y: Any = None, **options: Any) -> Any:
+    return step.fit(inputs, **options).transform(inputs)

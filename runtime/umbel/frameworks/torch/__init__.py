@@ -1,0 +1,1 @@
+"""Support for PyTorch, on which that for Lightning and transformers builds."""

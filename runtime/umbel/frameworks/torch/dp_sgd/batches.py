@@ -1,0 +1,113 @@
+"""Loaders that stand in for the script's own, and tell which batch the script has at the moment."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+from torch.utils import data
+
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
+from umbel.sdk.loaders import length_of
+
+FEWEST_ROWS = 2  # scripts fail on an empty batch, and many on one row, which `squeeze` removes
+LOADING = ("collate_fn", "num_workers", "pin_memory", "timeout", "worker_init_fn", "multiprocessing_context")
+
+
+@dataclass(eq=False, slots=True)
+class DrawnBatch:
+    """A batch of ``rows``, of which the first ``examples`` count. The others only fill it up."""
+
+    examples: int
+    rows: int
+    used: bool = False
+
+
+class StandIn:
+    """A base class with the attributes of the script's DataLoader; subclasses make the batches. ``rate``: each
+    example's chance to be in a batch."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+        self._indices = indices_of(loader)
+        self.batch_size: int = loader.batch_sampler.batch_size
+        self.expected_size = min(self.batch_size, len(self._indices))
+        self.rate = self.expected_size / len(self._indices)
+        self.sampler = self._indices
+        self.current: DrawnBatch | None = None
+
+    def __len__(self) -> int:
+        return len(self._loader)
+
+    def __iter__(self) -> Iterator[Any]:
+        raise NotImplementedError
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_loader"), name)
+
+
+class PoissonBatches(StandIn):
+    """A loader of Poisson batches, with as many batches as the script's own loader. Each example is in each of them by
+    chance, independently of all else.
+    """
+
+    def __init__(self, loader: Any, draws: RandomSource) -> None:
+        super().__init__(loader)
+        refuse_repeated_rows(loader.dataset, self._indices)
+        self._draws = draws
+
+    def __iter__(self) -> Iterator[Any]:
+        self._draws.seed_user_code(self._loader)
+        waiting: deque[DrawnBatch] = deque()  # workers load ahead
+        settings = {name: getattr(self._loader, name) for name in LOADING}
+        for batch in data.DataLoader(self.dataset, batch_sampler=self._draw(waiting), **settings):
+            self.current = waiting.popleft()
+            yield batch
+
+    def _draw(self, waiting: deque[DrawnBatch]) -> Iterator[list[Any]]:
+        for _ in range(len(self)):
+            chosen = np.flatnonzero(self._draws.uniform(len(self._indices)) < self.rate).tolist()
+            rows = chosen if len(chosen) >= FEWEST_ROWS else (chosen or [0]) * FEWEST_ROWS
+            waiting.append(DrawnBatch(len(chosen), len(rows)))
+            yield [self._indices[row] for row in rows]
+
+
+class FixedBatches(StandIn):
+    """A loader whose every batch has the examples in ``items``."""
+
+    items: Sequence[Any] = ()
+
+    def sample(self, count: int, uniform: Callable[[int], NDArray[np.float64]]) -> list[Any]:
+        """Returns random examples. They repeat only if the dataset has too few."""
+        rows = np.resize(np.argsort(uniform(len(self._indices))), count).tolist()
+        return [self.dataset[self._indices[row]] for row in rows]
+
+    def __iter__(self) -> Iterator[Any]:
+        for _ in range(len(self)):
+            self.current = DrawnBatch(len(self.items), len(self.items))
+            yield self._loader.collate_fn(list(self.items))
+
+
+def indices_of(loader: Any) -> Sequence[Any]:
+    """Returns the indices of the loader's examples in its data set. Raises Unsupported."""
+    if type(loader).__iter__ is not data.DataLoader.__iter__:
+        raise refusal(refusals.LOADER, f"a {type(loader).__name__}")
+    if isinstance(loader.dataset, data.IterableDataset):
+        raise refusal(refusals.LOADER, "an IterableDataset")
+    if loader.batch_sampler is None or not length_of(loader):
+        raise refusal(refusals.LOADER, "a loader without batches")
+    if type(loader.batch_sampler) is not data.BatchSampler:
+        raise refusal(refusals.SAMPLER, type(loader.batch_sampler).__name__)
+    sampler = loader.batch_sampler.sampler
+    if type(sampler) in (data.SequentialSampler, data.RandomSampler):
+        return range(len(sampler.data_source))
+    if type(sampler) is data.SubsetRandomSampler:
+        return sorted({int(index) for index in sampler.indices})
+    raise refusal(refusals.SAMPLER, type(sampler).__name__)

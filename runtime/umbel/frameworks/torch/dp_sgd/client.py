@@ -1,0 +1,164 @@
+"""A torch client that declares the loss of one example, and leaves the training loop to Umbel."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import torch
+
+from umbel.frameworks.common.adapter import Evaluate, Steps
+from umbel.frameworks.common.arguments import build, with_context
+from umbel.frameworks.common.examples import ExamplesOf, Loader
+from umbel.frameworks.torch.adapter import Source, TorchClient
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.batches import indices_of
+from umbel.frameworks.torch.dp_sgd.units import Persons, units_of
+from umbel.sdk.api import Client, Update
+from umbel.sdk.batches import Batches
+from umbel.sdk.context import Context
+
+if TYPE_CHECKING:
+    from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
+
+
+def federate_loss(
+    module: Source,
+    optimizer: Callable[..., torch.optim.Optimizer],
+    loss: Callable[..., torch.Tensor],
+    evaluate: Evaluate,
+    examples: ExamplesOf,
+    *,
+    persons: Persons | None = None,
+    steps: Steps = None,
+) -> Client:
+    """Makes a client that Umbel trains by DP-SGD in a loop of its own, so that no loss can mix examples.
+
+    In a job without DP-SGD, the same loop runs without clipping and noise. The client needs Opacus.
+
+    Args:
+        module: A function that makes the module, or a module, as for `federate`.
+        optimizer: ``optimizer(module)`` returns the optimizer for one round. It also gets ``ctx`` if it takes a second
+            argument.
+        loss: ``loss(module, batch)`` returns the loss of a batch that has one example. It also gets ``ctx`` if it takes
+            a third argument.
+        evaluate: ``evaluate(module, batches)`` returns metrics by name, as for `federate`.
+        examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The first must be a
+            DataLoader with a ``batch_size``.
+        persons: ``persons(dataset)`` returns an integer or a string for each row of a loader's dataset, which is the
+            same for all rows of one person. Each person is then sampled, clipped and counted as one example. Use it
+            with ``unit: Person``.
+        steps: The number of batches in a round, in place of ``config.epochs``, or a function of ``ctx`` that returns
+            it.
+
+    Example:
+        ```python
+        # loss_client.py
+        import torch
+        import umbel
+        from torch_client import evaluate, examples  # the example of umbel.torch.federate
+
+        def optimizer(model):
+            return torch.optim.SGD(model.parameters(), lr=0.1)
+
+        def loss(model, batch):
+            x, y = batch
+            return torch.nn.functional.mse_loss(model(x), y)
+
+        app = umbel.torch.federate_loss(lambda: torch.nn.Linear(1, 1), optimizer, loss, evaluate, examples)
+        ```
+
+        This job has no ``privacy.differentialPrivacy``, so it adds no noise:
+
+        >>> run = umbel.simulate(umbel.Job("loss_client:app", rounds=5), quiet=True)
+        >>> round(run.model["weight"].item(), 1)
+        2.0
+    """
+    return LossClient(module, optimizer, loss, evaluate, examples, persons, steps)
+
+
+class LossClient(TorchClient):
+    """The client of `federate_loss`. Its ``_train`` is the loss."""
+
+    _has_own_loop = False  # so what `optimizer` does to the module lasts for the round
+
+    def __init__(
+        self,
+        module: Source,
+        optimizer: Callable[..., torch.optim.Optimizer],
+        loss: Callable[..., torch.Tensor],
+        evaluate: Evaluate,
+        examples: ExamplesOf,
+        persons: Persons | None,
+        steps: Steps,
+    ) -> None:
+        if not callable(optimizer):
+            remedy = "give a function that makes it, such as `lambda model: torch.optim.SGD(model.parameters(), 0.1)`"
+            raise TypeError(f"`optimizer` is a {type(optimizer).__name__}; {remedy}")
+        with_context(loss, "loss")  # so that an error about its arguments has its name
+        super().__init__(module, loss, evaluate, examples, steps)
+        self._make_optimizer, self._persons = optimizer, persons
+        self._training: DeclaredTraining | None = None  # these two exist during a round
+        self._optimizer: torch.optim.Optimizer | None = None
+
+    def num_examples(self, ctx: Context) -> int:
+        """With ``persons``, the number of rows stays in the silo: it would tell how many rows one person has."""
+        if self._persons is None:
+            return super().num_examples(ctx)
+        loader: Any = self._examples.train(self._same_context(ctx))
+        indices = indices_of(loader)
+        return len(units_of(loader.dataset, indices, self._persons))
+
+    def check_dp_sgd(self, ctx: Context) -> str:
+        ctx = self._same_context(ctx)
+        training = self._new_training(ctx)
+        training.try_loss()
+        return "; warning: ".join(
+            [str(training.noise), *(remark.text for remark in training.compare_with_batches(ctx))]
+        )
+
+    def _check_terms(self, ctx: Context) -> None:
+        if ctx._dp_sgd is not None and ctx._dp_sgd.persons != (self._persons is not None):
+            raise refusals.refusal(refusals.NO_PERSONS if ctx._dp_sgd.persons else refusals.ONLY_EXAMPLES)
+
+    def _new_training(self, ctx: Context) -> DeclaredTraining:
+        self._check_terms(ctx)
+        self._require_opacus_and_one_rank(ctx)
+        from umbel.frameworks.torch.dp_sgd.declared import DeclaredTraining
+
+        module = self._module(ctx).restored(self._guest)
+        if not module.training:  # it was loaded that way; parts that the factory has put into evaluation mode stay so
+            module.train()
+        loader, length = self._examples.train(ctx), self._length(ctx)
+        return DeclaredTraining(ctx, module, loader, self._persons, length, lambda *given: self._train(*given, ctx))
+
+    def _private_training(self, ctx: Context, parameters: Mapping[str, Any] | None = None) -> None:
+        """There is no script whose loop would have to be made private."""
+
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        self._training = training = self._new_training(ctx)
+        if ctx.round.bit_count() == 1:  # in rounds 1, 2, 4, 8 and so on, each time with other rows
+            self._module(ctx).load(parameters)
+            ctx._progress.remarks += tuple(training.compare_with_batches(ctx))
+        try:
+            update = super()._fit(parameters, ctx)
+        finally:
+            self._training = self._optimizer = None
+        ctx._progress.remarks += training.report(ctx.round)
+        if training.noise is not None:
+            training.noise.vouch()
+        return update
+
+    def _epochs(self, ctx: Context) -> Iterator[Batches[Any]]:
+        assert self._training is not None
+        return self._epochs_of(self._training.batches, ctx)
+
+    def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> None:
+        assert self._training is not None
+        if self._optimizer is None:
+            self._optimizer = build(partial(self._make_optimizer, module), ctx)
+            if not isinstance(self._optimizer, torch.optim.Optimizer):
+                raise refusals.refusal(refusals.NO_OPTIMIZER, type(self._optimizer).__name__)
+            self._training.restrict_to(self._optimizer)
+        self._training.train(self._optimizer, batches)

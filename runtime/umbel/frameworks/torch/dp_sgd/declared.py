@@ -1,0 +1,100 @@
+"""One round of DP-SGD in a loop of Umbel's own, for a client that declares the loss of one example."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import torch
+from torch import nn
+
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.batches import indices_of
+from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, part_size
+from umbel.frameworks.torch.dp_sgd.comparison import compare
+from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
+from umbel.frameworks.torch.dp_sgd.repeated_rows import refuse_repeated_rows
+from umbel.frameworks.torch.dp_sgd.training import RoundNoise
+from umbel.frameworks.torch.dp_sgd.units import Persons, UnitBatches, UnitGroup
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+
+
+class DeclaredTraining:
+    """The batches and steps of one round. In a job without DP-SGD they are the same, without clipping and noise.
+
+    ``length``: the epochs of the round, and the steps that replace them.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        module: nn.Module,
+        loader: Any,
+        persons: Persons | None,
+        length: tuple[float, int | None],
+        loss: Loss,
+    ) -> None:
+        terms = ctx._dp_sgd
+        draws = RandomSource.of(ctx, terms is not None and terms.secret)
+        self.batches = UnitBatches(loader, persons, draws, part_size(module))
+        if terms is not None and persons is None:
+            refuse_repeated_rows(loader.dataset, indices_of(loader))
+        self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)
+        self._clip = math.inf if terms is None else terms.clip
+        self._gradients = ClippedGradients(module, loss, self._clip)
+        self._trainable = set(self._gradients.parameters)  # all are sent, whichever of them the optimizer trains
+        self._module, self._loss, self._loader = module, loss, loader
+
+    def compare_with_batches(self, ctx: Context) -> list[Remark]:
+        """Returns a remark if the loss of a batch does not follow from the losses of its examples."""
+        return compare(self._module, self._loss, self._loader, ctx)
+
+    def report(self, round_: int) -> tuple[Remark, ...]:
+        """Returns remarks about the round's gradients. Without DP-SGD none is dropped, so none is reported as that."""
+        counts = self._gradients.counts
+        return () if self.noise is None and counts.not_finite else counts.report(round_)
+
+    def try_loss(self) -> None:
+        """Computes one gradient and discards it, so that a fault shows before the first round. Raises Unsupported."""
+        with self._guarded():
+            self._gradients.add(self.batches.first(), self._gradients.zeros())
+
+    def restrict_to(self, optimizer: torch.optim.Optimizer) -> None:
+        """Leaves out the parameters that the round's optimizer does not train, since their gradients would use up the
+        clip. Raises Unsupported."""
+        for name, parameter in self._module.named_parameters():
+            if parameter.requires_grad and parameter not in self._trainable:
+                raise refusals.refusal(refusals.THAWED, repr(name))
+        held = {p for group in optimizer.param_groups for p in group["params"] if p.requires_grad}
+        if not held & self._trainable:
+            raise refusals.refusal(refusals.NOTHING_TRAINED)
+        for parameter in self._trainable - held:
+            parameter.requires_grad_(False)
+        self._gradients = ClippedGradients(self._module, self._loss, self._clip)
+
+    def train(self, optimizer: torch.optim.Optimizer, batches: Iterable[Iterator[UnitGroup]]) -> None:
+        """Takes one step for each batch, also for an empty one. Raises Unsupported."""
+        with self._guarded():
+            for batch in batches:
+                self._step(optimizer, batch)
+
+    def _step(self, optimizer: torch.optim.Optimizer, batch: Iterator[UnitGroup]) -> None:
+        parameters = self._gradients.parameters
+        totals = self._gradients.zeros() if self.noise is None else self.noise.for_step(parameters)
+        for part in batch:
+            self._gradients.add(part, totals)
+        for parameter, total in zip(parameters, totals, strict=True):
+            parameter.grad = total.div_(self.batches.expected_size).to(parameter.dtype)
+        optimizer.step()
+        self._module.zero_grad()
+
+    @contextlib.contextmanager
+    def _guarded(self) -> Iterator[None]:
+        guard = ModuleGuard(self._module, self._trainable)
+        with guard.attached(), torch.enable_grad():
+            yield
+        guard.check()

@@ -1,0 +1,229 @@
+"""Turns each `backward` into gradients by example, and keeps autograd's own gradient out of ``.grad``.
+
+Opacus computes them, layer by layer. Its own hooks are not used: they fail on in-place operations, skip layers in
+evaluation mode, and take whatever is in a tensor's first dimension for the examples.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import torch
+from opacus.grad_sample import GradSampleModule
+from opacus.grad_sample.functorch import ft_compute_per_sample_gradient, prepare_layer
+from opacus.layers.dp_rnn import DPRNNBase
+from opacus.validators import ModuleValidator
+from torch import Tensor, nn
+from torch.nn.utils.rnn import PackedSequence
+
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.batches import DrawnBatch, StandIn
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.sdk.api import Unsupported
+
+SAMPLERS = GradSampleModule.GRAD_SAMPLERS
+EXACT, ROUGH = 1e-4, 5e-2  # relative errors of a sum: in float32, and in half precision or a GPU's TF32
+
+
+@dataclass
+class BackwardPass:
+    """One call of `backward`. ``by_example``: the gradients of each parameter, with a row for each row of the batch.
+    ``at_outputs``: each row's squared norm of the gradients at the layers' outputs."""
+
+    batch: DrawnBatch
+    by_example: dict[Tensor, Tensor] = field(default_factory=dict)
+    at_outputs: list[Tensor] = field(default_factory=list)
+    summed: dict[Tensor, Tensor] = field(default_factory=dict)
+    accumulates: bool = False
+    tolerance: float = EXACT
+
+    def norms(self) -> Tensor:
+        """Returns the norm of each row's gradient over all parameters."""
+        parts = [_row_norms(rows).cpu().double() for rows in self.by_example.values()]
+        return torch.stack(parts).square().sum(0).sqrt()
+
+
+class ByExample:
+    """A set of hooks that compute the gradient of each example.
+
+    While `attached`, it calls ``then`` at the end of each `backward` through the module. Raises Unsupported.
+
+    ``exact``: the caller ensures full float32 precision, so that a GPU gets the same tolerance as a CPU.
+    """
+
+    def __init__(
+        self, module: nn.Module, batches: StandIn, then: Callable[[BackwardPass], None], exact: bool = False
+    ) -> None:
+        _check_layers(module)
+        self._layers = {layer: _named(path, layer) for path, layer in _layers_of(module, "")}
+        self._names = {p: repr(name) for name, p in module.named_parameters() if p.requires_grad}
+        self._batches, self._then, self._exact = batches, then, exact
+        self._running: BackwardPass | None = None
+        self._recurrent = [layer for layer in module.modules() if isinstance(layer, DPRNNBase)]
+        self._order: Tensor | None = None  # of the examples, while a recurrent layer reads a packed sequence
+
+    @contextlib.contextmanager
+    def attached(self) -> Iterator[None]:
+        def after_forward(layer: nn.Module, inputs: tuple[Any, ...], output: Any) -> Any:
+            """A copy of the module has this hook too. A method would be copied with all that it refers to."""
+            return self._after_forward(layer, inputs, output) if layer in self._layers else None
+
+        def before_recurrent(_: nn.Module, inputs: tuple[Any, ...]) -> None:
+            if inputs and isinstance(packed := inputs[0], PackedSequence):
+                order = packed.sorted_indices
+                self._order = torch.arange(int(packed.batch_sizes[0])) if order is None else order
+
+        def after_recurrent(*_: Any) -> None:
+            self._order = None
+
+        with contextlib.ExitStack() as stack:
+            for layer in self._recurrent:
+                stack.enter_context(layer.register_forward_pre_hook(before_recurrent))
+                stack.enter_context(layer.register_forward_hook(after_recurrent))
+            for layer in (layer for layer in self._layers if _sampler(layer) is ft_compute_per_sample_gradient):
+                with _computing(self._layers[layer]):
+                    prepare_layer(layer)
+                stack.callback(vars(layer).pop, "ft_compute_sample_grad", None)
+            for layer in self._layers:
+                stack.enter_context(layer.register_forward_hook(after_forward, prepend=True))
+            for parameter in self._names:
+                stack.enter_context(parameter.register_hook(partial(self._withhold, parameter)))
+                stack.enter_context(parameter.register_post_accumulate_grad_hook(self._accumulated))
+            yield
+
+    def _after_forward(self, layer: nn.Module, inputs: tuple[Any, ...], output: Any) -> Any:
+        if not torch.is_grad_enabled() or not any(p.requires_grad for p in layer.parameters()):
+            return None
+        if not isinstance(output, Tensor) or not inputs or not all(isinstance(part, Tensor) for part in inputs):
+            raise refusal(refusals.NO_GRADIENTS, self._layers[layer])
+        if output.requires_grad:
+            output = output.clone() if output._is_view() else output  # a view loses its hooks if changed in place
+            activations = [part.detach() for part in inputs]
+            output.register_hook(partial(self._at_output, layer, activations, self._batches.current, self._order))
+        return output
+
+    def _at_output(
+        self,
+        layer: nn.Module,
+        activations: list[Tensor],
+        batch: DrawnBatch | None,
+        order: Tensor | None,
+        gradient: Tensor,
+    ) -> None:
+        backward, name = self._backward(), self._layers[layer]
+        if batch is not backward.batch:
+            raise refusal(refusals.OTHER_DATA)
+        if order is not None and len(gradient) <= len(order):
+            activations, gradient = [_spread(part, order) for part in activations], _spread(gradient, order)
+        inputs_fit = isinstance(layer, nn.EmbeddingBag) or activations[0].shape[:1] == (batch.rows,)
+        if not inputs_fit or gradient.shape[:1] != (batch.rows,):
+            raise refusal(refusals.ROWS, name)
+        if not self._exact and (gradient.element_size() < 4 or gradient.device.type != "cpu"):
+            backward.tolerance = ROUGH
+        with _computing(name):
+            found = _by_example(layer, activations, gradient.detach())
+        backward.at_outputs.append(_row_norms(gradient.detach()).square())
+        for parameter, rows in found.items():
+            before = backward.by_example.get(parameter)
+            backward.by_example[parameter] = rows if before is None else before + rows
+
+    def _withhold(self, parameter: Tensor, gradient: Tensor) -> Tensor:
+        if len(parameter._backward_hooks or ()) + len(parameter._post_accumulate_grad_hooks or ()) > 2:
+            raise refusal(refusals.HOOK, self._names[parameter])
+        self._backward().summed[parameter] = gradient.detach()
+        return torch.zeros_like(gradient)
+
+    def _accumulated(self, parameter: Tensor) -> None:
+        self._backward().accumulates = True
+
+    def _backward(self) -> BackwardPass:
+        """Returns the call that is running, which begins with the first hook."""
+        batch = self._batches.current
+        if batch is None or batch.used:
+            raise refusal(refusals.OTHER_DATA)
+        if self._running is None or self._running.batch is not batch:
+            self._running = BackwardPass(batch)
+            torch.autograd.Variable._execution_engine.queue_callback(self._end)
+        return self._running
+
+    @torch.no_grad()  # type: ignore[untyped-decorator]
+    def _end(self) -> None:
+        backward, self._running = self._backward(), None
+        backward.batch.used = True
+        if not backward.accumulates:
+            raise refusal(refusals.NOT_BACKWARD)
+        scale = float(backward.norms().sum()) if backward.by_example else 0.0
+        for parameter, summed in backward.summed.items():
+            rows = backward.by_example.get(parameter)
+            if rows is None or float((rows.sum(0) - summed).norm()) > backward.tolerance * scale + 1e-12:
+                raise refusal(refusals.OUTSIDE_LAYER, self._names[parameter])
+        self._then(backward)
+
+
+def _sampler(layer: nn.Module) -> Any:
+    """Returns the function that computes a layer's gradients by example. Those of Opacus pad only with zeros."""
+    pads_with_zeros = getattr(layer, "padding_mode", "zeros") == "zeros"
+    return SAMPLERS[type(layer)] if type(layer) in SAMPLERS and pads_with_zeros else ft_compute_per_sample_gradient
+
+
+def _spread(rows: Tensor, order: Tensor) -> Tensor:
+    """Returns the rows of one time step of a packed sequence at their examples' places, with zeros for the examples
+    that have ended. ``order``: the examples from the longest to the shortest."""
+    return rows.new_zeros(len(order), *rows.shape[1:]).index_copy_(0, order[: len(rows)].to(rows.device), rows)
+
+
+def _by_example(layer: nn.Module, activations: list[Tensor], gradient: Tensor) -> dict[Tensor, Tensor]:
+    kind = next(p.dtype for p in layer.parameters() if p.requires_grad)
+    inputs = [part.to(kind) if part.is_floating_point() else part for part in activations]
+    with torch.autocast(gradient.device.type, enabled=False):
+        found = _sampler(layer)(layer, inputs, gradient.to(kind))
+    if isinstance(layer, nn.Embedding) and layer.padding_idx is not None:
+        found[layer.weight][:, layer.padding_idx] = 0  # which Opacus would train
+    return {parameter: rows.detach() for parameter, rows in found.items() if parameter.requires_grad}
+
+
+def _row_norms(rows: Tensor) -> Tensor:
+    flat = rows.reshape(len(rows), -1)
+    norms: Tensor = torch.linalg.vector_norm(flat, dim=1, dtype=torch.promote_types(flat.dtype, torch.float32))
+    return norms
+
+
+@contextlib.contextmanager
+def _computing(layer: str) -> Iterator[None]:
+    try:
+        yield
+    except (Unsupported, torch.cuda.OutOfMemoryError):
+        raise
+    except (RuntimeError, TypeError, ValueError) as error:
+        raise refusal(refusals.NO_GRADIENTS, layer) from error
+
+
+def _layers_of(module: nn.Module, path: str) -> Iterator[tuple[str, nn.Module]]:
+    """Yields the layers with trained parameters. One that Opacus does not know is differentiated with all in it."""
+    if any(p.requires_grad for p in module.parameters(recurse=False)) and not isinstance(module, DPRNNBase):
+        yield path, module
+        if type(module) not in SAMPLERS:
+            return
+    for name, child in module.named_children():
+        yield from _layers_of(child, f"{path}.{name}".lstrip("."))
+
+
+def _check_layers(module: nn.Module) -> None:
+    for path, layer in module.named_modules():
+        if not any(p.requires_grad for p in layer.parameters(recurse=False)):
+            continue
+        validator = ModuleValidator.VALIDATORS.get(type(layer))
+        if validator and not isinstance(layer, nn.modules.batchnorm._BatchNorm) and validator(layer):  # see `Guard`
+            raise refusal(refusals.LAYER, _named(path, layer))
+        if isinstance(layer, nn.Embedding | nn.EmbeddingBag) and layer.sparse:
+            raise refusal(refusals.SPARSE, _named(path, layer))
+        if any(p.is_complex() for p in layer.parameters(recurse=False)):
+            raise refusal(refusals.NO_GRADIENTS, _named(path, layer))
+
+
+def _named(path: str, layer: nn.Module) -> str:
+    return f"the {type(layer).__name__} {path!r}" if path else f"the {type(layer).__name__}"

@@ -1,0 +1,97 @@
+"""Refuses the usual ways in which data reaches the model without passing through the noised gradient."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Set
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+import torch
+from torch import Tensor, nn
+from torch.optim.lr_scheduler import ReduceLROnPlateau
+from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
+
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+
+
+class ModuleGuard:
+    """A check that the script does not change the module's trained parameters and buffers.
+
+    It keeps a copy of them, since a change through ``.data`` leaves no other trace. ``sent``: parameters that are
+    checked even if they are frozen now, because they leave the silo.
+    """
+
+    def __init__(self, module: nn.Module, sent: Set[Tensor] = frozenset()) -> None:
+        self._module = module
+        self._own = set(module.parameters())
+        trained = [(name, p) for name, p in module.named_parameters() if p.requires_grad or p in sent]
+        self._kept = {name: tensor.detach().clone() for name, tensor in (*trained, *module.named_buffers())}
+        self._names = {parameter: name for name, parameter in trained}
+        self._frozen = {p: name for name, p in module.named_parameters() if not p.requires_grad}
+
+    @contextlib.contextmanager
+    def attached(self) -> Iterator[None]:
+        with (
+            register_optimizer_step_pre_hook(self._before_step),
+            register_optimizer_step_post_hook(self._after_step),
+            patch.object(ReduceLROnPlateau, "step", _refuse_plateau),
+            patch.object(torch.amp.GradScaler, "scale", _unscaled),
+            contextlib.ExitStack() as hooks,
+        ):
+            for path, layer in self._module.named_modules():
+                if isinstance(layer, nn.modules.batchnorm._BatchNorm):
+                    hooks.enter_context(layer.register_forward_pre_hook(partial(_refuse_batch_statistics, path)))
+            yield
+
+    def check(self) -> None:
+        """Raises Unsupported if anything but an optimizer has changed the module."""
+        self._check_frozen(p for p in self._frozen if p.requires_grad)
+        now = dict((*self._module.named_parameters(), *self._module.named_buffers()))
+        for name, kept in self._kept.items():
+            if name not in now or not _same(now[name].detach(), kept):
+                raise refusal(refusals.CHANGED, repr(name))
+
+    def _before_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+        if isinstance(optimizer, torch.optim.LBFGS):
+            raise refusal(refusals.LINE_SEARCH)
+        if any(p.grad is not None and p not in self._own for p in _held(optimizer)):
+            raise refusal(refusals.FOREIGN)
+        self._check_frozen(p for p in _held(optimizer) if p.grad is not None)
+        self.check()
+
+    def _check_frozen(self, trained: Iterator[Tensor]) -> None:
+        for parameter in trained:
+            if parameter in self._frozen:
+                raise refusal(refusals.THAWED, repr(self._frozen[parameter]))
+
+    def _after_step(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+        self._kept |= {self._names[p]: p.detach().clone() for p in _held(optimizer) if p in self._names}
+
+
+def _held(optimizer: torch.optim.Optimizer) -> list[Tensor]:
+    return [parameter for group in optimizer.param_groups for parameter in group["params"]]
+
+
+def _same(now: Tensor, kept: Tensor) -> bool:
+    kept = kept.to(now.device, now.dtype)
+    close = torch.equal(now, kept) or (now.shape == kept.shape and torch.allclose(now, kept, 0, 0, equal_nan=True))
+    return bool(close)
+
+
+def _refuse_batch_statistics(path: str, layer: nn.Module, _: Any) -> None:
+    """With stored statistics and in evaluation mode, BatchNorm treats each example by itself."""
+    if layer.training or layer.running_mean is None:
+        raise refusal(refusals.BATCH_NORM, f"the {type(layer).__name__} {path!r}")
+
+
+def _refuse_plateau(*_: Any, **__: Any) -> None:
+    raise refusal(refusals.PLATEAU)
+
+
+def _unscaled(scaler: Any, loss: Any) -> Any:
+    if scaler.is_enabled():
+        raise refusal(refusals.SCALER)
+    return loss

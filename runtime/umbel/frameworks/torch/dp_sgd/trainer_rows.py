@@ -1,0 +1,46 @@
+"""Lets a `Trainer` of Hugging Face evaluate one held-out example at a time.
+
+The rows are those of the trainer's own held-out data, which it may have tokenized. So `by_example` takes apart the
+numbers of the rows, and the trainer gets the rows with these numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import Any
+
+import numpy as np
+from torch.utils import data
+
+from umbel.frameworks.common.by_example.counting import by_example
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.sdk.loaders import length_of
+
+NO_ROWS = (
+    "it lets the Trainer evaluate one example at a time, and cannot take {found} apart; give the Trainer one "
+    "`eval_dataset` with a row for each example, and do not pack it"
+)
+
+
+def evaluate_rows(trainer: Any, held_out: Any, wanted: Collection[str]) -> Mapping[str, float]:
+    """Returns what `by_example` returns. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
+    rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
+    packs = getattr(trainer.args, "eval_packing", None)
+    if getattr(trainer.args, "packing", False) if packs is None else packs:
+        raise refusal(NO_ROWS, "packed rows")
+    if isinstance(rows, Mapping | data.IterableDataset) or (count := length_of(rows)) is None:
+        raise refusal(NO_ROWS, f"a {type(rows).__name__}")
+    arguments, handler = trainer.args, trainer.callback_handler
+    before = trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks
+    handler.callbacks = []  # they would print each example's result, or send it to a tracker
+    arguments.dataloader_persistent_workers = False  # the trainer would use the first example's loader for all
+    try:
+        return by_example(partial(_evaluate, trainer, rows), np.arange(count), wanted)
+    finally:
+        trainer.eval_dataset, arguments.dataloader_persistent_workers, handler.callbacks = before
+
+
+def _evaluate(trainer: Any, rows: Any, numbers: Any) -> Any:
+    trainer.eval_dataset = data.Subset(rows, [int(number) for number in numbers])
+    return trainer.evaluate()

@@ -1,0 +1,117 @@
+"""The noise of one round of DP-SGD, and how it gets into the gradients of a script's own loop."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import torch
+from torch import Tensor, nn
+
+from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.batches import PoissonBatches
+from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
+from umbel.frameworks.torch.dp_sgd.gradients import BackwardPass, ByExample
+from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
+from umbel.frameworks.torch.dp_sgd.noise import needed_noise
+from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
+from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.privacy.dp_sgd import DpSgd
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of, passes_of
+
+if TYPE_CHECKING:
+    from umbel.frameworks.torch.dp_sgd.units import UnitBatches
+
+
+class RoundNoise:
+    """The noise of one round, for exactly the steps that were planned. ``length``: the epochs of the round, and the
+    steps that replace them."""
+
+    def __init__(
+        self,
+        ctx: Context,
+        terms: DpSgd,
+        draws: RandomSource,
+        batches: PoissonBatches | UnitBatches,
+        length: tuple[float, int | None],
+    ) -> None:
+        self._terms, self._draws, self._batches, self._progress = terms, draws, batches, ctx._progress
+        self._planned = sum(length_of(part) or 0 for part in passes_of(batches, *length, ctx.round))
+        self._noise = needed_noise(batches.rate, max(1, self._planned), terms)
+        self._done = 0
+
+    def __str__(self) -> str:
+        return (
+            f"DP-SGD: sampling rate {self._batches.rate:.3g} (batches of about {self._batches.expected_size}), "
+            f"{self._planned} step{'s' * (self._planned != 1)} a round, noise multiplier {self._noise:.3g}, "
+            f"clip {self._terms.clip:g}"
+        )
+
+    def for_step(self, parameters: list[Tensor]) -> list[Tensor]:
+        """Returns the noise of the next step for each parameter, in at least float32. Raises Unsupported.
+
+        Every trained parameter gets noise, since the data may decide which ones a batch uses.
+        """
+        if self._done == self._planned:
+            raise refusal(refusals.MORE_STEPS, self._planned)
+        self._done += 1
+        return [self._like(parameter) for parameter in parameters]
+
+    def _like(self, parameter: Tensor) -> Tensor:
+        noise = torch.from_numpy(self._draws.normal(parameter.numel())).mul_(self._noise * self._terms.clip)
+        return noise.to(torch.promote_types(parameter.dtype, torch.float32)).to(parameter.device).view(parameter.shape)
+
+    def vouch(self) -> None:
+        """Allows the round's result to be sent. Raises Unsupported."""
+        if self._done != self._planned and not self._progress.stopped:
+            raise refusal(refusals.FEWER_STEPS, f"{self._done} of {self._planned}")
+        self._terms.noise_multiplier = self._noise
+
+
+class PrivateTraining:
+    """One round of a script's own loop. ``is_mean``: whether its loss is a mean over the examples, or else their sum.
+    Each batch is one step, whether or not the optimizer takes one."""
+
+    def __init__(
+        self, ctx: Context, terms: DpSgd, loader: Any, length: tuple[float, int | None], is_mean: bool
+    ) -> None:
+        self._clip, self._is_mean, draws = terms.clip, is_mean, RandomSource.of(ctx, terms.secret)
+        self.batches = PoissonBatches(loader, draws)
+        self._noise = RoundNoise(ctx, terms, draws, self.batches, length)
+        self._parameters: list[Tensor] = []
+        self._counts, self._round, self._progress = GradientCounts(), ctx.round, ctx._progress
+
+    def __str__(self) -> str:
+        return str(self._noise)
+
+    @contextlib.contextmanager
+    def epoch(self, module: nn.Module) -> Iterator[None]:
+        """Makes one call of `train` private. Raises Unsupported."""
+        guard = ModuleGuard(module)
+        self._parameters = [parameter for parameter in module.parameters() if parameter.requires_grad]
+        with ByExample(module, self.batches, self._add_gradient).attached(), guard.attached():
+            yield
+        guard.check()
+
+    def finish(self) -> None:
+        """Vouches for the round. Raises Unsupported."""
+        self._progress.remarks += self._counts.report(self._round)
+        self._noise.vouch()
+
+    def _add_gradient(self, backward: BackwardPass) -> None:
+        trained = [parameter for parameter in self._parameters if parameter.requires_grad]
+        totals, rows = self._noise.for_step(trained), backward.batch.rows
+        undo_mean = rows if self._is_mean else 1
+        norms = backward.norms() * undo_mean
+        self._counts.count(norms[: backward.batch.examples])
+        counted = torch.isfinite(norms) & (torch.arange(rows) < backward.batch.examples)
+        factors = (undo_mean * (self._clip / norms).clamp(max=1))[counted]
+        for parameter, total in zip(trained, totals, strict=True):
+            if (gradients := backward.by_example.get(parameter)) is not None:
+                gradients = gradients if counted.all() else gradients[counted.to(gradients.device)]
+                total += torch.tensordot(factors.to(total), gradients.to(total.dtype), dims=1)
+            if parameter.grad is None:
+                parameter.grad = torch.zeros_like(parameter)
+            parameter.grad += total / self.batches.expected_size if self._is_mean else total

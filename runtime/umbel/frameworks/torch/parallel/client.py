@@ -1,0 +1,234 @@
+"""Makes each call of a torch client at all of its ranks, and checks that they agree."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from statistics import fmean
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias
+from weakref import WeakSet
+
+import numpy as np
+import torch
+from torch.nn.parallel import DistributedDataParallel
+from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
+
+from umbel.frameworks.common.examples import Loader, sampler_of_ranks
+from umbel.frameworks.inferred.torch import optimizer_state
+from umbel.frameworks.torch.adapter import TorchClient
+from umbel.frameworks.torch.managed_module import as_tensor
+from umbel.frameworks.torch.parallel.led_client import LedClient
+from umbel.sdk.api import Evaluation, Unsupported, Update
+from umbel.sdk.arrays import as_array
+from umbel.sdk.batches import Batches
+from umbel.sdk.context import Context, changed
+from umbel.sdk.gradient_terms import GradientTerms
+from umbel.sdk.loaders import length_of
+from umbel.sdk.pooled import Pooled
+from umbel.sdk.reported_metrics import NotANumber, as_float
+from umbel.sdk.seeding import seed_globals
+from umbel.sdk.steps import Progress
+
+if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
+    from umbel.frameworks.torch.parallel.group import RankGroup
+
+Parallel: TypeAlias = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
+
+KEPT = "with `parallel`, Umbel cannot store an optimizer from round to round; make a new one in `train`"
+NOT_SPLIT = (
+    "Umbel cannot tell how the ranks share the training data; give the loader DistributedSampler(dataset, "
+    "ctx.world_size, ctx.rank), or split it yourself and declare the count of all ranks by federate(…, num_examples=…)"
+)
+WHOLE = "give every rank all held-out examples, without a DistributedSampler"
+
+
+class ParallelClient(TorchClient, LedClient):
+    """A torch client that trains by DDP or FSDP if its silo has several ranks."""
+
+    _parallel: Parallel
+    _group: RankGroup | None = None
+    _used_optimizers: WeakSet[Optimizer] | None = None  # in earlier trainings; None until the ranks are prepared
+
+    def across_ranks(self, parallel: Parallel) -> Self:
+        """Takes the argument of `federate`. Raises TypeError."""
+        if not callable(parallel) and parallel not in ("ddp", "fsdp"):
+            raise TypeError(f'parallel is {parallel!r}; it must be "ddp", "fsdp", or a function of (module, ctx)')
+        self._parallel = parallel
+        return self
+
+    def num_examples(self, ctx: Context) -> int:
+        if ctx.world_size == 1:
+            return super().num_examples(ctx)
+        with self._together("num_examples", {}, ctx):
+            return super().num_examples(ctx)
+
+    def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        if ctx.world_size == 1:
+            return super().fit(parameters, ctx)
+        if ctx._terms.after_step is not None:
+            raise Unsupported(
+                f"{ctx.strategy} reads the whole model after each step; use one rank, or another strategy"
+            )
+        with self._together("fit", parameters, ctx) as group, self._kept_optimizers() as kept:
+            update = super().fit(parameters, ctx)
+            found = group.from_each(_numbers(update.metrics, pooled=False))
+        if kept and not ctx.rank:
+            raise Unsupported(KEPT)
+        return replace(update, metrics={name: fmean(one[name] for one in found if name in one) for name in found[0]})
+
+    def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        if ctx.world_size == 1:
+            return super().evaluate(parameters, ctx)
+        with self._together("evaluate", parameters, ctx) as group:
+            has_examples = self._held_out_count(self._examples.test(self._same_context(ctx)))
+            result = super().evaluate(parameters, ctx) if has_examples else Evaluation(0, {})
+            first, *others = group.from_each(_numbers(result.metrics, pooled=True))
+        if ctx.rank:
+            return result
+        for name, value in first.items():
+            if not np.allclose([other.get(name, value) for other in others], value, rtol=1e-3, equal_nan=True):
+                raise Unsupported(f"`evaluate` returned a different {name!r} at each rank; {WHOLE}")
+        return result if has_examples else super().evaluate(parameters, ctx)  # which says that there are none
+
+    def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
+        if ctx.world_size == 1:
+            return super().training_loss(parameters, ctx)
+        with self._together("training_loss", parameters, ctx) as group:
+            return fmean(group.from_each(super().training_loss(parameters, ctx)))
+
+    # ---- one call at all ranks
+
+    def follow(self, ctx: Context) -> None:
+        while (call := self._connected(ctx).message()) is not None:
+            state = {name: as_array(tensor) for name, tensor in call["state"].items()}
+            own = {"state": state, "_progress": Progress(), "_terms": GradientTerms(*call["terms"])}
+            arguments = () if call["method"] == "num_examples" else (call["parameters"],)
+            getattr(self, call["method"])(*arguments, changed(ctx, call["context"] | own))
+
+    def release(self, ctx: Context) -> None:
+        self._connected(ctx).message(None)
+
+    def _connected(self, ctx: Context) -> RankGroup:
+        from umbel.frameworks.torch.parallel.group import RankGroup
+
+        self._group = self._group or RankGroup(ctx)
+        return self._group
+
+    @contextlib.contextmanager
+    def _together(self, method: str, parameters: Mapping[str, Any], ctx: Context) -> Iterator[RankGroup]:
+        """All ranks run the block. Whenever it asks whether to stop, all get the answer of rank 0."""
+        if self.out_of_step:
+            raise Unsupported("an earlier call has failed, so the ranks have to be started again")
+        self.out_of_step = True
+        group, progress, ask = self._connected(ctx), ctx._progress, ctx._progress.ask
+        if not ctx.rank:
+            group.message(_call(method, parameters, ctx))
+        if self._used_optimizers is None:
+            seed_globals(ctx.seed, 0, ctx.silo)
+            self._check_examples(self._same_context(ctx), group)
+            self._distribute(self._same_context(ctx), group)
+            self._used_optimizers = WeakSet()
+        seed_globals(ctx.seed, ctx.round, ctx.silo)
+        progress.ask = lambda: bool(group.number((ask or progress.stop.is_set)()))
+        try:
+            yield group
+        finally:
+            progress.ask = ask
+        self.out_of_step = False
+
+    @contextlib.contextmanager
+    def _kept_optimizers(self) -> Iterator[set[Optimizer]]:
+        """Collects the optimizers that bring a state or a schedule from an earlier training."""
+        assert self._used_optimizers is not None, "set by _together"
+        used, earlier, kept = self._used_optimizers, WeakSet(self._used_optimizers), set()
+
+        def before_step(optimizer: Optimizer, *_: object) -> None:
+            used.add(optimizer)
+            if optimizer in earlier and (optimizer.state or "initial_lr" in optimizer.param_groups[0]):
+                kept.add(optimizer)
+
+        with register_optimizer_step_pre_hook(before_step):
+            yield kept
+
+    # ---- the data and the module
+
+    def _check_examples(self, ctx: Context, group: RankGroup) -> None:
+        train, test = self._examples.train(ctx), self._examples.test(ctx)
+        sampler = sampler_of_ranks(train, ctx.world_size)
+        is_split = all(group.from_each(sampler is not None and sampler.rank == ctx.rank))
+        if not (is_split or self._continues or self._examples.declared_count):  # a trainer splits the data itself
+            raise Unsupported(NOT_SPLIT)
+        if sampler_of_ranks(test, ctx.world_size) is not None:
+            raise Unsupported(f"the held-out data is split among the ranks; {WHOLE}")
+        for kind, loader in (("training", train), ("held-out", test)):
+            if len(set(lengths := group.from_each(length_of(loader)))) > 1:
+                raise Unsupported(f"the ranks' {kind} data have the lengths {lengths}; give each the same number")
+
+    def _distribute(self, ctx: Context, group: RankGroup) -> None:
+        from umbel.frameworks.torch.parallel import building
+        from umbel.frameworks.torch.parallel.module import DistributedModule
+
+        make = partial(self._new_module, ctx)
+        module = building.without_weights(make) if ctx.rank else self._made.pop().restored() if self._made else make()
+        if optimizer_state.find(module)[0]:
+            raise Unsupported(KEPT)
+        module = building.distributed(module, partial(self._wrap, ctx=ctx), group)
+        self._made.append(DistributedModule(module, group))
+        self._keeps_optimizers.add(False)
+
+    def _wrap(self, module: torch.nn.Module, ctx: Context) -> object:
+        from umbel.frameworks.torch.parallel.building import shard_blocks
+
+        if callable(self._parallel):
+            return self._parallel(module, ctx)
+        if self._parallel == "fsdp":
+            shard_blocks(module, self._connected(ctx))
+            return module
+        module.to(ctx.device)
+        return module if self._continues else DistributedDataParallel(module)
+
+    def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
+        """A DistributedSampler repeats its order unless it is told the epoch, which `train` does not know."""
+        sampler = sampler_of_ranks(loader, ctx.world_size)
+        before = max(0, ctx.round - 1) * math.ceil(self._length(ctx)[0])
+        for number, epoch in enumerate(super()._epochs_of(loader, ctx), before):
+            if sampler is not None:
+                sampler.set_epoch(number)
+            yield epoch
+
+    def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
+        return super()._call_train(module.to(ctx.device) if ctx.world_size == 1 else module, batches, ctx)
+
+    def _call_evaluate(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
+        return super()._call_evaluate(module.to(ctx.device) if ctx.world_size == 1 else module, batches, ctx)
+
+
+def _call(method: str, parameters: Mapping[str, Any], ctx: Context) -> dict[str, Any]:
+    """Describes a call to the other ranks. Of the model and of the algorithm's terms, it has only the names."""
+    terms, settings = ctx._terms, {name: float(value) for name, value in ctx.strategy_parameters.items()}
+    names = [None if arrays is None else dict.fromkeys(arrays) for arrays in (terms.anchor, terms.correction)]
+    return {
+        "method": method,
+        "parameters": dict.fromkeys(parameters),
+        "terms": [*names, terms.plain_rate],
+        "state": {name: as_tensor(np.array(array)) for name, array in ctx.state.items()},
+        "context": {
+            "round": ctx.round,
+            "rounds": ctx.rounds,
+            "strategy": ctx.strategy,
+            "strategy_parameters": settings,
+        },
+    }
+
+
+def _numbers(metrics: Any, pooled: bool) -> dict[str, float]:
+    """Returns the metrics that are numbers. ``pooled``: also those like the AUC, which have no meaningful mean."""
+    found = {}
+    for name, value in metrics.items() if isinstance(metrics, Mapping) else [("result", metrics)]:
+        with contextlib.suppress(NotANumber):
+            if pooled or not isinstance(value, Pooled):
+                found[str(name)] = float(as_float(value))
+    return found

@@ -1,0 +1,1 @@
+"""Support for the `Trainer` of Hugging Face."""

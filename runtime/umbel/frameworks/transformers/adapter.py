@@ -1,0 +1,231 @@
+"""The adapter for the `Trainer` of Hugging Face, and so for TRL and peft."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+from collections.abc import Callable, Mapping
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import torch
+from transformers import EarlyStoppingCallback, Trainer
+
+from umbel.frameworks.common import trainers
+from umbel.frameworks.common.arguments import gets_context
+from umbel.frameworks.common.examples import Count, Examples, Loader
+from umbel.frameworks.inferred.transformers import trainer_callbacks, trainer_counters, trainer_subclass
+from umbel.frameworks.torch.adapter import Source, TrainerClient
+from umbel.frameworks.torch.dp_sgd.trainer_rows import evaluate_rows
+from umbel.frameworks.torch.managed_module import ManagedModule
+from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
+from umbel.frameworks.transformers.reference_model import ReferenceWeights
+from umbel.sdk.api import Client, Evaluation, Unsuitable, Unsupported, Update
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of
+
+NO_METRICS = ("_runtime", "_per_second", "_preparation_time", "epoch", "num_input_tokens_seen")  # ends of names
+OWN_SHARDS = "is_distributed_loading_by_transformers"  # a Trainer neither moves nor wraps a model with this mark
+
+_references: WeakKeyDictionary[ManagedModule, ReferenceWeights] = (
+    WeakKeyDictionary()
+)  # virtual clients may share a module
+
+
+def federate(
+    model: Source,
+    trainer: Callable[..., Any],
+    examples: Callable[..., Any],
+    *,
+    num_examples: Count = None,
+    stops_early: bool | None = None,
+    parallel: Parallel | None = None,
+) -> Client:
+    """Makes a client from a script that trains with the ``Trainer`` of Hugging Face's transformers.
+
+    The trainer's ``num_train_epochs`` or ``max_steps`` are those of one round. Its learning-rate schedule spans all
+    rounds.
+
+    Args:
+        model: A function that makes the model, with its peft adapters if it has any, or the model itself, as for
+            `umbel.torch.federate`.
+        trainer: ``trainer(model, data)`` returns the ``Trainer`` for the model and for what ``examples`` has returned.
+            It also gets ``ctx`` if it takes a third argument.
+        examples: ``examples(ctx)`` returns this silo's data: a DatasetDict, or
+            ``(training dataset, held-out dataset)``. The second dataset may be None.
+        num_examples: ``num_examples(batches)`` counts the examples in the training data or in the held-out data. The
+            first count is the silo's weight in the average. By default, Umbel infers it.
+        stops_early: Whether the training can end before its planned steps, as with ``break`` or early stopping. If it
+            cannot, an update that the deadline has cut short can be scaled up. By default, Umbel infers it.
+        parallel: How a silo with several ranks trains: ``"ddp"``, ``"fsdp"``, or a function ``parallel(model, ctx)``
+            that applies ``fully_shard``. The trainer splits the data among the ranks.
+
+    Example:
+        ```python
+        # transformers_client.py
+        import umbel
+        from transformers import BertConfig, BertForSequenceClassification, PrinterCallback, Trainer, TrainingArguments
+
+        def network():
+            config = BertConfig(vocab_size=3, hidden_size=8, num_hidden_layers=0, num_attention_heads=1)
+            return BertForSequenceClassification(config)
+
+        def examples(ctx):
+            rows = 16 * [{"input_ids": [1], "labels": 0}, {"input_ids": [2], "labels": 1}]
+            return rows, rows
+
+        def trainer(model, data):
+            arguments = TrainingArguments("out", learning_rate=0.05, save_strategy="no", disable_tqdm=True)
+            made = Trainer(model, arguments, train_dataset=data[0], eval_dataset=data[1])
+            made.remove_callback(PrinterCallback)
+            return made
+
+        app = umbel.transformers.federate(network, trainer, examples)
+        ```
+
+        >>> run = umbel.simulate(umbel.Job("transformers_client:app", rounds=2), quiet=True)
+        >>> run.history[-1]["loss"] < 0.1
+        True
+    """
+    given = (model, trainer, examples)
+    client = TransformersClient(*given) if parallel is None else ParallelTrainerClient(*given).across_ranks(parallel)
+    return client.declare(num_examples, stops_early)
+
+
+class RowExamples(Examples):
+    """A `Trainer` makes the batches, so each item of a dataset is one example."""
+
+    def _inferred_count(self, batches: Loader) -> int:
+        length = length_of(batches)
+        return super()._inferred_count(batches) if length is None else length
+
+
+class TransformersClient(TrainerClient):
+    """The client that `umbel.transformers.federate` makes.
+
+    It does not check the trainer at the join: `trainer` gets the model, and may keep a copy from its first call.
+    """
+
+    def __init__(self, model: Source, trainer: Callable[..., Any], examples: Callable[..., Any]) -> None:
+        super().__init__(model, trainer, trainer, examples)
+        self._examples = RowExamples(examples)
+        self._knows_round = gets_context(trainer)
+        self._evaluated: int | None = None  # rows of the trainer's own held-out data
+
+    def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        """The trainer may have got another split, or a part of one. Under differential privacy it got one example."""
+        found = super().evaluate(parameters, ctx)
+        if ctx._dp_sgd is not None:
+            return found
+        return Evaluation(self._evaluated or found.num_examples, found.metrics)
+
+    def _fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        self._reference(ctx)
+        return super()._fit(parameters, ctx)
+
+    def _measure_held_out(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        """Under differential privacy, the rows that are taken apart are those that the trainer has prepared."""
+        if ctx._dp_sgd is None:
+            return self._measure(parameters, batches, ctx)
+        self._reference(ctx)
+        made = self._module(ctx)
+        module = made.restored(self._guest).eval()
+        made.load(parameters)
+        return evaluate_rows(self._trainer(module, ctx), batches, ctx._dp_sgd.metrics)
+
+    def _measure(self, parameters: Mapping[str, Any], batches: Loader, ctx: Context) -> Mapping[str, float]:
+        self._reference(ctx)
+        return super()._measure(parameters, batches, ctx)
+
+    def _reference(self, ctx: Context) -> ReferenceWeights:
+        """The first call has to come before the module gets the weights of a round."""
+        if (made := self._module(ctx)) not in _references:
+            _references[made] = ReferenceWeights(made.restored(self._guest))
+        return _references[made]
+
+    def _call_train(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Any:
+        trainer = self._trainer(module, ctx)
+        create = trainer.create_scheduler
+        stopping = [
+            callback for callback in trainer.callback_handler.callbacks if isinstance(callback, EarlyStoppingCallback)
+        ]
+        best = ["load_best_model_at_end"] if trainer.args.load_best_model_at_end else []
+        ctx._progress.remarks += tuple(map(trainers.begins_again, [*stopping, *best]))
+
+        def over_all_rounds(num_training_steps: int, optimizer: Any = None) -> Any:
+            create(num_training_steps * trainers.total_rounds(ctx), optimizer)
+            trainers.advance(trainer.lr_scheduler, num_training_steps * trainers.rounds_before(ctx), ctx._progress)
+            return trainer.lr_scheduler
+
+        trainer.create_scheduler = over_all_rounds
+        try:
+            with (
+                trainer_counters.continued(trainer, ctx, self._knows_round) as of_job,
+                trainer_callbacks.continued(trainer, of_job, self._state, ctx),
+                trainer_subclass.training(trainer, None if self._knows_round else of_job, self._state, ctx),
+            ):
+                return trainer.model, trainer.train().training_loss
+        finally:
+            del trainer.create_scheduler
+
+    def _call_evaluate(self, module: torch.nn.Module, batches: Loader, ctx: Context) -> Mapping[str, float]:
+        trainer = self._trainer(module, ctx)
+        trainer_subclass.restore_counters(trainer, ctx)
+        held_out = trainer.eval_dataset
+        prepared = held_out if batches is self._examples.test(ctx) else trainer.train_dataset
+        self._evaluated = None if prepared is None or getattr(trainer.args, "packing", False) else length_of(prepared)
+        trainer.eval_dataset = prepared  # TRL would prepare an argument once more, and pack packed rows again
+        try:
+            measured = trainer.evaluate(batches) if prepared is None else trainer.evaluate()
+        finally:
+            trainer.eval_dataset = held_out
+        return {name: value for name, value in measured.items() if not name.endswith(NO_METRICS)}
+
+    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+        trainer = self._reference(ctx).trainer(
+            lambda: self._train(module, self._examples.as_returned(ctx), ctx),
+            lambda: self._module(ctx).restored(self._guest),
+        )
+        if not isinstance(trainer, Trainer):
+            raise Unsuitable(
+                f"`trainer` returned {type(trainer).__name__}; return the Trainer, without calling `train`"
+            )
+        if trainer.model_init is not None or set(module.parameters()).isdisjoint(trainer.model.parameters()):
+            raise Unsuitable(
+                "the Trainer has a model of its own; give it the one that `trainer` gets: Trainer(model, …)"
+            )
+        if ctx.world_size > 1 and (trainer.args.fsdp or trainer.args.deepspeed):
+            raise Unsupported(
+                "the Trainer would shard the model itself; remove `fsdp` or `deepspeed` from its "
+                'arguments, and write federate(…, parallel="fsdp")'
+            )
+        return trainer
+
+
+class ParallelTrainerClient(ParallelClient, TransformersClient):
+    """A client whose `Trainer` runs at several ranks. Each call has a new trainer, but the model is sharded once."""
+
+    def _wrap(self, module: torch.nn.Module, ctx: Context) -> object:
+        from torch.distributed.fsdp import FSDPModule, register_fsdp_forward_method
+
+        wrapped = super()._wrap(module, ctx)
+        if isinstance(module, FSDPModule):
+            setattr(type(module), OWN_SHARDS, True)  # FSDP's subclass, since the model's own property is read-only
+            if hasattr(module, "generate"):
+                register_fsdp_forward_method(module, "generate")
+        return wrapped
+
+    def _trainer(self, module: torch.nn.Module, ctx: Context) -> Any:
+        if ctx.world_size == 1:
+            return super()._trainer(module, ctx)
+        gc.collect()  # frees the last trainer's optimizer and DDP wrapper, which are in reference cycles
+        trainer = super()._trainer(module, ctx)
+        if trainer.args.world_size != ctx.world_size:
+            raise Unsupported("the TrainingArguments do not know of the other ranks; make them inside `trainer`")
+        if getattr(module, OWN_SHARDS, False):
+            if hasattr(trainer, "ref_model"):
+                raise Unsupported('a trainer with a reference model is incompatible with FSDP; use parallel="ddp"')
+            if trainer.args.save_strategy != "no":
+                raise Unsupported('the Trainer cannot save a model that `parallel` shards; set save_strategy="no"')
+            trainer._defer_fsdp_gradient_reduction = contextlib.nullcontext  # accumulated gradients stay sharded
+        return trainer

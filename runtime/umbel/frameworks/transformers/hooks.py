@@ -1,0 +1,95 @@
+"""Lets a `Trainer` of Hugging Face report its steps, stop at the deadline, and see other rows in each round."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Iterator
+from typing import Any
+
+from torch.utils.data import IterableDataset
+from transformers.trainer import Trainer
+from transformers.trainer_callback import TrainerCallback
+from transformers.trainer_utils import set_seed
+
+from umbel.frameworks.common import trainers
+from umbel.frameworks.inferred.trainer_state import note_kept
+from umbel.frameworks.inferred.transformers.trainer_callbacks import own_callbacks
+from umbel.sdk.batches import unwrapped
+from umbel.sdk.context import Context
+from umbel.sdk.loaders import length_of, may_be_ordered
+from umbel.sdk.steps import SAME_ROWS, Progress
+
+# accelerate shuffles by seed + epoch, so seeds that are close together would repeat each other's orders.
+SEEDS_A_CALL, SEEDS_A_ROUND, SEEDS_A_JOB = 1_009, 1_000_003, 2_654_435_761
+
+
+class DeadlineCallback(TrainerCallback):  # type: ignore[misc]
+    """A callback that counts a trainer's steps, and stops the trainer when the round is about to close."""
+
+    def __init__(self, progress: Progress, certain: bool) -> None:
+        self._progress, self._certain = progress, certain
+
+    def on_train_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
+        self._progress.delegate(max(0, state.max_steps - state.global_step), self._certain)
+        if _repeats_rows(train_dataloader, state.max_steps * args.gradient_accumulation_steps):
+            self._progress.remarks += (SAME_ROWS,)
+
+    def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        if self._progress.trainer_step(last=control.should_training_stop):
+            control.should_training_stop = True
+
+
+def _repeats_rows(loader: Any, batches: int) -> bool:
+    """Whether a training of so many batches leaves out the same last rows in each round."""
+    if isinstance(getattr(loader, "dataset", None), IterableDataset) or batches >= (length_of(loader) or 0):
+        return False
+    while (inner := getattr(loader, "batch_sampler", None)) is not None:  # accelerate wraps it
+        loader = inner
+    return hasattr(loader, "sampler") and may_be_ordered(loader)
+
+
+@contextlib.contextmanager
+def attached(ctx: Context) -> Iterator[None]:
+    """Applies to each `Trainer` that trains within this block. The script makes it, and transformers has no registry of
+    callbacks, so `Trainer.train` is wrapped for that time."""
+    original = Trainer.train
+
+    @functools.wraps(original)
+    def train(trainer: Any, *arguments: Any, **named: Any) -> Any:
+        trainers.begin(ctx._progress)
+        trainer.train_dataset = unwrapped(trainer.train_dataset)
+        if isinstance(trainer.train_dataset, IterableDataset) and trainer.args.max_steps > 0 and ctx.round > 1:
+            ctx._progress.remarks += (SAME_ROWS,)
+        if "on_train_end" not in vars(trainer.callback_handler):  # else `trainer_callbacks` carries them
+            note_kept(own_callbacks(trainer), ctx)
+        stops_early = trainers.stops_early(trainer.callback_handler.callbacks, ctx._progress)
+        deadline = DeadlineCallback(ctx._progress, certain=not stops_early)
+        trainer.add_callback(deadline)
+        try:
+            with _reseeded(trainer, ctx):
+                return original(trainer, *arguments, **named)
+        finally:
+            trainer.remove_callback(deadline)
+
+    Trainer.train = train
+    try:
+        yield
+    finally:
+        Trainer.train = original
+
+
+@contextlib.contextmanager
+def _reseeded(trainer: Any, ctx: Context) -> Iterator[None]:
+    """Shifts the trainer's seeds. The first training of a job with seed 0 is that of the plain script."""
+    shift = ctx.seed * SEEDS_A_JOB + trainers.rounds_before(ctx) * SEEDS_A_ROUND + ctx._progress.done * SEEDS_A_CALL
+    places = [(trainer.args, "seed"), (trainer.args, "data_seed"), (trainer.accelerator.dataloader_config, "data_seed")]
+    seeds = [(owner, name, seed) for owner, name in places if (seed := getattr(owner, name, None)) is not None]
+    for owner, name, seed in seeds:
+        setattr(owner, name, (seed + shift) % 2**32)
+    set_seed(trainer.args.seed)
+    try:
+        yield
+    finally:
+        for owner, name, seed in seeds:
+            setattr(owner, name, seed)

@@ -1,1 +1,0 @@
-"""What lasts in a Keras script: schedules, optimizers, callbacks, frozen layers and adapted statistics."""

@@ -1,0 +1,142 @@
+"""``python -m frameworks.second_device.checks LIBRARY``: compares training on the device of backend.cpp and the CPU."""
+
+from __future__ import annotations
+
+import copy
+import os
+import sys
+
+import numpy as np
+import pytest
+import torch
+
+import umbel
+from umbel.sdk.gradient_terms import GradientTerms
+
+from ..framework_scripts import HuggingFace, Lightning, unfreezing
+from ..silo import Silo
+from ..torch_scripts import LOADER, ROUNDS, Net, Torch
+from .device import DEVICE, install
+
+
+def moved(batches):
+    return ({name: tensor.to(DEVICE) for name, tensor in batch.items()} for batch in batches)
+
+
+def assert_rounds_equal(expected, new_app):
+    """Each round has a new client, whose module begins on the CPU."""
+    before = torch.ops.second_device.uploaded_bytes()
+    silo = Silo(new_app(), rounds=ROUNDS, state={})
+    for _ in range(ROUNDS):
+        silo.app = new_app()
+        silo.train()
+    assert torch.ops.second_device.uploaded_bytes() > before, "the device was used"
+    for name, values in expected.items():
+        np.testing.assert_allclose(silo.model[name], values, atol=1e-6, err_msg=name)
+
+
+def check_the_device_refuses_what_cuda_does():
+    with pytest.raises(RuntimeError, match="two devices"):
+        torch.ones(2).to(DEVICE) + torch.ones(2)
+    with pytest.raises(TypeError):
+        torch.ones(2).to(DEVICE).numpy()
+
+
+def check_a_kept_optimizer_follows_the_module():
+    class OnDevice(Torch):
+        def epoch(self, model, batches, number):
+            super().epoch(model.to(DEVICE), moved(batches), number)
+
+    assert_rounds_equal(Torch(torch.optim.Adam).plain(), lambda: OnDevice(torch.optim.Adam).app())
+
+
+def with_sgd(device, evaluate=max, source=Net):
+    """The data are on the device beforehand, so that only Umbel and the move of the module copy to it."""
+    data = [{name: tensor.to(device) for name, tensor in batch.items()} for batch in LOADER]
+
+    def train(model, batches):
+        optimizer = torch.optim.SGD(model.to(device).parameters(), lr=0.05)
+        for batch in batches:
+            optimizer.zero_grad()
+            model(**batch)["loss"].backward()
+            optimizer.step()
+
+    return umbel.torch.federate(source, train, evaluate, lambda: (data, data))
+
+
+def check_the_terms_of_a_strategy_are_copied_once_a_round():
+    def trained(device):
+        silo = Silo(with_sgd(device), strategy_parameters={"mu": 0.5})
+        correction = {name: np.full_like(array, 0.1) for name, array in silo.model.items()}
+        silo.settings["_terms"] = GradientTerms(correction=correction, plain_rate=0.05)
+        before = torch.ops.second_device.uploaded_bytes()
+        silo.train()
+        return silo.model, torch.ops.second_device.uploaded_bytes() - before
+
+    (expected, _), (found, copied) = trained("cpu"), trained(DEVICE)
+    assert copied == 3 * sum(array.nbytes for array in found.values()), "the module, the anchor and the correction"
+    for name, values in expected.items():
+        np.testing.assert_allclose(found[name], values, atol=1e-6)
+
+
+def check_training_after_a_move_in_inference_mode():
+    @torch.inference_mode()
+    def evaluate(model, batches):
+        return {"loss": sum(model.to(DEVICE)(**batch)["loss"] for batch in batches)}
+
+    silo = Silo(with_sgd(DEVICE, evaluate))
+    first = silo.evaluate()["loss"]
+    silo.train()
+    assert silo.evaluate()["loss"] < first
+
+
+def check_the_metrics_of_virtual_clients_stay_with_the_module():
+    from torchmetrics import SumMetric
+
+    def with_metric():
+        model = Net()
+        model.total = SumMetric(nan_strategy="disable")
+        return model
+
+    def evaluate(model, batches):
+        if not model.head.weight.is_cpu:
+            assert model.total.sum_value.device == model.total.device == model.head.weight.device
+        model.to(DEVICE).total.update(torch.ones(2).to(DEVICE))
+        return {"loss": model.total.compute()}
+
+    silo = Silo(app := with_sgd(DEVICE, evaluate, with_metric))
+    for _ in range(3):
+        silo.app = copy.deepcopy(app)
+        app.share_with(silo.app)
+        assert silo.evaluate() == {"loss": 2}
+
+
+def check_lightning():
+    import lightning.pytorch as pl
+
+    class Accelerator(pl.accelerators.CPUAccelerator):
+        def setup_device(self, device):
+            pass
+
+    class OnDevice(Lightning):
+        def trainer(self, epochs):
+            strategy = pl.strategies.SingleDeviceStrategy(DEVICE, Accelerator())
+            return pl.Trainer(max_epochs=epochs, barebones=True, strategy=strategy, callbacks=unfreezing(pl.callbacks))
+
+    assert_rounds_equal(Lightning(unfreezing).plain(), lambda: OnDevice().app())
+
+
+def check_hugging_face():
+    from accelerate.state import AcceleratorState
+
+    expected = HuggingFace("linear").plain()
+    AcceleratorState._reset_state(reset_partial_state=True)
+    os.environ["ACCELERATE_TORCH_DEVICE"] = DEVICE
+    os.environ.pop("ACCELERATE_USE_CPU", None)
+    assert_rounds_equal(expected, lambda: HuggingFace("linear", use_cpu=False, dataloader_pin_memory=False).app())
+
+
+if __name__ == "__main__":
+    install(sys.argv[1])
+    for check in [function for name, function in globals().items() if name.startswith("check_")]:
+        check()
