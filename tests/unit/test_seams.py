@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 
 MAY_NAME_STRATEGIES = {
     "manifest/rules.py": "the list of the built-in strategies",
-    "flower/support.py": "the list of their equivalents in Flower",
+    "frameworks/flower/support.py": "the list of their equivalents in Flower",
     "conformance/stage.py": "plays a server that sends a FedProx task",
 }
 MAY_ASK_FOR_MASKS = {
