@@ -24,7 +24,7 @@ from .terminal import Terminal
 pytestmark = pytest.mark.cluster
 
 RELEASED = "1e9b297"  # 0.1.0
-KEEPING = "--reset-then-reuse-values"  # as docs/install.md has it
+KEEPING = "--reset-then-reuse-values"  # as docs/upgrading.md has it
 NAMESPACED = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,pvc"
 BY_KUBERNETES = {"ConfigMap/kube-root-ca.crt", "ServiceAccount/default"}
 
