@@ -63,7 +63,7 @@ test-lowest:  ## the tests of `make test` with the lowest declared versions; TES
 	@hack/setup lowest
 	build/lowest/bin/python -m pytest --tier basic $(PARALLEL) -m "not pinned" $(TESTS)
 
-test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/analytics/tables tests/wire tests/process tests/examples
+test-lowest-short: TESTS := tests/unit/cli tests/unit/manifest tests/unit/tables tests/wire tests/process tests/examples
 test-lowest-short: test-lowest  ## the part of it that CI runs: the command line, the formats and a few whole jobs
 
 test-newest:  ## the tests of `make test` with the newest dependencies, on the newest Python that is installed

@@ -28,11 +28,11 @@ import pyarrow as pa
 import pyarrow.csv
 import pyarrow.parquet
 
-from umbel.analytics.stock import Questions, program
-from umbel.analytics.tables.table import Table
+from umbel.analytics.driver import Questions, program
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, questions_of
+from umbel.tables.table import Table
 
 Result = TypeVar("Result")
 COLUMNS, FEATURES, SILOS, DEPTH, RATE = 20, 50, 4, 6, 0.1

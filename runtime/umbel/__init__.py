@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from umbel import transformers as transformers
     from umbel.aggregation.strategy import Strategy as Strategy
     from umbel.algorithms.algorithm import Algorithm as Algorithm
-    from umbel.analytics.reading import read_table as read_table
     from umbel.api import Comparison as Comparison
     from umbel.api import Run as Run
     from umbel.api import compare as compare
@@ -45,6 +44,7 @@ if TYPE_CHECKING:
         SilosRefused,
         question,
     )
+    from umbel.tables.dataframe import read_table as read_table
 
 __version__: str
 
@@ -63,7 +63,7 @@ _WHERE = {
 _COMMANDS = {
     "Algorithm": "umbel.algorithms.algorithm",
     "Job": "umbel.manifest.built",
-    "read_table": "umbel.analytics.reading",
+    "read_table": "umbel.tables.dataframe",
     "Strategy": "umbel.aggregation.strategy",
     **dict.fromkeys(("Comparison", "Run", "compare", "run", "simulate"), "umbel.api"),
 }

@@ -81,7 +81,7 @@ class Run:
         directory = RunDirectory.open(self.path)
         if not directory.result.exists() or not program_results.is_analysis(load(directory.job)):
             return {}
-        from umbel.report.analysis import frames  # needs pandas
+        from umbel.analytics.report import frames  # needs pandas
 
         return frames(self.result)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import sys
 from importlib.machinery import ModuleSpec
 from types import ModuleType
@@ -23,6 +23,11 @@ MOVED = {
         f"umbel.aggregation.strategies.{name}": f"umbel.algorithms.{name}"
         for name in ("adaptive", "fedavg", "fednova", "momentum", "qfedavg", "stateful")
     },
+    "umbel.analytics.earlier": "umbel.analytics.earlier_results",
+    "umbel.analytics.reading": "umbel.tables.dataframe",
+    "umbel.analytics.stock": "umbel.analytics.driver",
+    "umbel.analytics.tables": "umbel.tables",
+    "umbel.analytics.tables.survey": "umbel.tables.overview",
     "umbel.cli.errors": "umbel.errors",
     "umbel.cli.notebook": "umbel.api",
     **{f"umbel.client.{name}": f"umbel.sdk.{name}" for name in ("api", "context", "many", "proximal")},
@@ -35,11 +40,23 @@ MOVED = {
         for name in ("backoff", "continuing", "exit_codes", "files", "imports", "kept_log", "lifeline", "pinned_keys")
     },
     **{f"umbel.sdk.adapters.{old}": f"umbel.frameworks.{new}" for old, new in _ADAPTERS.items()},
+    "umbel.report.analysis": "umbel.analytics.report",
+    "umbel.report.analysis.described": "umbel.analytics.report.describe_tables",
+    "umbel.report.analysis.modelled": "umbel.analytics.report.model_tables",
     "umbel.values": "umbel.common.values",
     "umbel.wire.grpc_transport": "umbel.wire.grpc.transport",
     "umbel.wire.http_transport": "umbel.wire.http.transport",
     "umbel.wire.layout": "umbel.tensors.layout",
 }
+
+
+def new_name(name: str) -> str | None:
+    """Returns today's name of a moved module. The modules of a moved package move with it, unless they are listed."""
+    if name in MOVED or "." not in name:
+        return MOVED.get(name)
+    package, _, last = name.rpartition(".")
+    moved = new_name(package)
+    return moved and f"{moved}.{last}"
 
 
 class Aliases:
@@ -48,10 +65,11 @@ class Aliases:
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         if name in DISSOLVED:
             return ModuleSpec(name, None, is_package=True)
-        return ModuleSpec(name, self) if name in MOVED else None  # type: ignore[arg-type]
+        moved = new_name(name)
+        return ModuleSpec(name, self) if moved and importlib.util.find_spec(moved) else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = importlib.import_module(MOVED[module.__name__])
+        sys.modules[module.__name__] = importlib.import_module(str(new_name(module.__name__)))

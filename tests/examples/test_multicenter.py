@@ -18,7 +18,7 @@ from statsmodels.stats.oneway import anova_oneway
 from statsmodels.stats.weightstats import DescrStatsW
 
 import umbel
-from umbel.report.analysis import page
+from umbel.analytics.report import page
 
 from .running import EXAMPLES
 

@@ -1,6 +1,6 @@
 """Statistics and models of tables, from sums. `app` and `program` run the steps of ``spec.analysis``.
 
-Both are imported on first use, since they need the extra `tables` and `tables.settings` does not.
+Both are imported on first use, since they need the extra `tables`, and `thresholds` and `report` do not.
 """
 
 from __future__ import annotations
@@ -12,4 +12,4 @@ from typing import Any
 def __getattr__(name: str) -> Any:
     if name not in ("app", "program"):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(importlib.import_module("umbel.analytics.stock"), name)
+    return getattr(importlib.import_module("umbel.analytics.driver"), name)

@@ -8,11 +8,11 @@ from typing import TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from umbel.analytics.tables.expressions import UndefinedValue, evaluate
-from umbel.analytics.tables.table import table_of
 from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal
+from umbel.tables.expressions import UndefinedValue, evaluate
+from umbel.tables.table import table_of
 
 Floats = NDArray[np.float64]
 Batch = dict[str, Floats]

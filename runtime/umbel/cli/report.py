@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
+from umbel.analytics.report.export import export
 from umbel.errors import CliError
 from umbel.job import load
-from umbel.report.analysis.export import export
 from umbel.runner import program_results
 from umbel.runner.directory import RunDirectory
 from umbel.runner.reporting import write_report

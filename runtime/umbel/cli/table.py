@@ -10,14 +10,14 @@ import click
 import pydantic
 import yaml
 
-from umbel.analytics.tables.errors import TableError
-from umbel.analytics.tables.settings import LocalValues, TableSettings
 from umbel.errors import CliError
 from umbel.manifest.notation import Loader
 from umbel.manifest.read import load
+from umbel.tables.errors import TableError
+from umbel.tables.settings import LocalValues, TableSettings
 
 if TYPE_CHECKING:
-    from umbel.analytics.tables.survey import TableOverview
+    from umbel.tables.overview import TableOverview
 
 FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
@@ -41,8 +41,8 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
     what each column holds, and the first rows. What is not set is detected. Nothing leaves this machine.
     """
     try:
-        from umbel.analytics.tables.survey import TableOverview
-        from umbel.analytics.tables.table import Table
+        from umbel.tables.overview import TableOverview
+        from umbel.tables.table import Table
     except ImportError as error:
         raise CliError(f"reading tables needs {error.name}; run pip install pyarrow python-calamine") from None
     chosen = _settings(settings, options)

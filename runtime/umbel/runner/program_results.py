@@ -35,7 +35,7 @@ def copy_from_server(run: RunDirectory) -> None:
 def as_text(job: FederatedJob, result: dict[str, Any]) -> str:
     """Returns the tables of an analysis, or the beginning of another result."""
     if is_analysis(job):
-        from umbel.report.analysis import text  # other runs do not need it
+        from umbel.analytics.report import text  # other runs do not need it
 
         return text(result)
     lines = [f"{name}: {json.dumps(value, ensure_ascii=False)}" for name, value in result.items()]
@@ -45,7 +45,7 @@ def as_text(job: FederatedJob, result: dict[str, Any]) -> str:
 def write_page(run: RunDirectory, job: FederatedJob, target: Path) -> Path:
     """Returns the path of the report. Raises CliError if it cannot be written."""
     if is_analysis(job) and run.result.exists():
-        from umbel.report.analysis import page
+        from umbel.analytics.report import page
 
         content = page(job.metadata.name, read(run))
     else:

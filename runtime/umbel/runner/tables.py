@@ -57,7 +57,7 @@ def _by_dataset(job: FederatedJob, option: str, values: Sequence[str]) -> Iterat
 def checked(tables: Tables, option: str) -> Tables:
     if not tables:
         return {}
-    from umbel.analytics.tables.settings import TableSettings  # other runs do not need the package
+    from umbel.tables.settings import TableSettings  # other runs do not need the package
 
     try:
         read = {dataset: TableSettings.model_validate(table) for dataset, table in tables.items()}
@@ -71,7 +71,7 @@ def checked(tables: Tables, option: str) -> Tables:
 def _offering(job: FederatedJob, tables: Tables) -> Tables:
     """Raises CliError if the analysis declares a column that is not on offer, as a silo's agent would."""
     if tables and (analysis := job.spec.analysis_json()):
-        from umbel.analytics.tables.settings import TableSettings  # other runs do not need the package
+        from umbel.tables.settings import TableSettings  # other runs do not need the package
 
         for dataset in tables:
             if refusal := TableSettings.model_validate(tables[dataset]).refusal({"columns": analysis["columns"]}):

@@ -12,7 +12,7 @@ from lifelines import KaplanMeierFitter
 from scipy.optimize import Bounds, LinearConstraint, milp
 
 from umbel import analytics
-from umbel.analytics.stock import Questions
+from umbel.analytics.driver import Questions
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.questions import ProgramError, Refusal
 

@@ -11,12 +11,12 @@ from lifelines import CoxPHFitter
 
 from umbel import analytics
 from umbel.analytics.disclosure.derived import PublishedSum, _refusal
-from umbel.analytics.tables.errors import TableError
-from umbel.analytics.tables.settings import TableSettings
-from umbel.analytics.tables.survey import TableOverview
-from umbel.analytics.tables.table import Table
 from umbel.core.questions.in_process import run_in_process
 from umbel.sdk.questions import ProgramError
+from umbel.tables.errors import TableError
+from umbel.tables.overview import TableOverview
+from umbel.tables.settings import TableSettings
+from umbel.tables.table import Table
 
 pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines
 

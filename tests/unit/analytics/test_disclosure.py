@@ -11,7 +11,7 @@ import pytest
 from analyses import LUNG, analyse, ends, lung
 from scipy.optimize import LinearConstraint, milp
 
-from umbel.report.analysis import text
+from umbel.analytics.report import text
 
 LEAST = 11
 INFEASIBLE = 2

@@ -17,10 +17,10 @@ from lifelines import CoxPHFitter
 
 import umbel
 from umbel import analytics
+from umbel.analytics.report import frames, text
 from umbel.core.questions.in_process import run_in_process
 from umbel.manifest.analysis_checks import faults
 from umbel.manifest.fields.analysis import Analysis
-from umbel.report.analysis import frames, text
 from umbel.sdk.questions import Refusal
 
 pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines

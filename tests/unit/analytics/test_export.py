@@ -9,9 +9,9 @@ import numpy as np
 import pytest
 from analyses import LUNG, analyse, lung
 
+from umbel.analytics.report import page
+from umbel.analytics.report.export import export
 from umbel.errors import CliError
-from umbel.report.analysis import page
-from umbel.report.analysis.export import export
 
 CURVES = {"survival": {"time": "time", "event": "status", "by": "sex", "resolution": 1}}
 SVG = "{http://www.w3.org/2000/svg}"

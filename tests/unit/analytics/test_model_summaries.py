@@ -16,7 +16,7 @@ from scipy import stats
 from statsmodels.stats.oneway import anova_oneway
 
 from umbel import analytics
-from umbel.report.analysis import frames, page, text
+from umbel.analytics.report import frames, page, text
 from umbel.sdk.questions import ProgramError, Refusal
 
 pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0 all arguments")  # in lifelines

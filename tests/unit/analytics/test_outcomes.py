@@ -9,8 +9,8 @@ from analyses import PENGUINS, analyse, contexts, penguins
 from umbel import analytics
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.models.glm_questions import GlmQuestions
+from umbel.analytics.report import frames, page, text
 from umbel.core.questions.in_process import run_in_process
-from umbel.report.analysis import frames, page, text
 from umbel.sdk.questions import SilosRefused
 
 FORMULA = "body_mass_g ~ flipper_length_mm * bill_depth_mm * bill_length_mm"  # 8 parameters

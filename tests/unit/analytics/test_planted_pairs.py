@@ -19,8 +19,8 @@ from analyses import analyse, contexts
 from scipy.special import expit
 
 from umbel import analytics
+from umbel.analytics.report import text
 from umbel.core.questions.in_process import run_in_process
-from umbel.report.analysis import text
 from umbel.sdk.questions import Refusal, SilosRefused
 
 TWO = {"levels": [0, 1]}

@@ -13,7 +13,7 @@ import patsy
 import pytest
 from analyses import analyse
 
-from umbel.report.analysis import page, text
+from umbel.analytics.report import page, text
 from umbel.sdk.questions import ProgramError
 
 LEVELS = {"levels": ["p", "q"]}

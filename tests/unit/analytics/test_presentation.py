@@ -10,8 +10,8 @@ from xml.etree import ElementTree
 import pytest
 from analyses import LUNG, PENGUINS, analyse, lung, penguins
 
-from umbel.report.analysis import frames, page, text
-from umbel.report.analysis.wording import number
+from umbel.analytics.report import frames, page, text
+from umbel.analytics.report.wording import number
 
 MARKUP = "<b>&=1+1"
 

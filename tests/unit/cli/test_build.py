@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import umbel
-from umbel.analytics.tables.table import READSTAT_SUFFIXES, SUFFIXES
 from umbel.cli.main import run
 from umbel.errors import CliError
 from umbel.images import check, credentials, pinning, probe, recipe, requirements
 from umbel.job import load
+from umbel.tables.table import READSTAT_SUFFIXES, SUFFIXES
 from umbel.wire import pki
 from umbel_operator.joining import BUNDLE_KIND
 

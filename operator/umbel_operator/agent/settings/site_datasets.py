@@ -8,9 +8,9 @@ from typing import Annotated
 
 from pydantic import Field, model_validator
 
-from umbel.analytics.tables.settings import TableSettings
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import DnsName, Flag, Integer, Part, Text
+from umbel.tables.settings import TableSettings
 from umbel_operator.agent.privacy.settings import DatasetBudget
 from umbel_operator.agent.settings.site_values import (
     EVERY,

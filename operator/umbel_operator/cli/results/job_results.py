@@ -8,8 +8,8 @@ import hashlib
 import json
 from pathlib import Path
 
+from umbel.analytics import report
 from umbel.errors import CliError
-from umbel.report import analysis
 from umbel_operator.cli.output import writing
 from umbel_operator.cli.results import volume_reader, volumes
 from umbel_operator.kube import Kube
@@ -41,7 +41,7 @@ async def read(kube: Kube, volume: volumes.ModelVolume, image: str) -> dict[str,
 def page(job: str, results: dict[str, bytes]) -> str:
     """Returns the report of an analysis. Raises CliError for the result of another program."""
     try:
-        return analysis.page(job, json.loads(results[RESULT]))
+        return report.page(job, json.loads(results[RESULT]))
     except (KeyError, TypeError):
         raise CliError(f"{job}: its result is not that of an analysis; `umbel model get` copies it") from None
 

@@ -12,11 +12,11 @@ from typing import TypeVar
 
 import click
 
+from umbel.analytics.report.export import export
 from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
 from umbel.errors import CliError
-from umbel.report.analysis.export import export
 from umbel.report.page import render
 from umbel_operator import names
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub

@@ -25,10 +25,10 @@ from umbel.analytics.disclosure.cells import StepCells, fits_cell_means
 from umbel.analytics.models.curves import shows_events
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
-from umbel.analytics.tables.columns import key
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import ProgramError, Silos
+from umbel.tables.columns import key
 
 Result = Mapping[str, Any]
 DOMINANT = 0.9  # one row's share of the squared deviations; the only one that differs among 11 has 10/11

@@ -22,9 +22,9 @@ from umbel.analytics.disclosure.term_tables import has_small_cells
 from umbel.analytics.grid import snapped
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Floats
-from umbel.analytics.tables.columns import key
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival
 from umbel.sdk.questions import ProgramError, Silos
+from umbel.tables.columns import key
 
 # The cells in which a step has a column (see `StepCells`), each divided by the levels of further columns.
 RowSets = tuple[int, str, tuple[str, ...]]

@@ -18,10 +18,10 @@ from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.thresholds import counts_small_silos, rules_on_sum, silo_minimum
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.table import table_of
 
 BLOCK_ROWS = 4096  # of a `_SumMatrix`, which can have thousands of columns
 

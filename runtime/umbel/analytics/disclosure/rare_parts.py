@@ -18,12 +18,12 @@ from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.rows import Batch, Floats, Step, selected, step_of
 from umbel.analytics.suppression import small
-from umbel.analytics.tables.expressions import intermediate_values
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.expressions.grammar import ColumnName, Expression, Operation, columns_in, parse_expression, parts_of
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import ProgramError, QuestionContext, Refusal, Silos, question
+from umbel.tables.expressions import intermediate_values
+from umbel.tables.table import table_of
 
 OPERATORS = ("+", "-", "*", "/", "^", "exp", "log", "min", "max", "if")
 MOST_POINTS = 10  # of one item of a score

@@ -12,11 +12,11 @@ import numpy as np
 from umbel.analytics.disclosure.publications import WeightedSums
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.rows import Batch, Floats, analysis_of, filtered_by, passing
-from umbel.analytics.tables.columns import key
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.fields.analysis import Analysis
 from umbel.sdk.questions import QuestionContext
+from umbel.tables.columns import key
+from umbel.tables.table import table_of
 
 # A residual counts as 0 below the sum of these shares of a column's spread and of its magnitude.
 NEGLIGIBLE, ROUNDING = 1e-6, 1e-12

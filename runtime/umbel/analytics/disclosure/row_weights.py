@@ -16,11 +16,11 @@ from umbel.analytics.models.glm_questions import GlmSpec, surveyed
 from umbel.analytics.models.survival_questions import cox_surveyed
 from umbel.analytics.rows import Batch, Floats, analysis_of, filtered_by, passing, step_of
 from umbel.analytics.suppression import Mask
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.thresholds import silo_minimum
 from umbel.analytics.trees.sample import TreeRows
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.table import table_of
 
 
 class _PartWeights:

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from scipy.special import gammaln, xlogy
 
-from umbel.analytics.earlier.prediction import fitted_model, prediction
+from umbel.analytics.earlier_results.prediction import fitted_model, prediction
 from umbel.analytics.models.glm_questions import GlmSpec, surveyed
 from umbel.analytics.rows import Floats, checked, step_of
 from umbel.analytics.suppression import Counts

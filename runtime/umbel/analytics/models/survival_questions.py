@@ -14,11 +14,11 @@ from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, complete
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.suppression import Counts
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.thresholds import silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.table import table_of
 
 MAX_INTERVALS = 4096
 MAX_PAGES = 16  # answers of that many intervals, for a step with `resolution`

@@ -9,8 +9,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.rows import step_of
-from umbel.analytics.tables.settings import TableSettings
-from umbel.analytics.tables.table import table_of
 from umbel.analytics.trees.cells import counts_in, parts_of
 from umbel.analytics.trees.learner import Learner
 from umbel.analytics.trees.model import MOST_BINS, BoostingSetup, Integers, digest_after
@@ -18,6 +16,8 @@ from umbel.analytics.trees.objectives import Objective
 from umbel.analytics.trees.sample import TreeRows
 from umbel.manifest.fields.analysis import Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.settings import TableSettings
+from umbel.tables.table import table_of
 
 Rounds = Sequence[Sequence[Mapping[str, NDArray[Any]]]]
 # A restarted silo refuses with this. Zeros in place of its answer would show the hub the sum of the others.

@@ -1,0 +1,135 @@
+"""The driver of an analysis: the app and the program of a job that has ``spec.analysis`` and no code of its own.
+
+Many studies need only standard statistics, and a silo can review a list of steps far more easily than an image of
+unknown code. So the steps are data in the manifest, and this one program runs them. `program` runs at the server and
+asks questions; `app` runs in each silo and answers them with sums over its rows.
+
+A question names a step only by its index. The silo takes the columns, the filter and the formula from the analysis that
+it has approved, so the server cannot ask about anything else.
+
+Each step has its own outcome. It is published only after it has passed the disclosure checks, both by itself and
+together with the earlier steps (see `umbel.analytics.disclosure`). A step that fails leaves a message and no numbers,
+and the other steps go on. The results are saved after each step, so a restarted server continues with the first
+unfinished one.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, assert_never
+
+from umbel.analytics.basis import blur_rows
+from umbel.analytics.describe.questions import DescribeQuestions
+from umbel.analytics.describe.step import TABLES, describe
+from umbel.analytics.disclosure.checking import checking
+from umbel.analytics.disclosure.derived import check_derived, check_deviations
+from umbel.analytics.disclosure.moments import suppress_moments
+from umbel.analytics.disclosure.questions import DisclosureQuestions
+from umbel.analytics.disclosure.rare_parts import PartQuestions, check_parts
+from umbel.analytics.disclosure.reuse import check_reuse
+from umbel.analytics.disclosure.row_weights import UnionQuestions
+from umbel.analytics.disclosure.steps import check_together
+from umbel.analytics.disclosure.term_tables import TermTableQuestions
+from umbel.analytics.disclosure.union import check_union, withhold_parts
+from umbel.analytics.earlier_results.receiving import ResultQuestions
+from umbel.analytics.earlier_results.sending import informed, required_results
+from umbel.analytics.models.fit import FitQuestions
+from umbel.analytics.models.glm import glm
+from umbel.analytics.models.glm_questions import GlmQuestions
+from umbel.analytics.models.survival import CUTS, survival
+from umbel.analytics.models.survival_questions import SurvivalQuestions
+from umbel.analytics.thresholds import silo_minimum
+from umbel.analytics.trees.program import boost
+from umbel.analytics.trees.silo import TreeQuestions
+from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
+from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefused
+
+
+class Questions(
+    DescribeQuestions,
+    DisclosureQuestions,
+    FitQuestions,
+    GlmQuestions,
+    PartQuestions,
+    ResultQuestions,
+    SurvivalQuestions,
+    TermTableQuestions,
+    TreeQuestions,
+    UnionQuestions,
+):
+    """The app of an analysis: all questions that a silo can be asked."""
+
+
+app = Questions()
+
+
+def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
+    """Runs the steps in order, and saves after each. A step may save further keys, which last until it ends.
+
+    A step that fails has its message in ``failed``, and no numbers. The job fails only if all steps do.
+    """
+    if ctx.analysis is None:
+        raise ProgramError("spec.analysis is missing; umbel.analytics:program runs its steps")
+    analysis = Analysis.model_validate(ctx.analysis)
+    done: list[dict[str, Any]] = list(ctx.state.get("steps", ()))
+    errors: list[ProgramError] = []
+    for index, step in list(enumerate(analysis.steps))[len(done) :]:
+        ctx.progress(f"step {index + 1} of {len(analysis.steps)}: {step.kind}")
+        published, asked = _published(ctx), informed(silos, analysis, done)
+        try:
+            result = required_results(analysis, done) | _run(asked, ctx, analysis, done)
+            published = _published(ctx)
+        except ProgramError as error:
+            result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}
+            errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
+        done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
+        ctx.save({"steps": done, **published})
+    failures = [outcome["failed"] for outcome in done if "failed" in outcome]
+    if len(failures) == len(done):
+        raise errors[0] if len(errors) == len(done) else ProgramError(failures[0])
+    if failures:
+        numbers = ", ".join(str(number) for number, outcome in enumerate(done, 1) if "failed" in outcome)
+        ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
+    blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
+    suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
+    withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
+    labels = {name: column.label for name, column in analysis.columns.items() if column.label}
+    thresholds = {"minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx)}
+    return {"silos": len(silos), **thresholds, "labels": labels, "steps": done}
+
+
+def _published(ctx: ProgramContext) -> dict[str, Any]:
+    """Returns the part of the state that later steps are checked against. A failed step adds nothing to it."""
+    return {key: ctx.state[key] for key in (TABLES, CUTS) if key in ctx.state}
+
+
+def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]]) -> dict[str, Any]:
+    """Returns the checked result of the step after those that are ``done``."""
+    index, check = len(done), partial(_check, silos, ctx, analysis, done)
+    step = analysis.steps[index].settings
+    match step:
+        case Describe():
+            result = describe(silos, ctx, analysis, index, step)
+        case Glm():
+            result = glm(silos, ctx, analysis, index, step)
+        case Survival():
+            result = survival(silos, ctx, analysis, index, step)
+        case Trees():
+            return boost(silos, ctx, analysis, index, step, check)
+        case _:
+            assert_never(step)
+    check(result)
+    return result
+
+
+def _check(
+    silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]], result: dict[str, Any]
+) -> None:
+    with checking(result):
+        check_together(silos, analysis, [*done, result], ctx.min_examples)
+        check_derived(silos, analysis, [*done, result], ctx.min_examples)
+        check_parts(silos, analysis, len(done), result, ctx.min_examples)
+    check_reuse(silos, analysis, [*done, result], ctx.min_examples)
+    with checking(result):  # apart, so that a silo which lacks these questions still gets the other checks
+        check_deviations(silos, analysis, [*done, result], ctx.min_examples)
+        check_union(silos, analysis, [*done, result], ctx.min_examples)

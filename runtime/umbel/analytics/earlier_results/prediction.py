@@ -1,0 +1,69 @@
+"""A fitted `glm` as the server sends it, and its prediction for a silo's rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.models.design import evaluated
+from umbel.analytics.models.families import FAMILIES
+from umbel.analytics.models.glm_questions import GlmSpec, own_intercept, surveyed
+from umbel.analytics.models.newton import INTERCEPT
+from umbel.analytics.rows import Batch, Floats, checked, step_of
+from umbel.manifest.fields.analysis import Analysis, Glm
+from umbel.manifest.formula import parse_formula
+from umbel.sdk.questions import QuestionContext, Refusal
+from umbel.tables.later_columns import KnownResult
+
+
+def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the intercept and a coefficient for each column of the design, and the levels that the model has seen."""
+    design = GlmSpec(analysis, step).design
+    estimates = {row["term"]: float(row["estimate"]) for row in result["coefficients"]}
+    seen = {name: {design.levels[name].index(level)} for name, level in result["references"].items()}
+    for name, parts in zip(design.names, design.parameters, strict=True):
+        for part in parts:
+            if name in estimates and design.levels[part.factor.column]:
+                seen.setdefault(part.factor.column, set()).add(part.index)
+    return {
+        "coefficients": [estimates.get(name, 0.0) for name in (INTERCEPT, *design.names)],
+        "levels": {name: sorted(levels) for name, levels in seen.items()},
+    }
+
+
+def prediction(ctx: QuestionContext, index: int, fitted: Mapping[str, Any]) -> KnownResult:
+    """Returns the expected response. It is missing where the model does not apply: for a missing predictor, a level
+    that the model has not seen, a logarithm that does not exist, or a silo without an intercept."""
+    model = GlmSpec(*step_of(ctx, index, Glm))
+    coefficients = checked(np.array(fitted["coefficients"], np.float64), (len(model.design.names) + 1,))
+    intercept, slopes, centers = coefficients[0], coefficients[1:], np.zeros(len(coefficients) - 1)
+    if model.step.adjust_for_silo:
+        own = surveyed(ctx, index, model)
+        if not own["silos"]:
+            return KnownResult((), lambda _, rows: np.full(rows, np.nan))
+        centers = own["total"] / own["rows"]
+        intercept = own_intercept(ctx, model, own, slopes, centers)
+    factors = [*parse_formula(model.step.formula).factors, *filter(None, [model.offset])]
+
+    def predicted(batch: Batch, rows: int) -> Floats:
+        applies = np.ones(rows, np.bool_)
+        for factor in factors:
+            values = batch[factor.column]
+            if model.design.levels.get(factor.column):
+                applies &= np.isin(values, fitted["levels"][factor.column])
+            else:
+                applies &= values > 0 if factor.function == "log" else ~np.isnan(values)
+        kept = {name: values[applies] for name, values in batch.items()}
+        linear = np.full(int(applies.sum()), intercept) + (evaluated(model.offset, kept) if model.offset else 0)
+        for slope, center, line in zip(slopes, centers, model.design.matrix(kept, len(linear)), strict=True):
+            linear += slope * (line - center)  # unlike a matrix product, this rounds equal rows equally
+        found = np.full(rows, np.nan)
+        with np.errstate(over="ignore"):
+            found[applies] = FAMILIES[model.family].mean(linear)
+        if not np.isfinite(found[applies]).all():
+            raise Refusal("NotComputable", f"predict({model.step.name}): a number that is too large")
+        return found
+
+    return KnownResult(model.step.predictors, predicted)

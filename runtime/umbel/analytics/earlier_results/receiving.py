@@ -1,0 +1,67 @@
+"""The silo's side: it takes the results that come with a question.
+
+A silo cannot check that a result is true. But it accepts only one value for each, for the whole job. A hub that could
+vary the mean in a filter `age > mean` would otherwise get the sums of any range of ages, however narrow.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.earlier_results.prediction import prediction
+from umbel.analytics.rows import analysis_of, checked
+from umbel.common.files import write_private
+from umbel.manifest.expressions.earlier_steps import all_results
+from umbel.manifest.expressions.grammar import EarlierResult
+from umbel.sdk.questions import QuestionContext, Refusal, question, questions_of
+from umbel.tables.later_columns import KnownResult
+from umbel.tables.table import table_of
+
+
+class ResultQuestions:
+    """The question that brings the results of earlier steps."""
+
+    @question
+    def with_results(
+        self, ctx: QuestionContext, *, results: Mapping[str, Any], name: str, payload: Mapping[str, Any]
+    ) -> dict[str, Any]:
+        """Answers the question ``name``, whose columns may use ``results``."""
+        if name not in questions_of(self):
+            raise Refusal("UnknownQuestion")
+        approved = {str(result): result for result in all_results(analysis_of(ctx))}
+        if not approved or results.keys() - approved.keys():
+            raise Refusal("NotApproved", "the analysis does not use these results")
+        known = table_of(ctx).later.known
+        for text, result in approved.items():
+            if text in results:
+                _keep_unchanged(ctx, result, results[text])
+                if result not in known:
+                    known[result] = _known(ctx, result, results[text])
+        return dict(getattr(self, name)(ctx, **payload))
+
+
+def _known(ctx: QuestionContext, result: EarlierResult, value: Any) -> KnownResult:
+    if result.function == "predict":
+        return prediction(ctx, analysis_of(ctx).named_steps[result.step], value)
+    number = checked(np.array(value, np.float64), ())
+    return KnownResult((), lambda _, rows: np.full(rows, number))
+
+
+def _keep_unchanged(ctx: QuestionContext, result: EarlierResult, value: Any) -> None:
+    """Raises Refusal if the result had another value earlier in this job, also before a restart."""
+    given = json.dumps(value, sort_keys=True)
+    if result not in ctx.cache:
+        first = given
+        if ctx.state_dir:
+            key = hashlib.sha256(json.dumps([ctx.analysis, str(result)], sort_keys=True).encode()).hexdigest()
+            if not (file := ctx.state_dir / f"result-{key[:32]}").exists():
+                write_private(file, given.encode())
+            first = file.read_text()
+        ctx.cache[result] = first
+    if ctx.cache[result] != given:
+        raise Refusal("ResultChanged", f"{result} had another value earlier; start a new job")

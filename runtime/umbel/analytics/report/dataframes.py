@@ -1,0 +1,125 @@
+"""The result as pandas DataFrames. Levels are text, and what is suppressed is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from umbel.analytics.report.wording import Json
+
+Records = list[dict[str, Any]]
+Part = tuple[str, list[str], Records]  # the end of a frame's name, its index, its rows
+
+COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "atRiskAtLeast", "splits")
+BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast", "leftOut", "leftOutAtLeast", "leftOutAtMost")
+OF_CURVE = ("rows", "events", "median", "medianAtLeast", "medianLow", "medianHigh")
+FIT = ("logLikelihood", "aic", "rSquared", "auc", "aucMaxError")
+MATRICES = (".correlations", ".covariance")
+ALL, MISSING = "(all)", "(missing)"
+
+
+def frames(result: Json) -> dict[str, Any]:
+    """Returns the tables by name, like ``glm`` and ``describe.levels``. A second step of a kind is ``glm2``.
+
+    A frame's ``attrs`` have the numbers of silos and rows behind it.
+    """
+    import pandas as pd  # an extra
+
+    found, kinds = {}, []
+    for step in result["steps"]:
+        kinds.append(kind := step["step"])
+        name = kind + str(kinds.count(kind)) * (kinds.count(kind) > 1)
+        for suffix, index, records in () if "failed" in step else PARTS[kind](step):
+            if records:
+                frame = pd.DataFrame(records)
+                counts = [
+                    column
+                    for column in frame
+                    if column in COUNTS and column not in index and not suffix.endswith(MATRICES)
+                ]
+                frame = frame.astype(dict.fromkeys(counts, "Int64")).set_index(index)
+                behind = step["cox"] if suffix.startswith(".cox") else step
+                frame.attrs = {key: behind[key] for key in BASIS if key in behind}
+                found[name + suffix] = frame
+    return found
+
+
+def _describe(step: Json) -> Iterator[Part]:
+    groups = [ALL, *(str(entry["level"]) for entry in step.get("groups", ()))]
+    summaries, levels, percentiles, bins = [], [], [], []
+    for column in step["columns"]:
+        for group, summary in zip(groups, [column["all"] or {}, *column.get("groups", ())], strict=False):
+            place = {"column": column["name"], "group": group}
+            values = {key: summary.get(key) for key in ("count", "missing", "mean", "std")}
+            values |= {f"{own['percent']:g}%": own["value"] for own in summary.get("percentiles", ())}
+            summaries.append(place | {"silos": column["silos"]} | values)
+            counted = zip(column.get("levels", ()), summary.get("counts", ()), strict=False)
+            levels += [place | {"level": str(level), "count": count} for level, count in counted]
+            percentiles += [place | own for own in summary.get("percentiles", ())]
+            bins += [place | own for own in summary.get("histogram", ())]
+    yield "", ["column", "group"], summaries
+    yield ".levels", ["column", "group", "level"], levels
+    yield ".percentiles", ["column", "group", "percent"], percentiles
+    compared = [column for column in step["columns"] if "smd" in column]
+    yield (
+        ".comparisons",
+        ["column"],
+        [{"column": own["name"], "smd": own["smd"]} | (own.get("test") or {}) for own in compared],
+    )
+    yield ".histograms", ["column", "group"], bins
+    yield (
+        ".crosstabs",
+        ["table", "row", "column"],
+        [cell for crosstab in step["crosstabs"] for cell in _cells(crosstab)],
+    )
+    if found := step.get("correlations"):
+        names = found["columns"]
+        lines = zip(names, found["values"], strict=True)
+        yield ".correlations", [""], [{"": name} | dict(zip(names, row, strict=True)) for name, row in lines]
+
+
+def _cells(crosstab: Json) -> Iterator[dict[str, Any]]:
+    table = f"{crosstab['rows']} by {crosstab['columns']}"
+    for row, counts in zip([*crosstab["rowLevels"], MISSING], crosstab["counts"] or (), strict=False):
+        for column, count in zip([*crosstab["columnLevels"], MISSING], counts, strict=True):
+            yield {"table": table, "row": str(row), "column": str(column), "count": count}
+
+
+def _model(model: Json, prefix: str = "") -> Iterator[Part]:
+    yield prefix, ["term"], model["coefficients"]
+    yield f"{prefix}.fit", ["measure"], [{"measure": key, "value": model[key]} for key in FIT if key in model]
+    yield f"{prefix}.jointTests", ["term", "hypothesis"], model.get("jointTests", [])
+    effects = [{"reference": own["reference"]} | knot for own in model.get("splines", ()) for knot in own["effects"]]
+    yield f"{prefix}.splines", ["term", "at"], effects
+    names = [row["term"] for row in model["coefficients"]]
+    lines = zip(names, model.get("covariance") or (), strict=False)
+    yield f"{prefix}.covariance", [""], [{"": name} | dict(zip(names, row, strict=True)) for name, row in lines]
+
+
+def _survival(step: Json) -> Iterator[Part]:
+    curves = [(ALL if curve["level"] is None else str(curve["level"]), curve) for curve in step["curves"]]
+    yield (
+        "",
+        ["group"],
+        [{"group": at} | {key: curve[key] for key in OF_CURVE if key in curve} for at, curve in curves],
+    )
+    yield ".curves", ["group", "time"], [{"group": at} | point for at, curve in curves for point in curve["points"]]
+    entries = [{"group": at} | entry for at, curve in curves for entry in curve.get("times", ())]
+    yield ".times", ["group", "time"], entries
+    yield ".logRank", ["by"], [{"by": step["by"]} | step["logRank"]] if step["logRank"] else []
+    yield from _model(step["cox"], ".cox") if step["cox"] else ()
+
+
+def _trees(step: Json) -> Iterator[Part]:
+    curve = {key: step["curve"][key] for key in ("train", "heldOut") if step["curve"][key]}
+    yield "", ["feature"], step["importances"]
+    losses = [dict(zip(curve, pair, strict=True)) for pair in zip(*curve.values(), strict=True)]
+    yield ".curve", ["trees"], [{"trees": number} | loss for number, loss in enumerate(losses, 1)]
+
+
+PARTS: dict[str, Callable[[Json], Iterator[Part]]] = {
+    "describe": _describe,
+    "glm": _model,
+    "survival": _survival,
+    "trees": _trees,
+}

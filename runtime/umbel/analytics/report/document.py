@@ -1,0 +1,96 @@
+"""The result as one HTML page, for the screen and for print."""
+
+from __future__ import annotations
+
+import html
+from dataclasses import replace
+
+from umbel.analytics.report import figures, survival_figure
+from umbel.analytics.report.console import TABLES
+from umbel.analytics.report.drawing import ReportFigure
+from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording
+from umbel.report import parts
+from umbel.report.charts import WIDTH
+
+STYLE = """<style>
+section + .note { margin-top: 10px; }
+.figures { grid-template-columns: repeat(auto-fill, minmax(min(100%, 440px), 1fr)); }
+table { width: auto; min-width: min(100%, 480px); } td { padding-left: 32px; }
+figure .note { margin: 8px 0; }
+tbody th { color: var(--ink); border-top: 1px solid var(--rule); }
+tr.inner > * { border-top: 0; padding-top: 0; } tr.inner th { padding-left: 26px; font-weight: 400; }
+svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: currentColor; }
+.bin { fill-opacity: .35; stroke: currentColor; } .mark { stroke: currentColor; } .axis { stroke: var(--ink); }
+.null { stroke: var(--soft); stroke-dasharray: 4 3; }
+@media print {
+  body { background: none; print-color-adjust: exact; } main { padding: 0; }
+  figure, tr { break-inside: avoid; } h2, h2 + .note { break-after: avoid; }
+  .figures { grid-template-columns: 1fr 1fr; } figure.wide svg { min-width: 0; }
+}
+</style>"""
+
+
+def page(name: str, result: Json) -> str:
+    """Returns the report as HTML. ``name`` is the job's name."""
+    words = Wording(result)
+    lead = f"{words.extent()} result.json has every number at full precision."
+    state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
+    suppressed = f"Counts below {words.least} are suppressed" if words.least > 1 else "No count is suppressed"
+    footer = (
+        f"{suppressed}. A group, a level or a filter can still cover the rows of a single "
+        "silo, so check that before you share this report."
+    )
+    sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
+    return parts.page(name, STYLE + parts.header(name, *state, lead), sections, footer)
+
+
+def _section(words: Wording, number: int, step: Json) -> str:
+    if "failed" in step:
+        return parts.section(words.heading(number, step), words.basis(step), [])
+    shown, note = exhibits(words, step), ""
+    if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
+        note = "Bins with an open end are given under the axis."
+        if words.least > 1:
+            note += (
+                f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
+                f"{words.least} missing values, they count in the last bin. {HIDDEN} marks a suppressed bin."
+            )
+    markup = [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
+    return parts.section(words.heading(number, step), words.basis(step), markup) + _note(note)
+
+
+def exhibits(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+    """Returns the tables and figures of a step that has not failed, in the report's order."""
+    tables = list(TABLES[step["step"]](words, step))
+    if step["step"] == "describe":
+        return [*tables, *figures.histograms(words, step)]
+    if step["step"] == "glm":
+        return [*tables, *figures.forest(words, step, RATIOS.get(step["family"]))]
+    if step["step"] == "survival":
+        first = replace(tables[0], notes=[*tables[0].notes, *survival_figure.missing_curves(words, step)])
+        forest = figures.forest(words, step["cox"], HAZARD_RATIO) if step["cox"] else ()
+        return [first, *survival_figure.curves(words, step), *tables[1:], *forest]
+    return [tables[0], figures.importances(words, step), figures.learning_curve(step)]
+
+
+def _figure(figure: ReportFigure) -> str:
+    size = f'viewBox="0 0 {figure.width} {figure.height}" style="max-width: {figure.width}px"'
+    svg = f'<svg {size} role="img" aria-label="{html.escape(figure.title)}">{"".join(figure.body)}</svg>'
+    return parts.figure(figure.title, svg + _note(figure.note), figure.legend, wide=figure.width > WIDTH)
+
+
+def _note(text: str) -> str:
+    return f'<p class="note">{html.escape(text)}</p>' if text else ""
+
+
+def _table(table: ReportTable) -> str:
+    head = "".join(f'<th scope="col">{html.escape(heading)}</th>' for heading in table.head)
+    body = "".join(
+        f'<tr class="{"inner" * first.startswith(" ")}"><th scope="row">{html.escape(first)}</th>'
+        + "".join(f"<td>{html.escape(cell)}</td>" for cell in rest)
+        + "</tr>"
+        for first, *rest in table.rows
+    )
+    markup = f'<div class="scroll"><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>'
+    return parts.figure(table.title, markup + _note(" ".join(table.notes)), [], wide=True)

@@ -1,0 +1,92 @@
+"""The report's tables as CSV files, and its figures as SVG files that need nothing else.
+
+They have the report's rounded numbers, which reveal less than those of result.json.
+"""
+
+from __future__ import annotations
+
+import csv
+import html
+import io
+import re
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+
+from umbel.analytics.report.document import exhibits
+from umbel.analytics.report.drawing import ReportFigure, box, color, text
+from umbel.analytics.report.wording import ABSENT, Json, ReportTable, Wording
+from umbel.errors import CliError
+
+# The report's light theme, without CSS variables, which drawing programs do not know.
+PALETTE = ("#0b6fb8", "#d9820b", "#0b8f72", "#c2679c", "#5cb3e4", "#c4532a", "#a3abb6")
+COLORS = {color(at): value for at, value in enumerate(PALETTE)} | {"c-evaluate": PALETTE[0], "c-train": PALETTE[1]}
+STYLE = """
+text { fill: #444; font-family: Helvetica, Arial, sans-serif; font-size: 11px; }
+text.ink { fill: #000; font-size: 13px; } text.tinted, rect, .band { fill: currentColor; } .band { opacity: .15; }
+.grid { stroke: #dfe3e8; } .axis { stroke: #000; } .null { stroke: #444; stroke-dasharray: 4 3; }
+.line, .mark, .bin { stroke: currentColor; } .line { fill: none; stroke-width: 2; } .bin { fill-opacity: .35; }
+""" + " ".join(f".{css} {{ color: {value}; }}" for css, value in COLORS.items())
+MARGIN, LINE, CHARACTER = 10, 16, 6  # pixels
+NOT_XML = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]")
+
+
+def export(result: Json, folder: Path) -> list[Path]:
+    """Writes the files into ``folder``, and returns their paths. Raises CliError."""
+    files = {folder / name: content for name, content in _files(result)}
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        for path, content in files.items():
+            path.write_bytes(content)
+    except OSError as error:
+        raise CliError(f"--export {folder}: cannot be written ({error.strerror}); name a folder") from None
+    return list(files)
+
+
+def _files(result: Json) -> Iterator[tuple[str, bytes]]:
+    words = Wording(result)
+    for number, step in enumerate(result["steps"], 1):
+        for place, part in enumerate(() if "failed" in step else exhibits(words, step), 1):
+            name = "-".join([str(number), str(place), *re.findall(r"\w+", part.title.partition(":")[0].lower()[:50])])
+            if isinstance(part, ReportTable):
+                yield f"{name}.csv", _csv(part).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
+            else:
+                yield f"{name}.svg", _svg(part).encode()
+
+
+def _csv(table: ReportTable) -> str:
+    file = io.StringIO()
+    writer = csv.writer(file, quoting=csv.QUOTE_ALL)
+    writer.writerows(map(_inert, row) for row in (table.head, *table.rows))
+    return file.getvalue()
+
+
+def _inert(cell: str) -> str:
+    """Returns the cell in a form that no spreadsheet takes for a formula. Negative numbers stay numbers."""
+    start = cell.lstrip()
+    if not start.startswith(("=", "+", "-", "@")) or re.fullmatch(rf"{ABSENT}|-[\d.,]+(e[-+]\d+)?", start):
+        return cell
+    if re.match(r"-\d", start):  # an estimate with its interval
+        return re.sub(r"(?<!\w)-(?=\d)", "\N{MINUS SIGN}", cell)
+    return f"'{cell}"
+
+
+def _svg(figure: ReportFigure) -> str:
+    """Puts the title and the legend above the drawing, and the note below it."""
+    body, x, y = [f'<text class="ink" y="12">{html.escape(figure.title)}</text>'], figure.width, LINE
+    for name, css in figure.legend:
+        length = 30 + CHARACTER * len(name)
+        if x + length > figure.width:
+            x, y = 0, y + LINE
+        body += [box(x, y - 9, 10, 10, css, name), text(x + 14, y, name, "start")]
+        x += length
+    body.append(f'<g transform="translate(0 {y + MARGIN})">{"".join(figure.body)}</g>')
+    y += MARGIN + figure.height
+    for sentence in textwrap.wrap(figure.note, figure.width // CHARACTER):
+        y += LINE
+        body.append(f'<text y="{y}">{html.escape(sentence)}</text>')
+    width, height = figure.width + 2 * MARGIN, y + 2 * MARGIN
+    size = f'width="{width}" height="{height}" viewBox="{-MARGIN} {-MARGIN} {width} {height}"'
+    return NOT_XML.sub(
+        " ", f'<svg xmlns="http://www.w3.org/2000/svg" {size}><style>{STYLE}</style>{"".join(body)}</svg>\n'
+    )

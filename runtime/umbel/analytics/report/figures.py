@@ -1,0 +1,172 @@
+"""The figures of an analysis as SVG: histograms, forest plots, importances and learning curves."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
+
+from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
+from umbel.analytics.report.model_tables import MOST_FEATURES, effect, effects, term
+from umbel.analytics.report.wording import HIDDEN, Json, Wording, count, p_value
+from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
+
+LINE = 22  # pixels of a row in a forest plot or a bar chart
+TAIL = 15  # pixels of the line under a histogram that has one group's open-ended bins
+
+
+def _path(frame: Frame, points: Sequence[tuple[float, float]]) -> str:
+    return " ".join(f"{frame.x(x):.1f},{frame.y(y):.1f}" for x, y in points)
+
+
+def _axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable[[float], str]) -> Iterator[str]:
+    for tick in ys:
+        yield line(LEFT, frame.y(tick), frame.width - RIGHT, frame.y(tick))
+        yield text(LEFT - 8, frame.y(tick) + 3.5, unit(tick), "end")
+    for tick in xs:
+        if frame.x0 <= tick <= frame.x1:
+            anchor = "end" if frame.x(tick) > frame.width - 2 * RIGHT else "middle"
+            yield line(frame.x(tick), HEIGHT - BOTTOM, frame.x(tick), HEIGHT - BOTTOM + 4)
+            yield text(frame.x(tick), HEIGHT - 8, f"{tick:.10g}", anchor)
+
+
+def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
+    """Yields a histogram for each column. A bar's area is its share of the rows, so merged bins do not stand out."""
+    names = [words.group(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
+    for column in step["columns"]:
+        summaries = zip(
+            names, step.get("groups") or [step], column.get("groups") or [column["all"] or {}], strict=False
+        )
+        series = [
+            (name, color(at), _with_shares(summary["histogram"], group["rows"], column["all"]))
+            for at, (name, group, summary) in enumerate(summaries)
+            if "histogram" in summary
+        ]
+        if any(_is_closed(bar) for _, _, bins in series for bar in bins):
+            legend = [(name, css) for name, css, _ in series if "by" in step]
+            body = [*_bars(series), *_tails(series)]
+            yield ReportFigure(words.label(column["name"]), WIDTH, HEIGHT + TAIL * len(series), body, legend)
+
+
+def _is_closed(bar: Json) -> bool:
+    return bar["low"] is not None and bar["high"] is not None
+
+
+def _with_shares(bins: Sequence[Json], rows: int, column: Json) -> list[Json]:
+    """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
+    group is taken to miss values as often as all rows do."""
+    total = sum(bar["count"] or 0 for bar in bins)
+    if bins[-1]["count"] is not None:
+        last = bins[-1]["count"] / total
+    elif column["missing"] is None:
+        last, total = 1 - total / rows, rows
+    else:
+        last, total = None, max(total + 1, rows * column["count"] / (column["count"] + column["missing"]))
+    return [*({**bar, "share": bar["count"] / total} for bar in bins[:-1]), {**bins[-1], "share": last}]
+
+
+def _bars(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
+    bars = [(name, css, bar) for name, css, bins in series for bar in bins if _is_closed(bar)]
+    edges = sorted({bar[end] for _, _, bar in bars for end in ("low", "high")})
+    unit = min(high - low for low, high in pairwise(edges))
+    heights = [(bar["share"] or 0) * unit / (bar["high"] - bar["low"]) for _, _, bar in bars]
+    ticks = nice_ticks(0, max(heights) or 1, 4)
+    frame = Frame(WIDTH, edges[0] - unit, edges[-1] + unit, 0, ticks[-1])
+    yield from _axes(frame, nice_ticks(frame.x0, frame.x1, 8), ticks, lambda tick: f"{100 * tick:.3g}%")
+    for (name, css, bar), height in zip(bars, heights, strict=True):
+        left, right, top = frame.x(bar["low"]), frame.x(bar["high"]), frame.y(height)
+        if bar["share"] is None:
+            yield text((left + right) / 2, top - 2, HIDDEN, css=f"tinted {css}")
+        else:
+            tip = f"{name}, from {bar['low']:.10g} and below {bar['high']:.10g}: {count(bar['count'])}"
+            yield box(left, top, right - left, frame.y(0) - top, f"bin {css}", tip)
+    yield upright(10, (HEIGHT - BOTTOM + TOP) / 2, f"rows per {unit:.6g}")
+
+
+def _tails(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
+    """Writes the share of each open-ended bin under the axis. It has no width, so no bar could have the right area."""
+    for at, (_, css, bins) in enumerate(series):
+        y, style = HEIGHT + 10 + TAIL * at, f"tinted {css}"
+        for bar in bins:
+            share = HIDDEN if bar["share"] is None else f"{bar['share']:.1%}"
+            if bar["low"] is None and bar["high"] is not None:
+                yield text(LEFT, y, f"← below {bar['high']:.10g}: {share}", "start", style)
+            elif bar["high"] is None and bar["low"] is not None:
+                yield text(WIDTH - RIGHT, y, f"{bar['low']:.10g} or more: {share} →", "end", style)
+
+
+def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFigure]:
+    """Yields the forest plot of a model's coefficients. Ratios are drawn on a logarithmic axis."""
+    rows = effects(model)
+    if not rows:
+        return
+    low, high = min(0, *(row["low"] for row in rows)), max(0, *(row["high"] for row in rows))
+    margin, left, right, bottom = (high - low or 1) / 20, 290, WIDE - 330, LINE * (len(rows) + 1)
+
+    def x(value: float) -> float:
+        return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
+
+    title = f"{ratio or 'coefficient'} (95% CI)"
+    body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), line(left, bottom, right, bottom)]
+    for place, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
+        if low - margin <= place <= high + margin:
+            body += [line(x(place), LINE, x(place), bottom + 4), text(x(place), bottom + 17, f"{tick:.6g}")]
+    body.append(line(x(0), LINE, x(0), bottom, "null"))
+    for at, row in enumerate(rows):
+        y, name = LINE * (at + 1.5), term(words, row["term"])
+        body += [
+            text(0, y + 4, name, "start", "ink"),
+            line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
+            box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
+            text(WIDE - 90, y + 4, effect(row, ratio), "end", "ink"),
+            text(WIDE - RIGHT, y + 4, p_value(row["p"]), "end", "ink"),
+        ]
+    caption = f"{(ratio or 'coefficient').capitalize()}s"
+    yield ReportFigure(caption, WIDE, bottom + 24, body)
+
+
+def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:
+    low, high = max(low, -600), min(high, 600)
+    if high - low < 1.5:
+        ticks = nice_ticks(math.exp(low), math.exp(high), 6)
+    elif high - low < 8:
+        ticks = [factor * 10.0**power for power in range(-4, 5) for factor in (1, 2, 5)]
+    else:
+        ticks = [
+            10.0**power for power in nice_ticks(low / math.log(10), high / math.log(10), 6) if power == round(power)
+        ]
+    return [(math.log(tick), tick) for tick in ticks if tick > 0]
+
+
+def importances(words: Wording, step: Json) -> ReportFigure:
+    rows, left = step["importances"][:MOST_FEATURES], 200
+    scale, body = (WIDTH - left - 50) / (rows[0]["gain"] or 1), []
+    for at, row in enumerate(rows):
+        name, y, length = words.label(row["feature"]), LINE * at, row["gain"] * scale
+        body += [
+            text(0, y + 15, name, "start", "ink"),
+            box(left, y + 4, length, LINE - 8, color(0), name),
+            text(left + length + 6, y + 15, f"{row['gain']:.1%}", "start"),
+        ]
+    return ReportFigure("Share of the gain", WIDTH, LINE * len(rows), body)
+
+
+def learning_curve(step: Json) -> ReportFigure:
+    found = (
+        ("training rows", "c-train", step["curve"]["train"]),
+        ("held-out rows", "c-evaluate", step["curve"]["heldOut"]),
+    )
+    series = [entry for entry in found if entry[2]]
+    losses = [loss for _, _, own in series for loss in own]
+    ticks = nice_ticks(min(losses), max(losses))
+    frame = Frame(WIDTH, 0, step["grownTrees"], ticks[0], ticks[-1])
+    body = list(
+        _axes(frame, [tick for tick in nice_ticks(0, frame.x1, 7) if tick == round(tick)], ticks, "{:.4g}".format)
+    )
+    body.append(line(frame.x(step["trees"]), TOP, frame.x(step["trees"]), HEIGHT - BOTTOM, "null"))
+    body += [
+        f'<polyline class="line {css}" points="{_path(frame, thin(list(enumerate(own, 1))))}"/>'
+        for _, css, own in series
+    ]
+    title = f"{step['curve']['metric']} by boosting round"
+    return ReportFigure(title, WIDTH, HEIGHT, body, [(name, css) for name, css, _ in series])

@@ -1,0 +1,228 @@
+"""The tables of `glm`, `survival` and `trees`."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+
+from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value
+
+MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
+RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
+HAZARD_RATIO = "hazard ratio"
+NOT_REACHED = "NR"
+MOST_FEATURES = 20
+HYPOTHESES = {"AllZero": "all coefficients are 0", "Linear": "the spline is linear"}
+
+
+def term(words: Wording, name: str) -> str:
+    """Returns ``sex[T.male]`` as ``sex: male``, with the columns' labels."""
+    parts = re.findall(r"([^:\[]+)(?:\[(?:T\.)?(.*?)\](?=:|$))?", name)
+    return " \N{MULTIPLICATION SIGN} ".join(words.label(name) + f": {level}" * bool(level) for name, level in parts)
+
+
+def effect(row: Json, ratio: str | None) -> str:
+    """Writes an estimate with its interval, with enough decimals to tell the ends apart."""
+    values = [row[key] for key in ("estimate", "low", "high")]
+    if ratio and max(map(abs, values)) > 700:
+        return ABSENT
+    estimate, low, high = map(math.exp, values) if ratio else values
+    scale = min(10 * (high - low), low if ratio else max(abs(low), abs(high)))
+    return f"{number(estimate, scale)} ({number(low, scale)} to {number(high, scale)})"
+
+
+def effects(model: Json) -> list[Json]:
+    """Returns the rows of a model that can be read as effects. The coefficients of a spline's basis cannot."""
+    return [row for row in _rows(model) if _is_effect(row)]
+
+
+def _is_effect(row: Json) -> bool:
+    return row["term"] != "Intercept" and not re.search(r"(^|:)spline\(", row["term"])
+
+
+def _rows(model: Json) -> Iterator[Json]:
+    """Yields the coefficients, with the effects at a spline's knots in place of its basis if it has them."""
+    splines = {name: spline for spline in model.get("splines", ()) if spline["effects"] for name in spline["basis"]}
+    for row in model["coefficients"]:
+        if (spline := splines.get(row["term"])) is None:
+            yield row
+        elif row["term"] == spline["basis"][0]:
+            for knot in spline["effects"]:
+                yield knot | {"term": f"{knot['term']}[{knot['at']:.12g} vs {spline['reference']:.12g}]"}
+
+
+def _fit(words: Wording, model: Json) -> Iterator[str]:
+    """Yields the notes on a model's fit, and on what is suppressed of it."""
+    names = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
+    forms = {"rSquared": ".3f", "auc": ".2f", "aic": ",.1f"}
+    if shown := [f"{name} {model[key]:{forms[key]}}" for key, name in names.items() if model.get(key) is not None]:
+        yield f"{', '.join(shown)}."
+    if model.get("aucMaxError", 0) > 0.01:
+        yield f"The AUC is computed from groups of rows, and can be off by up to {model['aucMaxError']}."
+    names["covariance"] = "the covariance matrix"
+    if hidden := [name for key, name in names.items() if key in model and model[key] is None]:
+        yield f"Suppressed to protect fewer than {words.least} rows: {', '.join(hidden)}."
+
+
+def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
+    rows = [
+        [
+            term(words, test["term"]),
+            HYPOTHESES[test["hypothesis"]],
+            number(test["statistic"]),
+            str(test["degreesOfFreedom"]),
+            p_value(test["p"]),
+        ]
+        for test in model.get("jointTests", ())
+    ]
+    if rows:
+        yield ReportTable("Joint Wald tests", ["", "null hypothesis", "chi-squared", "df", "p"], rows)
+
+
+def _weighting(words: Wording, model: Json, sandwich: str) -> Iterator[str]:
+    if model.get("weights"):
+        yield f"Weighted by {words.label(model['weights'])}."
+    if model.get("robust"):
+        yield f"Robust standard errors ({sandwich})."
+    elif model.get("weights"):
+        yield "For propensity or sampling weights these standard errors are wrong; set `robust: true`."
+
+
+def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, notes: list[str]) -> ReportTable:
+    head = ["", "coefficient", "SE", f"{ratio or 'estimate'} (95% CI)", "p"]
+    rows = [
+        [
+            term(words, row["term"]),
+            number(row["estimate"]),
+            number(row["standardError"]),
+            "" if ratio and not _is_effect(row) else effect(row, ratio),
+            p_value(row["p"]),
+        ]
+        for row in _rows(model)
+    ]
+    for spline in model.get("splines", ()):
+        shown = (
+            "its effects at the knots" if spline["effects"] else "the coefficients of its basis, which are no effects"
+        )
+        notes = [*notes, f"{term(words, spline['term'])} is shown by {shown}."]
+    if references := ", ".join(f"{words.label(name)} = {level}" for name, level in model["references"].items()):
+        notes = [*notes, f"Reference levels: {references}."]
+    if not ratio:
+        head, rows = [head[0], "coefficient (95% CI)", "SE", "p"], [[row[0], row[3], row[2], row[4]] for row in rows]
+    return ReportTable(title, head, rows, [*notes, "Wald tests and intervals.", *_fit(words, model)])
+
+
+def glm(words: Wording, step: Json) -> Iterator[ReportTable]:
+    said = {
+        "event": f"The outcome is {words.label(step['response'])} = {step['event']}.",
+        "adjustForSilo": "Adjusted for the silo: each has an intercept of its own, which it keeps.",
+        "offset": f"Offset: {step['offset']}.",
+    }
+    notes = [note for key, note in said.items() if step[key] is not None and step[key] is not False]
+    notes += _weighting(words, step, "HC0")
+    yield _coefficients(words, f"{MODELS[step['family']]}: {step['formula']}", step, RATIOS.get(step["family"]), notes)
+    yield from _joint_tests(words, step)
+
+
+def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
+    rows = [
+        [
+            words.group(step["by"], curve["level"]),
+            count(curve["rows"]),
+            count(curve["events"]),
+            *_median(curve),
+        ]
+        for curve in step["curves"]
+    ]
+    event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
+    notes = [event, *words.hidden(rows)]
+    if not step.get("exact"):
+        unit = step.get("resolution", step["interval"])
+        notes.append(
+            f"Times are rounded up to multiples of {unit:g}. For exact estimates, set `resolution` to their unit."
+        )
+    if any(" to " in row[3] for row in rows):
+        notes.append("A median that is given as a range contains the median of the exact times.")
+    if step["cox"] and step["cox"].get("weights"):
+        notes.append("The curves and the log-rank test are not weighted; only the Cox model is.")
+    if step["crowded"]:
+        remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
+        notes.append(f"Many of the events fall into one interval. {remedy}")
+    if any(NOT_REACHED in cell for row in rows for cell in row[3:]):
+        notes.append(
+            f"{NOT_REACHED}: not reached" + f" while {words.least} rows remain at risk" * (words.least > 1) + "."
+        )
+    if test := step["logRank"]:
+        p = p_value(test["p"]).replace("<", "< ") if test["p"] < 0.001 else f"= {p_value(test['p'])}"
+        notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, p {p}.")
+    yield ReportTable(
+        "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}", "95% CI"], rows, notes
+    )
+    yield from _survival_at_times(words, step)
+    if cox := step["cox"]:
+        events = "" if cox["events"] is None else f" {cox['events']:,} events."
+        stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
+        notes = [words.basis(cox) + events, stratified, event, *_weighting(words, cox, "Lin and Wei")]
+        yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
+        yield from _joint_tests(words, cox)
+
+
+def _median(curve: Json) -> tuple[str, str]:
+    """Writes the median and its confidence interval, which the results of Umbel 0.2 lack."""
+    if curve["rows"] is None:
+        return HIDDEN, HIDDEN
+
+    def span(*keys: str) -> str:
+        ends = [NOT_REACHED if curve[key] is None else f"{curve[key]:.12g}" for key in keys if key in curve]
+        return " to ".join(dict.fromkeys(ends)) or ABSENT
+
+    return span("medianAtLeast", "median"), span("medianLow", "medianHigh")
+
+
+def at_risk(entry: Json) -> str:
+    return f"≥{entry['atRiskAtLeast']:,}" if "atRiskAtLeast" in entry else count(entry["atRisk"])
+
+
+def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
+    rows = []
+    for curve in step["curves"]:
+        if curve["rows"] and curve.get("times"):  # the results of Umbel 0.2 have no times
+            rows.append([words.group(step["by"], curve["level"]), "", ""])
+            for entry in curve["times"]:
+                known = entry["survival"] is not None
+                estimate = (
+                    "{survival:.1%} ({low:.1%} to {high:.1%})".format(**entry)
+                    if known
+                    else HIDDEN
+                    if words.least > 1
+                    else ABSENT
+                )
+                rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
+    if rows:
+        notes = ["At risk are the rows whose time is later.", *words.hidden(rows)]
+        yield ReportTable(
+            "Survival at fixed times", [words.label(step["time"]), "survival (95% CI)", "at risk"], rows, notes
+        )
+
+
+def trees(words: Wording, step: Json) -> Iterator[ReportTable]:
+    curve, areas = step["curve"], step["auc"] or {}
+    rows = [
+        [name, number(curve[key][step["trees"] - 1]), *([number(areas[key])] if areas else [])]
+        for key, name in (("train", "training rows"), ("heldOut", "held-out rows"))
+        if curve[key]
+    ]
+    stopped = f", the best of {step['grownTrees']}" if step["grownTrees"] > step["trees"] else ""
+    notes = [f"{step['trees']} boosting rounds{stopped}. xgboost loads the model from {step['file']}."]
+    notes.append("That file can reveal the targets of training rows to a reader who knows their features.")
+    if unused := ", ".join(map(words.label, step["unusedFeatures"])):
+        notes.append(f"Not used, since too few silos have {words.silo_minimum} values or more: {unused}.")
+    if not curve["heldOut"]:
+        notes.append("No rows were held out, so these scores are too good; set earlyStopping for an estimate.")
+    title = f"{step['kind']} of {words.label(step['target'])}"
+    yield ReportTable(title, ["", curve["metric"], *["AUC"] * bool(areas)], rows, notes)
+    found = step["importances"]
+    rows = [[words.label(feature["feature"]), f"{feature['gain']:.1%}", count(feature["splits"])] for feature in found]
+    more = [f"result.json has all {len(found)} features."] * (len(found) > MOST_FEATURES)
+    yield ReportTable("Importance of the features", ["", "share of the gain", "splits"], rows[:MOST_FEATURES], more)

@@ -1,0 +1,56 @@
+"""Opens a text table that is compressed by gzip, or is the only file in a zip archive."""
+
+from __future__ import annotations
+
+import gzip
+import zipfile
+from pathlib import Path, PurePosixPath
+from typing import IO, cast
+
+from umbel.tables.errors import TableError, quoted
+
+GZIP, ZIP = b"\x1f\x8b", b"PK\x03\x04"
+TEXT_SUFFIXES = (".csv", ".tsv", ".txt", ".data")
+WORKBOOK_PARTS = {"[content_types].xml", "xl/workbook.xml", "mimetype", "content.xml"}  # xlsx and ods are zip files too
+
+
+def is_archive(path: Path) -> bool:
+    """Whether this is a zip file that is not a workbook."""
+    if _start_of(path) != ZIP:
+        return False
+    with zipfile.ZipFile(path) as archive:
+        return WORKBOOK_PARTS.isdisjoint(name.lower() for name in archive.namelist())
+
+
+def bytes_of(path: Path) -> IO[bytes]:
+    """Returns the text file's bytes, decompressed."""
+    start = _start_of(path)
+    if start != ZIP:
+        return cast(IO[bytes], gzip.open(path)) if start.startswith(GZIP) else path.open("rb")
+    with zipfile.ZipFile(path) as archive:  # an open member outlives it
+        name = _only_table(archive)
+        try:
+            return archive.open(name)
+        except RuntimeError:
+            text = f"{quoted(name)} in the archive has a password, or an unusual compression; unpack it"
+            raise TableError("TableUnreadable", text) from None
+
+
+def _start_of(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(len(ZIP))
+
+
+def _only_table(archive: zipfile.ZipFile) -> str:
+    """Hidden files, such as those that macOS adds, do not count, nor does a .txt beside a table."""
+    visible = [name for name in archive.namelist() if not PurePosixPath(name).name.startswith(".")]
+    found = [name for name in visible if name.lower().endswith(TEXT_SUFFIXES)]
+    found = [name for name in found if not name.lower().endswith(".txt")] or found
+    if len(visible) == 1 and not PurePosixPath(visible[0]).suffix:  # as pandas writes `to_csv("table.zip")`
+        return visible[0]
+    if len(found) > 1:
+        names = ", ".join(map(quoted, found[:5]))
+        raise TableError("TableAmbiguous", f"the archive has several tables ({names}); unpack it, and name one file")
+    if not found:
+        raise TableError("TableUnreadable", "the archive has no CSV or TSV file; unpack a table of another format")
+    return found[0]

@@ -1,0 +1,143 @@
+"""What a silo's administrator is shown of a table: how it is read, what each column holds, and the first rows."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import numpy as np
+
+from umbel.tables.columns import DeclaredColumn, Label, tidy
+from umbel.tables.dates import date_text
+from umbel.tables.decimal_marks import DecimalMarks
+from umbel.tables.errors import TableError
+from umbel.tables.notation import plain
+from umbel.tables.settings import TableSettings
+from umbel.tables.source import Block, is_numeral
+from umbel.tables.table import Table, file_at, marks_of, reading, source_of
+from umbel.tables.totals import TotalsRowCheck
+from umbel.tables.values import MISSING_KEYS, Converter, Values
+
+MOST_TEXTS = 8  # distinct ones that are shown of a column
+
+
+@dataclass
+class ColumnOverview:
+    """What `umbel table` shows of one column.
+
+    ``first`` has the first cells as they are read. ``fault`` says why a column that starts with numbers cannot be read
+    as numbers.
+    """
+
+    name: str
+    levels: Sequence[Label] | None = None
+    date: bool = False
+    missing: int = 0
+    low: float = math.inf
+    high: float = -math.inf
+    counts: dict[str, int] = field(default_factory=dict)
+    texts: dict[str, None] | None = None
+    fault: str = ""
+    first: list[str] = field(default_factory=list)
+
+    def add_values(self, values: Values, shown: int) -> None:
+        present = values[~np.isnan(values)]
+        self.missing += len(values) - len(present)
+        self.low, self.high = present.min(initial=self.low), present.max(initial=self.high)
+        for index, level in enumerate(self.levels or ()):
+            self.counts[str(level)] = self.counts.get(str(level), 0) + int(np.count_nonzero(present == index))
+        for value in values[: shown - len(self.first)]:
+            self.first.append("" if np.isnan(value) else self._text(value))
+
+    def _text(self, value: float) -> str:
+        return str(self.levels[int(value)]) if self.levels else date_text(value) if self.date else f"{value:.15g}"
+
+    def add_texts(self, block: Block, name: str, shown: int) -> None:
+        cells = block.cells[name]
+        cells = cells if isinstance(cells, list) else plain(cells).to_pylist()
+        stripped = ["" if cell is None else str(cell).strip() for cell in cells]
+        present = [text for text in stripped if text.casefold() not in MISSING_KEYS]
+        self.missing += len(stripped) - len(present)
+        self.texts = dict.fromkeys([*{**(self.texts or {}), **dict.fromkeys(present)}][: MOST_TEXTS + 1])
+        self.first += [
+            "" if text.casefold() in MISSING_KEYS else tidy(text) for text in stripped[: shown - len(self.first)]
+        ]
+
+    @property
+    def content(self) -> str:
+        if self.texts is not None:
+            more = ", …" if len(self.texts) > MOST_TEXTS else ""
+            return f"text: {', '.join(tidy(text)[:30] for text in sorted([*self.texts][:MOST_TEXTS]))}{more}"
+        if self.levels:
+            return f"levels: {', '.join(f'{level} ({count:,})' for level, count in self.counts.items())}"
+        if self.low > self.high:
+            return "no values"
+        return f"{'dates' if self.date else 'numbers'} from {self._text(self.low)} to {self._text(self.high)}"
+
+
+@dataclass(frozen=True)
+class TableOverview:
+    """What `umbel table` shows of a table: how it is read, its number of rows, and its columns."""
+
+    facts: dict[str, str]
+    rows: int
+    columns: Sequence[ColumnOverview]
+
+    @classmethod
+    def of_table(cls, table: Table, shown: int) -> TableOverview:
+        """The columns as a job declares them."""
+        summaries = [ColumnOverview(name, column.levels, column.date) for name, column in table.columns.items()]
+        for batch in table.batches():
+            for summary in summaries:
+                summary.add_values(batch[summary.name], shown)
+        return cls(table.facts, table.rows, summaries)
+
+    @classmethod
+    def of_file(cls, path: Path, settings: TableSettings, shown: int) -> TableOverview:
+        """The columns on offer, each as numbers if it can be read so. Raises TableError."""
+        with reading(path):
+            path = file_at(path, settings)
+        with reading(path):
+            local = {name: settings.local_name(DeclaredColumn(name, name)) for name in settings.columns or ()}
+            source = source_of(path, list(dict.fromkeys(local.values())), settings)
+            local = local or {name: name for name in source.header if name}
+            if 2 * sum(map(is_numeral, local)) > len(local):
+                raise TableError("ColumnMissing", "the first row holds numbers, and seems to be no header; set `names`")
+            marks = marks_of(path, source, settings)
+            texts = _texts(source.blocks(), local, marks)
+            summaries, rows, totals = (
+                [ColumnOverview(name, fault=texts.get(name, "")) for name in local],
+                0,
+                TotalsRowCheck(),
+            )
+            for block in source.blocks():
+                rows += len(block.rows)
+                for summary in summaries:
+                    if summary.name in texts:
+                        summary.add_texts(block, local[summary.name], shown)
+                    else:
+                        summary.add_values(_numbers(block, local[summary.name], marks, totals), shown)
+            if not settings.all_records:
+                totals.check()
+        return cls(source.facts | settings.facts | marks.facts, rows, summaries)
+
+
+def _numbers(block: Block, name: str, marks: DecimalMarks, totals: TotalsRowCheck | None = None) -> Values:
+    return Converter(DeclaredColumn(name, name), lambda cells: marks.of(name, cells), totals)(
+        block.cells[name], block.rows
+    )
+
+
+def _texts(blocks: Iterable[Block], local: dict[str, str], marks: DecimalMarks) -> dict[str, str]:
+    """Returns the columns that are not all numbers, each with its fault if it has numbers too."""
+    found: dict[str, str] = {}
+    for block in blocks:
+        for name in local.keys() - found.keys():
+            try:
+                _numbers(block, local[name], marks)
+            except TableError as error:
+                has_numbers = any(is_numeral(str(cell).strip()) for cell in block.cells[local[name]][:100])
+                found[name] = error.text if has_numbers else ""
+    return found

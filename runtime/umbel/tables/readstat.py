@@ -1,0 +1,142 @@
+"""Reads the files of SAS, Stata and SPSS with pyreadstat: their codes, and not the labels of these."""
+
+from __future__ import annotations
+
+import datetime
+import functools
+import re
+import struct
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from umbel.tables.columns import DeclaredColumn, key
+from umbel.tables.errors import TableError, quoted
+from umbel.tables.settings import TableSettings
+from umbel.tables.source import BLOCK_ROWS, Block, given_names, names_in, positions, up_to
+
+# How each format begins, by the end of the name of pyreadstat's function. Stata's files before version 13 begin with
+# their release, their byte order and a 1.
+SIGNATURES = {
+    "sas7bdat": rb"\x00{12}\xc2\xea\x81\x60",
+    "xport": rb"HEADER RECORD\*{7}LIB",
+    "dta": rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01",
+    "sav": rb"\$FL[23]",
+}
+# Display formats of dates, by the option that declares them to pyreadstat, which knows only their common spellings.
+DATE_FORMATS = {
+    "extra_date_formats": r"%-?t?d.*|(WORDDAT[EX]|EURDFD[DE]|NLDATE|MONYY)[\d.]*",
+    "extra_datetime_formats": r"%-?t[cC].*(YY|yy).*",
+}
+# SAS shows a datetime with this format as a date. It is stored in seconds, which pyreadstat would read as days.
+DTDATE = r"DTDATE[\d.]*"
+SAS_EPOCH = datetime.datetime(1960, 1, 1)
+XPORT_RECORD = 80  # bytes
+CHUNK_CELLS = 1 << 20
+FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
+
+
+def readstat_format(start: bytes) -> str | None:
+    return next((kind for kind, signature in SIGNATURES.items() if re.match(signature, start)), None)
+
+
+class ReadstatFile:
+    """The reader of these formats. It loads the wanted columns in chunks if the file allows that, or else at once."""
+
+    delimiter: str | None = None
+
+    def __init__(self, path: Path, kind: str, wanted: Sequence[str], settings: TableSettings) -> None:
+        if kind == "xport" and path.stat().st_size % XPORT_RECORD:  # it does not state its number of rows
+            raise TableError("TableUnreadable", "this SAS transport file is cut off, and cannot be read; copy it again")
+        _, about = _read(path, kind, encoding=settings.encoding, metadataonly=True)
+        self.header = given_names(settings, len(about.column_names)) or names_in(about.column_names)
+        stored = {name: about.column_names[place] for name, place in positions(self.header, wanted).items()}
+        formats = {field: about.original_variable_types[field] or "" for field in stored.values()}
+        self._values = functools.partial(_values, path, kind, formats, settings.encoding)
+        self._labels = {name: about.variable_value_labels.get(field, {}) for name, field in stored.items()}
+        self._stored, self._types, self._count = stored, about.readstat_variable_types, about.number_rows or 0
+        self._step = max(1, CHUNK_CELLS // max(1, len(stored)))
+        self._whole = None if self._count > self._step and _can_seek(path, kind) else self._load()
+        self._last_row = settings.last_row
+        self.facts = {"format": FORMATS[kind]}
+
+    def check_labels(self, column: DeclaredColumn, settings: TableSettings) -> None:
+        """Raises TableError if the file labels a code with the job's name for another code.
+
+        A site that maps its codes has stated what they mean, and a job that merges levels gives names a new meaning.
+        """
+        local = settings.values_of(column)
+        if (local and local.codes) or column.levels != column.group_names:
+            return
+        names = dict(zip(names_in(column.declared), names_in(column.group_names), strict=False))  # without `other`
+        known, labels = {*map(key, names.values())}, self._labels[settings.local_name(column)]
+        for code, label in zip(names_in([*labels]), labels.values(), strict=True):
+            if code in names and key(label) in known and key(label) != key(names[code]):
+                fault = f"the code {code} means {quoted(label)} in the file, but {quoted(names[code])} in the job"
+                remedy = f"map the file's codes to the job's `levels` in `localValues.{column.source}.codes`"
+                raise TableError("TableAmbiguous", f"column {column.source}: {fault}; {remedy}", column.source)
+
+    def blocks(self) -> Iterator[Block]:
+        return up_to(self._last_row, self._all_blocks())
+
+    def _all_blocks(self) -> Iterator[Block]:
+        number = 1
+        chunks = (self._load(row_offset=start, row_limit=self._step) for start in range(0, self._count, self._step))
+        for rows in chunks if self._whole is None else [self._whole]:
+            for start in range(0, len(rows), BLOCK_ROWS):
+                batch = rows.slice(start, BLOCK_ROWS)
+                yield Block(range(number, number + len(batch)), {name: batch[name] for name in batch.schema.names})
+                number += len(batch)
+
+    def _load(self, **rows: int) -> pa.RecordBatch:
+        values, columns = self._values(rows), {}
+        for name, field in self._stored.items():
+            cells = pa.array(values[field], from_pandas=True)
+            is_narrow = self._types[field] == "float" and pa.types.is_floating(cells.type)
+            columns[name] = cells.cast(pa.float32()) if is_narrow else cells  # Stata's default type
+        return pa.record_batch(columns)
+
+
+def _can_seek(path: Path, kind: str) -> bool:
+    """Returns whether pyreadstat can jump to a row. If it cannot, reading in chunks takes quadratic time."""
+    with path.open("rb") as file:
+        start = file.read(1024)
+    if kind == "sav":
+        return start[72:76] == bytes(4)  # not compressed
+    if kind == "dta" and (found := re.search(rb"<map>(.{112})</map>", start, re.DOTALL)):
+        offsets = struct.unpack("<14Q" if b"<byteorder>LSF" in start else ">14Q", found[1])
+        return bool(offsets[11] - offsets[10] < 1 << 20)  # the long strings, which are loaded for each chunk
+    return kind == "dta"
+
+
+def _values(
+    path: Path, kind: str, formats: dict[str, str], encoding: str | None, rows: dict[str, int]
+) -> dict[str, Any]:
+    """Returns the cells of the columns in ``formats``, whose display formats tell which of them are dates."""
+    dates = {option: [it for it in formats.values() if re.fullmatch(form, it)] for option, form in DATE_FORMATS.items()}
+    in_seconds = [field for field, display in formats.items() if re.fullmatch(DTDATE, display)]
+    values: dict[str, Any]
+    values, _ = _read(path, kind, encoding=encoding, usecols=sorted(formats.keys() - in_seconds), **dates, **rows)
+    if in_seconds:
+        stored, _ = _read(path, kind, encoding=encoding, usecols=in_seconds, disable_datetime_conversion=True, **rows)
+        try:
+            for field in in_seconds:
+                values[field] = [None if it is None else SAS_EPOCH + datetime.timedelta(0, it) for it in stored[field]]
+        except OverflowError:
+            raise TableError("TableUnreadable", f"column {field} has a date that is out of range; correct it") from None
+    return values
+
+
+def _read(path: Path, kind: str, **options: Any) -> Any:
+    try:
+        import pyreadstat  # an extra
+    except ImportError:
+        text = f"{FORMATS[kind]} files need the extra `readstat`; run pip install pyreadstat, or save the table as CSV"
+        raise TableError("TableUnreadable", text) from None
+    try:
+        return getattr(pyreadstat, f"read_{kind}")(str(path), output_format="dict", **options)
+    except (pyreadstat.ReadstatError, pyreadstat.PyreadstatError, OverflowError) as error:
+        text = f"this {FORMATS[kind]} file cannot be read ({error}); export it again, or set `encoding`"
+        raise TableError("TableUnreadable", text) from None

@@ -1,0 +1,176 @@
+"""What a site says about one table: how it is read, and what jobs may do with it."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Annotated, Any, Literal, Self
+
+from pydantic import BaseModel, ConfigDict, Field, field_validator, model_validator
+from pydantic.alias_generators import to_camel
+
+from umbel.manifest.fields.analysis import Level
+from umbel.manifest.fields.scalars import Real
+from umbel.tables.columns import DeclaredColumn, columns_of, key
+from umbel.tables.errors import TableError
+
+Code = Annotated[Level, Field(description="A number or text.")]
+
+
+class LocalValues(BaseModel):
+    """The mapping from a site's own codes or unit in one column to those of the study."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    codes: dict[str, Code] | None = Field(
+        None, min_length=1, description="The study's value for each code in the file. Any other code is an error."
+    )
+    factor: Real = Field(1.0, description="Converts the unit: the study's value is factor × the file's value + offset.")
+    offset: Real = Field(0.0, description="Added after the factor is applied.")
+    missing: list[Code] | None = Field(None, description="The file's own codes for a missing value.")
+
+    @field_validator("codes", mode="before")
+    @classmethod
+    def _codes_as_text(cls, given: Any) -> Any:
+        if not isinstance(given, Mapping):
+            return given
+        if any(code is None or isinstance(code, bool) for code in given):
+            raise ValueError("must have codes like yes, no, true and null in quotes")
+        return {str(code): value for code, value in given.items()}
+
+    @model_validator(mode="after")
+    def _consistent(self) -> Self:
+        if self.codes and self.converts_unit:
+            raise ValueError("must have either codes, or factor and offset")
+        if not self.factor:
+            raise ValueError("must have a factor other than 0")
+        if any(str(code) in (self.codes or ()) for code in self.missing or ()):
+            raise ValueError("must not have the same code in both codes and missing")
+        return self
+
+    @property
+    def converts_unit(self) -> bool:
+        return (self.factor, self.offset) != (1, 0)
+
+    def in_words(self) -> Iterator[str]:
+        yield from (f"{code} becomes {value}" for code, value in (self.codes or {}).items())
+        yield from (f"{code} is missing" for code in self.missing or ())
+        if self.factor != 1:
+            yield f"multiplied by {self.factor:.15g}"
+        if self.offset:
+            yield f"{self.offset:.15g} is added"
+
+
+class TableSettings(BaseModel):
+    """How a table is read, and what jobs may do with it. What is not set is detected from the file."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True, alias_generator=to_camel, populate_by_name=True)
+
+    columns: list[str] | None = Field(None, description="The columns on offer. A job that declares another is refused.")
+    local_names: dict[str, str] = Field(
+        default_factory=dict, description="The name in the file, for each column that jobs know by another name."
+    )
+    local_values: dict[str, LocalValues] | None = Field(
+        None, description="The file's own codes or unit, for each column in which they differ from the study's."
+    )
+    names: list[str] | None = Field(
+        None, min_length=1, description="The names of all columns, in order, for a file without a header."
+    )
+    format: Literal["csv", "tsv", "parquet", "xlsx"] | None = Field(
+        None, description="The file's format. By default its content decides."
+    )
+    delimiter: str | None = Field(None, description="The character between the cells of a text file, or `tab`.")
+    decimal: Literal[".", ","] | None = Field(None, description="The decimal mark of numbers that are stored as text.")
+    date_order: Literal["DayFirst", "MonthFirst"] | None = Field(
+        None,
+        description="How to read a date like 03/04/2020. By default, a date like 25/04/2020 in its column decides.",
+    )
+    encoding: str | None = Field(
+        None, description="The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected."
+    )
+    sheet: str | None = Field(
+        None, description="The sheet of a workbook. By default it is the only one that has the columns."
+    )
+    last_row: int | None = Field(
+        None, ge=1, strict=True, description="The number of the row with the last record. The rows below are ignored."
+    )
+    all_records: bool | None = Field(
+        None, description="Whether to read rows as records even if they look like totals, other statistics or notes."
+    )
+    allow_trees: bool = Field(
+        False, description="Whether jobs may train boosted trees, whose sums often reveal single rows to the hub."
+    )
+
+    @field_validator("delimiter")
+    @classmethod
+    def _one_character(cls, given: str | None) -> str | None:
+        given = "\t" if given in ("tab", "\\t") else given
+        if given is not None and (len(given) != 1 or not given.isascii() or given in '"\r\n\0'):
+            raise ValueError("must be one character such as `;`, or `tab`")
+        return given
+
+    @field_validator("encoding")
+    @classmethod
+    def _known_encoding(cls, given: str | None) -> str | None:
+        try:
+            io.TextIOWrapper(io.BytesIO(), given or "utf-8")
+        except LookupError:
+            raise ValueError("must be an encoding such as utf-8, cp1250 or shift_jis") from None
+        return given
+
+    @model_validator(mode="after")
+    def _values_of_offered_columns(self) -> Self:
+        """A mapping under a wrong name would leave a column in the wrong unit, and nobody would notice."""
+        renamed = {*map(key, self.local_names.values())} - {*map(key, self.local_names)}
+        for name in self.local_values or ():
+            if key(name) in renamed if self.columns is None else key(name) not in map(key, self.columns):
+                raise ValueError(f"localValues has {name}, which is not on offer; use the name by which jobs know it")
+        return self
+
+    @property
+    def facts(self) -> dict[str, str]:
+        return {"last row": f"{self.last_row}, as `lastRow` says"} if self.last_row else {}
+
+    def local_name(self, column: DeclaredColumn) -> str:
+        renamed = {key(offered): local for offered, local in self.local_names.items()}
+        return renamed.get(key(column.source), column.source)
+
+    def values_of(self, column: DeclaredColumn) -> LocalValues | None:
+        return {key(name): values for name, values in (self.local_values or {}).items()}.get(key(column.source))
+
+    def mappings(self) -> Iterator[str]:
+        """Yields a line for each column that the site renames, recodes or converts."""
+        for source, column in columns_of(dict.fromkeys([*self.local_names, *(self.local_values or ())])).items():
+            name, values = self.local_name(column), self.values_of(column)
+            if said := [f"read from {name}"] * (name != source) + [*(values.in_words() if values else ())]:
+                yield f"{source}: {'; '.join(said)}"
+
+    def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
+        """A computed column can use only declared columns, so it is enough to check those that are read."""
+        if self.columns is None:
+            return
+        offered = {key(name) for name in self.columns}
+        sources = dict.fromkeys(column.source for column in columns if not column.compute)
+        if refused := ", ".join(source for source in sources if key(source) not in offered):
+            text = f"this silo does not offer {refused}; it offers {', '.join(self.columns) or 'no column'}"
+            raise TableError("ColumnNotOffered", text, refused)
+
+    def check_last_row(self, header: int) -> None:
+        if self.last_row and self.last_row <= header:
+            text = f"`lastRow` is {self.last_row}, but the header is row {header}; count from the top of the file"
+            raise TableError("TableUnreadable", text)
+
+    def check_trees(self) -> None:
+        if not self.allow_trees:
+            text = "this silo does not allow trees on its table; its administrator can set `allowTrees: true`"
+            raise TableError("TreesNotAllowed", text, "the site must set allowTrees")
+
+    def refusal(self, analysis: Mapping[str, Any]) -> str | None:
+        """Returns why the site does not allow an analysis, or None. ``analysis``: spec.analysis as plain JSON."""
+        try:
+            self.check_offered(columns_of(analysis.get("columns") or {}).values())
+            if any(step.get("trees") is not None for step in analysis.get("steps") or ()):
+                self.check_trees()
+        except TableError as error:
+            return error.text
+        return None

@@ -1,0 +1,214 @@
+"""Loads xlsx sheets with calamine.
+
+calamine allocates the whole rectangle around the filled cells, which one stray cell can blow up to 17 billion. So a
+mostly empty xlsx sheet is given to it as a copy with all cells packed together, and the values are then put back in
+their places. Either way, calamine alone decides what is a number, a date or text. It gives a formula's error as an
+empty cell, so these are looked up in the sheet's XML.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import shutil
+import zipfile
+from array import array
+from collections.abc import Iterator
+from html import escape
+from typing import IO
+from xml.etree import ElementTree
+
+from python_calamine import CalamineError, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
+
+from umbel.tables.errors import NO_RESULT
+from umbel.tables.sheets.sheet import Sheet, column_of
+from umbel.tables.sheets.superscripts import marked_number
+
+BOOK, LINKS = "xl/workbook.xml", "xl/_rels/workbook.xml.rels"
+SMALL_EXTENT = 50_000  # cells, which take 2 MB
+EXTENT_TO_FILLED = 5  # up to this ratio, the rectangle takes about as much memory as the packed cells
+AREA = re.compile(r"([A-Z]+)(\d+):([A-Z]+)(\d+)")
+XLSXWRITER = re.compile(
+    rb'calcId="124519" ((calcMode="autoNoTable" )?fullCalcOnLoad="1"|calcMode="manual" calcOnSave="0")'
+)
+SUPERSCRIPT = b"superscript"
+FORMULA_SIGNS = (b't="e"', b"t='e'", b"<f>", b"<f ", b"<f/", b":f>", b":f ", b":f/")
+
+
+class XlsxLoader:
+    """An open xlsx workbook."""
+
+    def __init__(self, file: IO[bytes], archive: zipfile.ZipFile) -> None:
+        file.seek(0)
+        self._book, self._archive = CalamineWorkbook.from_filelike(file), archive
+        self.visible, self._marked = visible_sheets(self._book), _marked_strings(archive)
+
+    def load(self, name: str) -> Sheet:
+        sheet = self._stored(name)
+        for number, place in sheet.zeros if self._may_lack_results(sheet) else ():
+            if place not in sheet.calculated and place < sheet.width:
+                sheet.put_error(number, place, NO_RESULT)
+        return sheet
+
+    def _may_lack_results(self, sheet: Sheet) -> bool:
+        """XlsxWriter stores 0 for each formula that it was given no result for.
+
+        Other libraries also ask for a new calculation, but one result shows that they have calculated the sheet.
+        """
+        book = self._archive.read(BOOK) if BOOK in self._archive.namelist() else b""
+        return bool(XLSXWRITER.search(book)) or (b'fullCalcOnLoad="1"' in book and not sheet.calculated)
+
+    def _see(self, sheet: Sheet, number: int, place: int, cell: ElementTree.Element) -> bool:
+        """Notes what calamine would lose of a cell, and returns whether that includes its value."""
+        _see_formula(sheet, number, place, cell)
+        text = self._marked.get(cell.findtext("v", "")) if cell.get("t") == "s" else _marked_in(cell.find("is"))
+        if text:
+            sheet.put(number, place, text)
+        return bool(text)
+
+    def _stored(self, name: str) -> Sheet:
+        if (part := _part_of(self._archive, name)) is None:
+            return self._rectangle(name)
+        with self._archive.open(part) as file:
+            is_dense, has_extras = _scan(file)
+            file.seek(0)
+            if not is_dense:
+                return self._packed(name, part, file)
+            try:
+                sheet = self._rectangle(name)
+            except CalamineError:  # as for a stated extent like A0:D5, which the packed copy does not have
+                return self._packed(name, part, file)
+            for number, place, cell in _cells(file, []) if has_extras or self._marked else ():
+                self._see(sheet, number, place, cell)
+        return sheet
+
+    def _rectangle(self, name: str) -> Sheet:
+        loaded = self._book.get_sheet_by_name(name)
+        rows = loaded.to_python(skip_empty_area=False)
+        ranges = loaded.merged_cell_ranges or ()
+        merged = [(top, bottom, range(left, right + 1)) for (top, left), (bottom, right) in ranges]
+        return Sheet(dict(enumerate(rows)), len(rows[0]) if rows else 0, merged=merged)
+
+    def _packed(self, name: str, part: str, file: IO[bytes]) -> Sheet:
+        sheet, numbers, places = Sheet(), array("q"), array("q")
+        with zipfile.ZipFile(buffer := io.BytesIO(), "w", zipfile.ZIP_DEFLATED, compresslevel=1) as copy:
+            for member in {*self._archive.namelist()} - {part}:
+                if "/worksheets/" not in member and member.lower().endswith((".xml", ".rels")):
+                    with self._archive.open(member) as source, copy.open(member, "w") as target:
+                        shutil.copyfileobj(source, target)
+            with io.TextIOWrapper(copy.open(part, "w", force_zip64=True), "utf-8", newline="") as packed:
+                packed.write("<worksheet><sheetData>")
+                for number, place, cell in _cells(file, sheet.merged):
+                    if not self._see(sheet, number, place, cell) and any(cell.itertext()):
+                        numbers.append(number)
+                        places.append(place)
+                        packed.write(f"<row>{_xml_of(cell)}</row>")
+                packed.write("</sheetData></worksheet>")
+        buffer.seek(0)
+        with CalamineWorkbook.from_filelike(buffer) as book:
+            values = book.get_sheet_by_name(name).to_python(skip_empty_area=False)
+        for number, place, (value,) in zip(numbers, places, values, strict=False):  # the last ones may have no result
+            sheet.put(number, place, value)
+        return sheet
+
+
+def visible_sheets(book: CalamineWorkbook) -> dict[str, bool]:
+    sheets = [sheet for sheet in book.sheets_metadata if sheet.typ == SheetTypeEnum.WorkSheet]
+    return {sheet.name: sheet.visible == SheetVisibleEnum.Visible for sheet in sheets}
+
+
+def parts_in(archive: zipfile.ZipFile) -> dict[str, str]:
+    """Returns the members by their names in lowercase, with forward slashes."""
+    return {name.lower().replace("\\", "/"): name for name in archive.namelist()}
+
+
+def _marked_strings(archive: zipfile.ZipFile) -> dict[str, str]:
+    """Returns the shared strings that are numbers with raised digits, by their index."""
+    part, found = parts_in(archive).get("xl/sharedstrings.xml"), {}
+    if part and SUPERSCRIPT in (content := archive.read(part)):
+        items = (it for _, it in ElementTree.iterparse(io.BytesIO(content)) if it.tag.rpartition("}")[2] == "si")
+        for index, item in enumerate(items):
+            if text := _marked_in(item):
+                found[str(index)] = text
+            item.clear()
+    return found
+
+
+def _marked_in(text: ElementTree.Element | None) -> str | None:
+    if text is None or len(text) < 2:
+        return None
+    runs, raised = [text, *text.iterfind("{*}r")], "{*}rPr/{*}vertAlign[@val='superscript']"
+    return marked_number([(run.findtext("{*}t", ""), run.find(raised) is not None) for run in runs])
+
+
+def _part_of(archive: zipfile.ZipFile, sheet: str) -> str | None:
+    parts = parts_in(archive)
+    if BOOK not in parts or LINKS not in parts:
+        return None
+    book, links = (ElementTree.fromstring(archive.read(parts[member])) for member in (BOOK, LINKS))
+    entries = (node for node in book.iterfind(".//{*}sheet") if node.get("name") == sheet)
+    ids = [value for entry in entries for key, value in entry.items() if key.endswith("}id")]
+    target = next((link.get("Target", "") for link in links if link.get("Id") in ids), "")
+    return parts.get("xl/" + target.lower().removeprefix("/").removeprefix("xl/"))
+
+
+def _scan(file: IO[bytes]) -> tuple[bool, bool]:
+    """Returns whether a sheet's cells fill much of its extent, and if it may have formulas, errors or superscripts.
+
+    The extent that the sheet states is not used, since some programs write a wrong one.
+    """
+    filled = referenced = rows = columns = 0
+    has_extras, end = False, b""
+    while chunk := file.read(1 << 20):
+        text, _, end = (end + chunk).rpartition(b"row>")
+        letters = re.findall(rb"""r=["']([A-Za-z]+)\d""", text)
+        numbers = re.findall(rb"""r=["'](\d+)["']""", text) or re.findall(rb"""r=["'][A-Za-z]+(\d+)""", text)
+        columns = max([columns, *(column_of(each.decode()) for each in {*letters})])
+        rows = max([rows, *map(int, numbers)])
+        referenced += len(letters)
+        filled += (text.count(b"v>") + text.count(b"is>")) // 2
+        has_extras = has_extras or any(sign in text for sign in (*FORMULA_SIGNS, SUPERSCRIPT))
+        end = end[-(1 << 24) :]  # rows without cells have no end tag
+    return referenced >= filled and rows * columns <= max(SMALL_EXTENT, EXTENT_TO_FILLED * filled), has_extras
+
+
+def _cells(file: IO[bytes], merged: list[tuple[int, int, range]]) -> Iterator[tuple[int, int, ElementTree.Element]]:
+    """Yields the cells with any content, and adds to ``merged``. A row or cell without a reference follows the last."""
+    number = 0
+    for _, element in ElementTree.iterparse(file):
+        element.tag = element.tag.rpartition("}")[2]
+        if element.tag == "row":
+            number, column = int(element.get("r", number + 1)), 0
+            for cell in element:
+                reference = cell.attrib.pop("r", "")
+                column = column_of(reference) or column + 1
+                if len(cell) and cell.tag == "c":
+                    yield int(reference[len(reference.rstrip("0123456789")) :] or number) - 1, column - 1, cell
+            element.clear()
+        elif element.tag == "mergeCell" and (found := AREA.fullmatch(element.get("ref", ""))):
+            merged.append((int(found[2]) - 1, int(found[4]) - 1, range(column_of(found[1]) - 1, column_of(found[3]))))
+
+
+def _see_formula(sheet: Sheet, number: int, place: int, cell: ElementTree.Element) -> None:
+    kind, value, formula = cell.get("t", "n"), cell.findtext("v"), cell.find("f")
+    places = range(place, place + 1)
+    if formula is not None:
+        sheet.see_formula(number, place, formula.text or "")
+        if formula.get("t") == "array":  # only its first cell has the formula
+            places = range(place, column_of(formula.get("ref", "").replace("$", "").rpartition(":")[2])) or places
+        if value == "0" and kind != "b":
+            sheet.zeros += [(number, each) for each in places]
+        elif value and sheet.aggregates[-1:] != [(number, place)]:
+            sheet.calculated.update(places)
+    if kind == "e" or (kind == "n" and not value and formula is not None):
+        sheet.errors += [(number, place, value)] if value else [(number, each, NO_RESULT) for each in places]
+
+
+def _xml_of(element: ElementTree.Element) -> str:
+    """Returns a cell with its style, type and value. `ElementTree.tostring` is slow for so many small elements."""
+    start = element.tag
+    for name, value in element.items():
+        if name in ("s", "t") or name.endswith("}space"):
+            start += f' {name if len(name) == 1 else "xml:space"}="{escape(value)}"'
+    content = "".join(map(_xml_of, element)) or escape(element.text or "", quote=False).replace("\r", "&#13;")
+    return f"<{start}>{content}</{element.tag}>"

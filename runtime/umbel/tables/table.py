@@ -1,0 +1,270 @@
+"""A silo's table as the declared columns, in batches of float64."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import graphlib
+import os
+import tempfile
+import weakref
+import zipfile
+import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Self
+from xml.etree import ElementTree
+
+import pyarrow as pa
+import xxhash
+from python_calamine import CalamineError
+
+from umbel.common.files import stamp, write_private
+from umbel.manifest.expressions.grammar import columns_in, parse_expression
+from umbel.sdk.questions import QuestionContext
+from umbel.tables.archives import is_archive
+from umbel.tables.columns import DeclaredColumn, columns_of
+from umbel.tables.decimal_marks import DecimalMarks
+from umbel.tables.errors import AbsentColumns, TableError
+from umbel.tables.expressions import UndefinedValue, evaluate
+from umbel.tables.later_columns import LaterColumns
+from umbel.tables.local_values import check_mapped_columns, converter_of
+from umbel.tables.parquet import ParquetFile, is_one_table, parts_of
+from umbel.tables.readstat import ReadstatFile, readstat_format
+from umbel.tables.settings import TableSettings
+from umbel.tables.source import TableFile
+from umbel.tables.store import Batch, Store
+from umbel.tables.text_file import TextFile
+from umbel.tables.totals import TotalsRowCheck
+from umbel.tables.values import categorized
+from umbel.tables.workbook import Workbook
+
+SUFFIXES = (".csv", ".tsv", ".data", ".gz", ".parquet", ".xlsx", ".xls", ".ods")
+READSTAT_SUFFIXES = (".sas7bdat", ".xpt", ".dta", ".sav", ".zsav")
+STARTS = {b"PAR1": "parquet", b"PK\x03\x04": "xlsx", b"\xd0\xcf\x11\xe0": "xlsx"}
+DAMAGED = (OSError, EOFError, zlib.error, zipfile.BadZipFile, ElementTree.ParseError, pa.ArrowException, CalamineError)
+DIGEST_FILE = "table-digest"
+CHANGED = "the table has changed since the job began; put the earlier file back, or start a new job"
+
+
+class Table:
+    """A silo's table, checked and converted to the declared columns.
+
+    ``digest`` is a hash of the file's bytes, and ``facts`` says how the file was read. Every method can raise
+    `TableError`. ``columns`` lacks those that use a step's result, which are in ``later``.
+    """
+
+    def __init__(
+        self, path: Path, columns: Mapping[str, DeclaredColumn], settings: TableSettings, digest: str | None
+    ) -> None:
+        settings.check_offered(columns.values())
+        self.later = LaterColumns(columns)
+        self.columns, self.settings = self.later.stored, settings
+        with reading(path):
+            self.path = file_at(path, settings)
+        with reading(self.path):
+            self._stamp, self.digest = _stamps(self.path), _digest_of(self.path)
+            if digest not in (None, self.digest):
+                raise TableError("TableChanged", CHANGED)
+        self._store = Store(list(self.columns))
+        self.close = weakref.finalize(self, self._store.close)
+        try:
+            with reading(self.path):
+                self.facts = self._parse()
+            self.check_unchanged()
+        except BaseException:
+            self.close()
+            raise
+        self.rows = self._store.rows
+
+    @classmethod
+    def open(
+        cls,
+        path: str | os.PathLike[str],
+        columns: Mapping[str, Mapping[str, Any] | None],
+        settings: Mapping[str, Any] | TableSettings | None = None,
+        *,
+        digest: str | None = None,
+    ) -> Table:
+        """Reads and checks the whole table. ``path``: a file, or a folder with one table. ``columns``:
+        spec.analysis.columns as plain JSON. ``digest``: the one that the table had earlier in this job."""
+        return cls(Path(path), columns_of(columns), TableSettings.model_validate(settings or {}), digest)
+
+    def batches(self, names: Iterable[str] | None = None) -> Iterator[Batch]:
+        """Yields new arrays of the columns ``names``, or of all. NaN is missing, and a level is its index."""
+        self.check_unchanged()
+        return self.later.batches(self._store, list(self.columns if names is None else names))
+
+    def check_unchanged(self) -> None:
+        """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
+        with reading(self.path):
+            if (now := _stamps(self.path)) == self._stamp:
+                return
+            if None in now.values() or _digest_of(self.path) != self.digest:
+                raise TableError("TableChanged", CHANGED)
+        self._stamp = now
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _is_stored_as_numbers(self, column: DeclaredColumn) -> bool:
+        if (local := self.settings.values_of(column)) and (local.codes or local.converts_unit):
+            return local.converts_unit
+        return not (column.declared or column.date)
+
+    def _parse(self) -> dict[str, str]:
+        read = {name: column for name, column in self.columns.items() if not column.compute}
+        local = {name: self.settings.local_name(column) for name, column in read.items()}
+        try:
+            source = source_of(self.path, list(dict.fromkeys(local.values())), self.settings)
+        except AbsentColumns as error:
+            absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
+            raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
+        check_mapped_columns(self.settings, source.header)
+        if isinstance(source, ReadstatFile):
+            for column in read.values():
+                source.check_labels(column, self.settings)
+        numeric = {local[name]: column.source for name, column in read.items() if self._is_stored_as_numbers(column)}
+        marks = marks_of(self.path, source, self.settings, list(numeric))
+        totals = TotalsRowCheck()
+        converters = {
+            name: converter_of(column, self.settings, functools.partial(marks.of, local[name]), totals)
+            for name, column in read.items()
+        }
+        for name in (name for name, column in read.items() if column.date):
+            cells = (block.cells[local[name]] for block in source.blocks())
+            converters[name].choose_date_order(self.settings.date_order, cells)
+        computed = _ComputedColumns(self.columns)
+        for block in source.blocks():
+            values = {name: convert(block.cells[local[name]], block.rows) for name, convert in converters.items()}
+            computed.add_to(values, block.rows)
+            with _storing():
+                self._store.append(values, len(block.rows))
+        marks.check(numeric)
+        if not self.settings.all_records:
+            totals.check()
+        with _storing():
+            self._store.finish()
+        return source.facts | self.settings.facts | marks.facts
+
+
+class _ComputedColumns:
+    """The columns that have `compute`, in an order in which each comes after those that it uses."""
+
+    def __init__(self, columns: Mapping[str, DeclaredColumn]) -> None:
+        self._columns = columns
+        self._levels = {name: column.levels or () for name, column in columns.items()}
+        parsed = {name: parse_expression(column.compute) for name, column in columns.items() if column.compute}
+        order = graphlib.TopologicalSorter({name: columns_in(expression) for name, expression in parsed.items()})
+        self._expressions = {name: parsed[name] for name in order.static_order() if name in parsed}
+
+    def add_to(self, batch: Batch, rows: Sequence[int]) -> None:
+        for name, expression in self._expressions.items():
+            try:
+                batch[name] = categorized(self._columns[name], evaluate(expression, batch, self._levels))
+            except UndefinedValue as error:
+                remedy = "declare such values as `missing` in the columns that it uses, or avoid them with if(…)"
+                text = f"row {rows[error.position]}: the column {name} needs {error.cause}; {remedy}"
+                raise TableError("NotComputable", text, f"{name}: {error.cause}") from None
+
+
+def table_of(ctx: QuestionContext) -> Table:
+    """Returns the silo's table with the columns of the approved analysis. It is read once, and after a restart it must
+    be the same file."""
+    if Table not in ctx.cache:
+        if ctx.dataset.path is None:
+            raise TableError("TableUnreadable", f"the dataset {ctx.dataset.name} has no path", "no table is given")
+        kept = ctx.state_dir and ctx.state_dir / DIGEST_FILE
+        digest = kept.read_text() if kept and kept.exists() else None
+        table = Table.open(ctx.dataset.path, (ctx.analysis or {}).get("columns", {}), ctx.table, digest=digest)
+        if kept and digest is None:
+            kept.parent.mkdir(parents=True, exist_ok=True)
+            write_private(kept, table.digest.encode())
+        ctx.cache[Table] = table
+    found: Table = ctx.cache[Table]
+    found.check_unchanged()
+    return found
+
+
+def file_at(path: Path, settings: TableSettings) -> Path:
+    """Returns ``path``, or the only table in it if it is a folder that does not consist of Parquet parts."""
+    if not path.is_dir():
+        return path
+    names = sorted(entry.name for entry in path.iterdir() if entry.name[0] not in ".~")
+    # A .txt beside a table is a description, and a .zip beside it is what it was unpacked from.
+    kinds = SUFFIXES, READSTAT_SUFFIXES, ".txt", ".zip"
+    groups = ([name for name in names if name.lower().endswith(suffixes)] for suffixes in kinds)
+    found = next(filter(None, groups), [])
+    is_alone = len(found) == 1 and parts_of(path) in ([], [path / found[0]])
+    if not is_alone and is_one_table(path, settings):
+        return path
+    if len(found) == 1:
+        return file_at(path / found[0], settings)
+    only_parquet = all(name.lower().endswith(".parquet") for name in found)
+    if found:
+        remedy = "name one file" + ", or set `format: parquet` if they are the parts of one table" * only_parquet
+        raise TableError("TableAmbiguous", f"the folder has several tables ({', '.join(found[:5])}); {remedy}")
+    remedy = "; set `format: parquet` to read its partitions" * bool(parts_of(path))
+    raise TableError("TableUnreadable", f"the folder has no CSV, TSV, Parquet or xlsx file{remedy}")
+
+
+def source_of(path: Path, wanted: Sequence[str], settings: TableSettings) -> TableFile:
+    if path.is_dir():
+        return ParquetFile(path, wanted, settings)
+    with path.open("rb") as file:
+        start = file.read(32)
+    if not settings.format and (package := readstat_format(start)):
+        return ReadstatFile(path, package, wanted, settings)
+    kind = settings.format or STARTS.get(start[:4])
+    if kind == "parquet":
+        return ParquetFile(path, wanted, settings)
+    is_workbook = kind == "xlsx" and not is_archive(path)
+    return Workbook(path, wanted, settings) if is_workbook else TextFile(path, wanted, settings)
+
+
+def marks_of(path: Path, source: TableFile, settings: TableSettings, numeric: Sequence[str] = ()) -> DecimalMarks:
+    if isinstance(source, TextFile | Workbook):  # the wanted columns have told which row is the header
+        return DecimalMarks(source, source.with_all_columns, settings.decimal, numeric)
+    return DecimalMarks(source, lambda: source_of(path, (), settings), settings.decimal, numeric)
+
+
+@contextlib.contextmanager
+def reading(path: Path) -> Iterator[None]:
+    """Gives every fault of the block the file's name, and turns those of the libraries into a `TableError`."""
+    try:
+        yield
+    except TableError as error:
+        error.text = f"{path}: {error.text}"
+        raise
+    except UnicodeError:
+        text = "the text is not in the expected encoding; set `encoding`, or save the file as UTF-8"
+        raise TableError("TableUnreadable", f"{path}: {text}") from None
+    except DAMAGED as error:
+        cause = getattr(error, "strerror", None) or f"the file is damaged, or is no table ({error})"
+        raise TableError("TableUnreadable", f"{path}: {cause}") from None
+
+
+@contextlib.contextmanager
+def _storing() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        text = f"its columns cannot be kept in {tempfile.gettempdir()} ({error.strerror}); make room, or set TMPDIR"
+        raise TableError("TableTooLarge", text) from None
+
+
+def _stamps(path: Path) -> dict[Path, object]:
+    return {part: stamp(part) for part in parts_of(path)}
+
+
+def _digest_of(path: Path) -> str:
+    digest = xxhash.xxh3_128()
+    for part in parts_of(path):
+        digest.update(os.fsencode("/".join(part.relative_to(path).parts)))  # a partition's name is a column's value
+        with part.open("rb") as file:
+            while chunk := file.read(1 << 20):
+                digest.update(chunk)
+    return digest.hexdigest()

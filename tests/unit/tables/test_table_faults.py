@@ -1,0 +1,172 @@
+"""A faulty table gets one message in the silo. The hub gets a reason, and nothing from the file."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+import numpy as np
+import openpyxl
+import pytest
+
+from umbel.sdk.context import Dataset
+from umbel.sdk.questions import QuestionContext
+from umbel.tables import text_file
+from umbel.tables.errors import TableError
+from umbel.tables.settings import TableSettings
+from umbel.tables.table import Table, table_of
+
+COLUMNS = {"age": {}, "sex": {"levels": ["f", "m"]}}
+
+
+def refusal(path, **settings):
+    with pytest.raises(TableError) as caught:
+        Table.open(path, COLUMNS, settings)
+    return caught.value
+
+
+@pytest.mark.parametrize("chunk", [1, text_file.CHUNK])
+@pytest.mark.parametrize(
+    ("content", "public", "text"),
+    [
+        ("Title\n\nage,sex\n1,f\n\nSecret,m\n", "NotANumber (age)", "row 6, column age: 'Secret' is not a number"),
+        ("age,sex\n1,f\ninf,m\n", "NotANumber (age)", "row 3, column age: 'inf'"),
+        ("age,sex\n10²,f\n", "NotANumber (age)", "'10²'"),
+        ("age,sex\n(3),f\n", "NotANumber (age)", "minus sign first"),
+        ("age,sex\n1,f\n2,Secret\n", "UnknownLevel (sex)", "row 3, column sex: 'Secret' is none of the levels f, m"),
+        ("age,Secret\n1,f\n", "ColumnMissing (sex)", "there is no column 'sex'; the table has 'age', 'Secret'"),
+        ("ages,sex\n1,f\n", "ColumnMissing (age)", "set `localNames: {age: ages}`"),
+        ("63,Secret\n1,f\n", "ColumnMissing (age, sex)", "set `names` if the file has no header"),
+        ("age,sex,age\n1,f,2\n", "TableAmbiguous", "columns 1 and 3 are both named 'age'"),
+        ("age;sex\n1.500;f\n2;m\n", "TableAmbiguous (age)", "row 2, column age: '1.500' is 1.5 or 1500; set `decimal`"),
+        ('age,sex\n"1,500",f\n', "TableAmbiguous (age)", "'1,500' is 1500 or 1.5"),
+        ("age;sex\n1,5;f\n2.5;m\n", "TableAmbiguous (age)", "'2.5' does not fit: the decimal mark is ',', as in '1,5'"),
+        ("id,age,sex\na,1,f\nb,2,m\nTotal,3,\n", "TableAmbiguous", "row 4 starts with 'Total'"),
+        ("id,age,sex\na,1,f\nb,2,m\nTotal,3,\nn,2,\n", "TableAmbiguous", "row 4 starts with 'Total'"),
+        ("id,age,sex\na,1,f\nb,3,m\nn,2,\nMean,2,\nSD,1.4,\nMax,3,\n", "TableAmbiguous", "row 5 starts with 'Mean'"),
+        ("ward,age,sex\nA,1,f\nA Total,1,\nB,2,m\nB Total,2,\n", "TableAmbiguous", "row 3 starts with 'A Total'"),
+        ("ward,age,sex\nA,1,f\nA,2,m\nTotal A,3,\n", "TableAmbiguous", "row 4 starts with 'Total A'"),
+        ("age\tsex\n1\t50\tm\n2\t60\tf\n", "TableUnreadable", "If the first cells are row names"),
+        ('"sex","age"\n"f",1,5\n"m",2,5\n', "TableUnreadable", "row 2 ends with cell 3"),
+        ("age,sex\n" + "2.5,f\n" * 10 + "25,\n", "TableAmbiguous", "row 12 has the sum of the rows above it in age"),
+        ("age,sex\n1,f\n#DIV/0!,m\n", "NotANumber (age)", "row 3, column age: '#DIV/0!' is the error of a formula"),
+        ("id,age,sex\na,1,f\nSecond ward\nb,2,m\n", "TableAmbiguous", "row 3 has only 'Second ward'"),
+        ("sex,age\nf,1\nm,2,5\n", "TableUnreadable", "row 3 ends with cell 3, but there are 2 columns"),
+        ("sex,age\nf,1,5\nm,2,5\n", "TableUnreadable", "row 2 ends with cell 3"),
+        ("age,sex\n1,f\n2", "TableUnreadable", "row 3 ends with cell 1, but there are 2 columns; is the row cut off?"),
+        ('age,sex,x\n1,f,"a\n2,m,b\n', "TableUnreadable", "row 2 has a quote that does not end"),
+        ('age,sex,x\n1,f,"a\n2,m,"b\n3,m,c\n', "TableUnreadable", "row 2 has a quote that does not end"),
+        ('age,sex,x\n1,f,a\n2,m,"b\n', "TableUnreadable", "row 3 has a quote that does not end"),
+        ("\n", "TableUnreadable", "the file is empty"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\r", "TableUnreadable", "this is not CSV, TSV, Parquet or xlsx"),
+        (b"PAR1 and no more", "TableUnreadable", "the file is damaged"),
+        (b"PK\x03\x04 and no more", "TableUnreadable", "the file is damaged"),
+        (b"\x1f\x8b\x08\0", "TableUnreadable", "the file is damaged"),
+        (b"age,sex\n1,\x81\n", "TableUnreadable", "set `encoding`"),
+    ],
+)
+def test_the_message_names_the_cause(tmp_path, monkeypatch, chunk, content, public, text):
+    monkeypatch.setattr(text_file, "CHUNK", chunk)
+    path = tmp_path / "t.csv"
+    path.write_bytes(content.encode() if isinstance(content, str) else content)
+    error = refusal(path)
+    assert error.public == public
+    assert str(error).startswith(f"{path}: ")
+    assert text in str(error)
+
+
+def test_a_category_named_total_is_no_footer(tmp_path):
+    (tmp_path / "t.csv").write_text("resection,age,sex\n" + "total,60,f\npartial,70,m\n" * 3)
+    assert Table.open(tmp_path, COLUMNS, {}).rows == 6
+
+
+def test_a_last_number_that_is_a_sum_by_chance_is_a_record(tmp_path):
+    for ages in ([1, 2, 3, 6], [0] * 20 + [1, 1], [1, -1] * 10 + [1, 1], [0] * 20):
+        (tmp_path / "t.csv").write_text("age,sex\n" + "".join(f"{age},f\n" for age in ages))
+        assert Table.open(tmp_path, COLUMNS, {}).rows == len(ages)
+
+
+def workbook(folder, *rows):
+    book = openpyxl.Workbook()
+    sheet = book.create_sheet("Data")
+    for row in [["Register"], ["age", "sex", "bmi"], [1, "f", "#REF!"], *rows]:
+        sheet.append([None] * 26 + row)
+    book.save(folder / "t.xlsx")
+    return folder / "t.xlsx"
+
+
+@pytest.mark.parametrize(
+    ("row", "public", "text"),
+    [
+        (["#DIV/0!", "m"], "NotANumber (age)", "row 4, column age: '#DIV/0!' is the error of a formula"),
+        ([2, "#NAME?"], "UnknownLevel (sex)", "row 4, column sex: '#NAME?' is the error of a formula"),
+        (["=AA3+1", "m"], "NotANumber (age)", "row 4, column age: '=…' is a formula without a stored result"),
+    ],
+)
+def test_an_error_in_a_workbook_is_no_missing_value(tmp_path, row, public, text):
+    with pytest.raises(TableError) as caught:
+        Table.open(workbook(tmp_path, row), COLUMNS | {"sex": {"levels": ["f", "m"], "other": True}})
+    assert (caught.value.public, text in caught.value.text) == (public, True)
+
+
+def test_errors_that_mean_missing_and_those_below_the_last_record(tmp_path):
+    path = workbook(tmp_path, ["#N/A", "m"], ["#NUM!", "m"], ["#DIV/0!", None, "#DIV/0!"])
+    with Table.open(path, {"age": {"missing": ["#NUM!"]}}) as table:
+        (batch,) = table.batches()
+    np.testing.assert_equal(batch["age"], [1, np.nan, np.nan])
+
+
+def test_a_local_name_stays_in_the_silo(tmp_path):
+    (tmp_path / "t.csv").write_text("age,sex\n1,f\n")
+    error = refusal(tmp_path, localNames={"age": "Alter"})
+    assert (error.public, "'Alter'" in error.text) == ("ColumnMissing (age)", True)
+
+
+def test_a_path_must_lead_to_one_table(tmp_path):
+    assert "No such file" in refusal(tmp_path / "t.csv").text
+    assert "the folder has no CSV" in refusal(tmp_path).text
+    for name in ("a.csv", "b.csv"):
+        (tmp_path / name).write_text("age,sex\n1,f\n")
+    assert "several tables (a.csv, b.csv)" in refusal(tmp_path).text
+
+
+def test_two_sheets_with_the_columns_need_a_choice(tmp_path):
+    book = openpyxl.Workbook()
+    for rows, sheet in enumerate((book.create_sheet("May"), book.create_sheet("June")), 1):
+        for row in [["age", "sex"], *[[1, "f"]] * rows]:
+            sheet.append(row)
+    book.save(tmp_path / "t.xlsx")
+    assert "the sheets 'May', 'June' could each be the table; set `sheet`" in refusal(tmp_path).text
+    assert "there is no sheet 'July'" in refusal(tmp_path, sheet="July").text
+    assert Table.open(tmp_path, COLUMNS, {"sheet": "june"}).rows == 2
+
+
+def test_a_column_that_is_not_on_offer_is_refused_under_any_name(tmp_path):
+    assert refusal(tmp_path / "never opened", columns=["Age"]).public == "ColumnNotOffered (sex)"
+    settings = TableSettings(columns=["age"], local_names={"age": "Alter"})
+    assert settings.refusal({"columns": {"years": {"from": "age"}}}) is None
+    assert "does not offer hiv; it offers age" in settings.refusal({"columns": {"age": {"from": "hiv"}}})
+    assert "does not offer Alter" in settings.refusal({"columns": {"Alter": {}}})
+    assert "allowTrees" in settings.refusal({"columns": {"age": {}}, "steps": [{"trees": {"target": "age"}}]})
+
+
+def test_a_table_that_changes_stops_the_job_also_across_a_restart(tmp_path):
+    path = tmp_path / "t.csv"
+    path.write_text("age,sex\n1,f\n")
+    ctx = QuestionContext(dataset=Dataset("a", path), analysis={"columns": COLUMNS}, state_dir=tmp_path / "state")
+    table = table_of(ctx)
+    os.utime(path, (1, 1))
+    assert table_of(ctx) is table
+    assert table_of(replace(ctx, cache={})).rows == 1
+    path.write_text("age,sex\n2,f\n")
+    for read in (table.batches, lambda: table_of(ctx), lambda: table_of(replace(ctx, cache={}))):
+        with pytest.raises(TableError, match="has changed since the job began") as caught:
+            read()
+        assert caught.value.public == "TableChanged"
+
+
+def test_the_settings_need_no_extra():
+    script = "import sys, umbel.tables.settings, umbel.cli.table; sys.exit('pyarrow' in sys.modules)"
+    subprocess.run([sys.executable, "-c", script], check=True)
