@@ -27,12 +27,15 @@ SIGNATURES = {
 }
 # Display formats of dates, by the option that declares them to pyreadstat, which knows only their common spellings.
 DATE_FORMATS = {
-    "extra_date_formats": r"%-?t?d.*|(WORDDAT[EX]|EURDFD[DE]|NLDATE|MONYY)[\d.]*",
-    "extra_datetime_formats": r"%-?t[cC].*(YY|yy).*",
+    "extra_date_formats": r"%-?t?d.*|(WORDDAT[EX]|EURDF(D[DE]|MY)|NLDATE|MONYY|YYMON|JULIAN|(MMYY|YYMM)[CDNPS]?)[\d.]*",
+    "extra_datetime_formats": r"%-?t[cC].*(YY|yy).*"
+    r"|(E8601D[NXZ]|B8601D[XZ]|IS8601D[NZ]|NLDATM|EURDFDT|DTMONYY|DTWKDATX)[\d.]*",
 }
 # SAS shows a datetime with this format as a date. It is stored in seconds, which pyreadstat would read as days.
 DTDATE = r"DTDATE[\d.]*"
 SAS_EPOCH = datetime.datetime(1960, 1, 1)
+# SAS has no February 29 in 4000 and 8000, so its count of days falls behind by one from each of these days on.
+SAS_SKIPPED_DAYS = (datetime.date(4000, 2, 29), datetime.date(8000, 2, 29))
 XPORT_RECORD = 80  # bytes
 CHUNK_CELLS = 1 << 20
 FORMATS = {"sas7bdat": "SAS", "xport": "SAS transport", "dta": "Stata", "sav": "SPSS"}
@@ -126,7 +129,22 @@ def _values(
                 values[field] = [None if it is None else SAS_EPOCH + datetime.timedelta(0, it) for it in stored[field]]
         except OverflowError:
             raise TableError("TableUnreadable", f"column {field} has a date that is out of range; correct it") from None
+    if kind in ("sas7bdat", "xport"):
+        for field, cells in values.items():
+            if isinstance(next((cell for cell in cells if cell is not None and cell == cell), None), datetime.date):
+                values[field] = [_as_sas_shows(cell) if isinstance(cell, datetime.date) else None for cell in cells]
     return values
+
+
+def _as_sas_shows(read: datetime.date) -> datetime.date:
+    """Corrects a date or datetime that was counted from SAS's number in the ordinary calendar.
+
+    Other programs write 31DEC9999 as a number beyond SAS's last day. That stays the last day.
+    """
+    for skipped in SAS_SKIPPED_DAYS:
+        if skipped.toordinal() <= read.toordinal() < datetime.date.max.toordinal():
+            read += datetime.timedelta(1)
+    return read
 
 
 def _read(path: Path, kind: str, **options: Any) -> Any:

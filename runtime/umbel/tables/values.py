@@ -24,6 +24,7 @@ Values = NDArray[np.float64]
 MISSING = ("", "NA", "N/A", "#N/A", "#NV", "<NA>", "NaN", "NULL", "\\N", "?", ".")  # not `-` or `none`: often a finding
 MISSING_KEYS = frozenset(text.casefold() for text in MISSING)
 ERROR = re.compile(r"#[A-Z/0]{3,}[!?]")  # of a spreadsheet, like #DIV/0!
+FIRST_YEAR_OF_CODES = 4000  # databases write "not yet" as 9999-12-31, 8888-08-08 or 4712-12-31
 YES_NO = {**TRUTH, "yes": 1.0, "no": 0.0}
 
 
@@ -158,7 +159,11 @@ class Converter:
             raise _BadCell(
                 "AmbiguousDate", f"does not fit the column's order, {self._date_order}; write all dates alike"
             )
-        return math.nan if date in self._missing_dates else day_number(date)
+        if date in self._missing_dates:
+            return math.nan
+        if date.year >= FIRST_YEAR_OF_CODES:
+            raise _BadCell("NotADate", f"is a code, and not a real date; list '{date}' in `missing`")
+        return day_number(date)
 
     def _check_calculated(self, text: str) -> None:
         """Refuses a spreadsheet's error or uncalculated formula, even in a column with `other: true`."""

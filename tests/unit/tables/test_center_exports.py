@@ -134,3 +134,24 @@ def test_a_file_is_read_in_chunks_if_its_rows_can_be_sought(tmp_path, monkeypatc
     assert len(next(readstat.ReadstatFile(path, kind, ["x"], TableSettings()).blocks()).rows) == loaded
     assert read(path, {}) == pytest.approx(frame.x.tolist(), nan_ok=True)
     assert read(path, {}, lastRow=5)[3:] == [4.5, 5]
+
+
+@pytest.mark.parametrize(
+    ("display", "unit"),
+    [("DATE9.", 1), ("YYMON7.", 1), ("DATETIME20.", 86_400), ("DTDATE9.", 86_400), ("E8601DN10.", 86_400)],
+)
+def test_high_dates_are_read_in_the_calendar_of_sas(tmp_path, display, unit):
+    """SAS has no leap day in 4000 and 8000. pyreadstat and haven have, and write 31DEC9999 as 2936549."""
+    codes = {745_153: "4000-02-28", 745_154: "4000-03-01", 2_206_122: "8000-02-28", 2_206_123: "8000-03-01"}
+    codes |= {2_936_547: "9999-12-31", 2_936_549: "9999-12-31"}
+    for stored, shown in codes.items():
+        frame = pd.DataFrame({"x": [None, (stored + 1) * unit - 1.0, 3654.0 * unit]})
+        pyreadstat.write_xport(frame, path := tmp_path / "t", variable_format={"x": display})
+        assert read(path, {"date": True, "missing": [shown]}) == pytest.approx([float("nan")] * 2 + [1], nan_ok=True)
+
+
+@pytest.mark.parametrize(("cell", "code"), [("31DEC9999", "9999-12-31"), ("08.08.8888", "8888-08-08")])
+def test_a_code_for_no_date_must_be_declared(tmp_path, cell, code):
+    with pytest.raises(TableError) as caught:
+        read(written(tmp_path / "t.csv", [["id", "x"], [1, "2020-01-31"], [2, cell]]), {"date": True})
+    assert f"row 3, column x: '{cell}' is a code, and not a real date; list '{code}' in `missing`" in caught.value.text

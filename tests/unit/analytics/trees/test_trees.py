@@ -64,7 +64,7 @@ def train(contexts, between=lambda name: None, **options):
             between(name)
             return self._silos.sum(name, **payload)
 
-    outcome = run_in_process(lambda silos, ctx: driver.program(Watched(silos), ctx), stock.app, contexts, **options)
+    outcome = run_in_process(lambda silos, ctx: driver.program(Watched(silos), ctx), driver.app, contexts, **options)
     return replace(outcome, text=json.dumps(outcome.result["steps"][-1]))
 
 
