@@ -22,7 +22,7 @@ from .text import ROOT, anchors
 
 PACKAGES = ("runtime/umbel", "operator/umbel_operator")
 SEGMENT = r"(?:\.\w+|\.\{\}|\[[\w{}]*\])"
-STYLES = ROOT / "runtime/umbel/report"  # CSS variables look like options
+STYLES = "report"  # the folders of this name, whose CSS variables look like options
 # Messages also name these options of other programs: builders, sbatch, systemctl, journalctl, kubectl and wsl.
 FOREIGN_OPTIONS = {
     "--platform",
@@ -52,7 +52,7 @@ def texts(node: ast.AST) -> Iterator[str]:
 
 @functools.cache
 def messages() -> list[tuple[str, str]]:
-    files = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if STYLES not in path.parents)
+    files = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if path.parent.name != STYLES)
     found = ((path.name, text) for path in files for text in texts(ast.parse(path.read_text("utf-8"))))
     return [(file, text) for file, text in found if " " in text and not text.startswith("\nimport ")]  # no programs
 
