@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from umbel.aggregation.query import Query
 from umbel.aggregation.words import encode
 from umbel.job import parse, resolve
-from umbel.masking import answers, exact, masks, shamir
+from umbel.masking import answers, census, exact, masks, shamir
 from umbel.masking.carries import LongNumbers
 from umbel.masking.silo_sum import NONCE, roll_of
 from umbel.masking.update_words import UpdateWords, layout_digest
@@ -51,6 +51,17 @@ def _words(context: pb.SumContext, query: Query) -> UpdateWords:
 
 def _masked(words: np.ndarray, used: list[masks.Signed], long: Sequence[LongNumbers] = ()) -> str:
     return b"".join(it.tobytes() for it in masks.masked([words.copy()], used, long)).hex()
+
+
+def _census(own: dict[str, dict[str, bytes]], roll: bytes) -> dict[str, Any]:
+    seal = X25519PrivateKey.from_private_bytes(own["b"]["seal key"])
+    shared = {peer: seal.exchange(X25519PublicKey.from_public_bytes(_public(own[peer]["seal key"]))) for peer in "ac"}
+    entry = census.entry_of([pb.MetricShape(name="f1", kind="f1:macro", size=16)], ["f1", "loss"])
+    masks.MaskStreams(masks.census_mask("b", peer, it, roll) for peer, it in shared.items()).apply(entry)
+    sealed = AESGCM(masks.derive(shared["a"], "umbel shares 1", roll, "b", "a")).encrypt(
+        NONCE, bytes(66), entry.tobytes()
+    )
+    return {"b's masked entry": entry.tobytes().hex(), "66 zeros, sealed by b for a": sealed.hex()}
 
 
 def vectors() -> dict[str, Any]:
@@ -92,6 +103,7 @@ def vectors() -> dict[str, Any]:
             "an answer": ANSWER,
             "its masked words": _masked(answer, used, answers.long_numbers(form)),
         },
+        "a census of f1 and loss; b has only f1, as f1:macro of 16 classes": _census(own, roll),
     }
 
 

@@ -30,7 +30,7 @@ from umbel.masking.identity import Identity, Objection
 from umbel.masking.journal import UnmaskingJournal
 from umbel.masking.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
 from umbel.masking.update_words import UnfitUpdate
-from umbel.privacy.terms import CARRIES, OLD_ENCODING, SECURE_AGGREGATION
+from umbel.privacy.terms import CARRIES, CENSUS, OLD_ENCODING, SECURE_AGGREGATION
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError
@@ -44,7 +44,7 @@ class MaskedTasks:
     ``file``: that of ``--privacy``. ``declared``: this silo's latest numbers of examples. Raises CliError.
     """
 
-    features: Sequence[str] = (SECURE_AGGREGATION, CARRIES)
+    features: Sequence[str] = (SECURE_AGGREGATION, CARRIES, CENSUS)
     needs_buffer_values = True
 
     def __init__(

@@ -43,6 +43,11 @@ def pair_mask(silo: str, key: X25519PrivateKey, peer: str, peer_key: bytes, roll
     return derive(shared, "umbel pair mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
 
 
+def census_mask(silo: str, peer: str, shared: bytes, roll: bytes) -> Signed:
+    """``shared``: the secret of the two seal keys. Unlike a mask key, they are not revealed if a silo drops out."""
+    return derive(shared, "umbel census mask 1", roll, *sorted((silo, peer))), 1 if silo < peer else -1
+
+
 class MaskStreams:
     """The random streams that mask one vector, part by part. ``long``: its long numbers; the caller carries."""
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable
 
 import numpy as np
 
 from umbel.aggregation.release import Reducer
 from umbel.job import FederatedJob
+from umbel.masking import census
 from umbel.masking.metric_words import MetricWords
 from umbel.masking.server_sum import ServerSum, SumStage
 from umbel.privacy.terms import JobTerms
@@ -15,7 +17,11 @@ from umbel.wire import umbel_pb2 as pb
 
 
 class MetricSum(ServerSum):
-    """The server's secure sum of the metrics of one training or evaluation."""
+    """The server's secure sum of the metrics of one training or evaluation.
+
+    The silos' entries in the census come with their shares. Their masks cancel only if none is missing, so after a
+    dropout between keys and shares the sum begins again with the other silos.
+    """
 
     def __init__(
         self,
@@ -26,7 +32,7 @@ class MetricSum(ServerSum):
         wait: float,
     ) -> None:
         super().__init__(context, send, now, wait)
-        self._job = job
+        self._names, self._min_cohort = JobTerms.of(job).sent_metrics, job.spec.privacy.min_cohort
         self._layout: MetricWords | None = None
         self._total = np.zeros(0, np.uint64)
         self._arriving: dict[str, bytearray] = {}
@@ -36,7 +42,23 @@ class MetricSum(ServerSum):
     def take(self, silo: str, step: pb.SumStep, now: float) -> None:
         if step.WhichOneof("step") == "words" and self.collects_from(silo) and silo not in self._summed:
             self._take_words(silo, step.words)
+        elif step.WhichOneof("step") == "shares" and self.context.census and self.stage is SumStage.SHARES:
+            self._take_entry(silo, step.census.get(silo, b""))
         super().take(silo, step, now)
+
+    def _take_entry(self, silo: str, entry: bytes) -> None:
+        if silo in self.present and len(entry) == census.entry_bytes(self._names):
+            self.census[silo] = entry
+        else:
+            self.drop([silo])
+
+    def _next(self, now: float) -> None:
+        if not (self.context.census and self.stage is SumStage.SHARES and self.present != self.keys.keys()):
+            return super()._next(now)
+        context = copy.copy(self.context)
+        for silo in self.context.cohort.keys() - self.present:
+            del context.cohort[silo]
+        self._start(context, now)
 
     def _take_words(self, silo: str, words: pb.Words) -> None:
         data = self._arriving.setdefault(silo, bytearray())
@@ -53,8 +75,8 @@ class MetricSum(ServerSum):
         if self.stage is not SumStage.COLLECTING:
             return
         if self._layout is None:
-            names, least = JobTerms.of(self._job).sent_metrics, self._job.spec.privacy.min_cohort
-            self._layout = MetricWords(self.keys, names, self.context.threshold, least)
+            entries = self.census.values() if self.context.census else None
+            self._layout = MetricWords(self.keys, self._names, self.context.threshold, self._min_cohort, entries)
             self._total, self.deadline = np.zeros(self._layout.length + 1, np.uint64), now + self._patience
         if self.present <= self._summed or (self.deadline is not None and now >= self.deadline):
             self.close(self._summed, now)
@@ -64,11 +86,11 @@ class MetricSum(ServerSum):
             if keys.bound:
                 self.drop(self.present.difference(keys.bound))
 
-    def result(self, into: Reducer) -> dict[str, frozenset[str]] | None:
-        """Fills ``into``, and returns the silos behind each metric; None if there is no sum."""
+    def result(self, into: Reducer) -> dict[str, int] | None:
+        """Fills ``into``, and returns the number of silos behind each metric; None if there is no sum."""
         layout = self._layout
         if self.stage is not SumStage.DONE or layout is None or not self.unmask(self._total, layout.long_numbers()):
             return None
         if not layout.decode(self._total[:-1], len(self.survivors), into):
             return None
-        return {name: silos.intersection(self.survivors) for name, silos in layout.having.items()}
+        return {name: into.sums[name].members for name in self._names}

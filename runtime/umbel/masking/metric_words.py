@@ -1,13 +1,13 @@
 """A silo's metrics as words, and their sum as what the server would have summed itself.
 
-With its keys each silo lists the metrics that it has. A metric gets words only if ``minCohort`` silos would have it
-after the worst dropout; otherwise its sum could be the value of one silo.
+A metric gets words only if ``minCohort`` silos would have it after the worst dropout; otherwise its sum could be the
+value of one silo. `umbel.masking.census` finds out how many have it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -17,31 +17,14 @@ from numpy.typing import NDArray
 from umbel.aggregation import release
 from umbel.aggregation.release import MetricTotal, Reducer
 from umbel.aggregation.words import Words
-from umbel.masking import exact
+from umbel.masking import census, exact
 from umbel.masking.carries import LongNumbers
 from umbel.sdk import pooled
 from umbel.wire import umbel_pb2 as pb
 
 COUNTED = (release.NOT_FINITE, release.UNDECLARED)
-FEWEST_CLASSES, FEWEST_KEYS, MOST_KEYS = 16, 2**15, 2**17  # sizes are powers of two, so that they tell little
 
 Integers = NDArray[np.int64]
-
-
-def shapes_of(own: Reducer) -> list[pb.MetricShape]:
-    """``own``: has the metrics of this silo alone."""
-    found = ((name, kind, total.cells) for name, total in sorted(own.sums.items()) for kind in total.kinds)
-    return [pb.MetricShape(name=name, kind=kind, size=_size(kind, cells)) for name, kind, cells in found]
-
-
-def _size(kind: str, cells: Mapping[int, int]) -> int:
-    if classes := pooled.classes_of(kind):
-        return classes * pooled.PROBABILITY_KEYS
-    if kind in pooled.CURVES:
-        return max(FEWEST_KEYS, 1 << max(map(abs, cells)).bit_length())
-    if pooled.BY_CLASS.fullmatch(kind):
-        return max(FEWEST_CLASSES, 1 << max(max(divmod(key, pooled.CLASSES)) for key in cells).bit_length())
-    return 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,28 +75,30 @@ class MetricSlot:
 
 
 class MetricWords:
-    """The layout that follows from all silos' keys. ``names``: the job's metrics. ``withheld``: how many metrics get no
-    words, by reason."""
+    """The layout of one sum.
 
-    def __init__(self, keys: Mapping[str, pb.SiloKeys], names: list[str], threshold: int, min_cohort: int) -> None:
+    ``names``: the job's metrics. ``entries``: every silo's masked entry in the census; None if the sum has none, so
+    that ``keys`` list the metrics. ``withheld``: how many metrics get no words, by reason.
+    """
+
+    def __init__(
+        self,
+        keys: Mapping[str, pb.SiloKeys],
+        names: list[str],
+        threshold: int,
+        min_cohort: int,
+        entries: Collection[bytes] | None = None,
+    ) -> None:
         self.withheld: Counter[str] = Counter()
-        self.having: dict[str, frozenset[str]] = {}
         self._names = sorted(names)
         self._slots: list[MetricSlot] = []
-        for name in self._names:
-            shapes = {
-                silo: shape
-                for silo, of in keys.items()
-                for shape in of.metrics
-                if shape.name == name and _is_valid(shape)
-            }
-            kinds = {shape.kind for shape in shapes.values()}
-            self.having[name] = frozenset(shapes)
-            if len(kinds) > 1:
+        found = census.listed(keys) if entries is None else census.count(entries, names)
+        for name, tally in ((name, found[name]) for name in self._names if name in found):
+            if tally.kind is None:
                 self.withheld[release.INCONSISTENT] += 1
-            elif len(shapes) - (len(keys) - threshold) >= min_cohort:
-                self._slots.append(MetricSlot(name, kinds.pop(), max(shape.size for shape in shapes.values())))
-            elif shapes:
+            elif tally.silos - (len(keys) - threshold) >= min_cohort:
+                self._slots.append(MetricSlot(name, tally.kind, tally.size))
+            else:
                 self.withheld[release.BELOW_MIN_COHORT] += 1
         self._head = 1 + len(COUNTED) + len(self._names)
         self.length = self._head + sum(slot.length for slot in self._slots)
@@ -152,13 +137,3 @@ class MetricWords:
                 return False
             slot.decode(part, into.sums[slot.name])
         return all(pooled.is_possible(kind, total.cells) for total in into.sums.values() for kind in total.kinds)
-
-
-def _is_valid(shape: pb.MetricShape) -> bool:
-    if classes := pooled.classes_of(shape.kind):
-        return shape.size == classes * pooled.PROBABILITY_KEYS
-    if shape.kind in pooled.CURVES:
-        return 0 < shape.size <= MOST_KEYS
-    if pooled.BY_CLASS.fullmatch(shape.kind):
-        return 0 < shape.size <= pooled.CLASSES
-    return shape.kind in ("", *pooled.FOUR_NUMBERS) and not shape.size

@@ -18,6 +18,7 @@ from umbel.masking.metric_sum import MetricSum
 from umbel.masking.model import MaskedModel
 from umbel.masking.server_sum import STEP_SECONDS, ServerSum, SumStage
 from umbel.masking.training import MASKED
+from umbel.privacy.terms import CENSUS
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.rounds import reasons
@@ -56,6 +57,7 @@ class MaskedRounds:
         self._updates: ServerSum | None = None
         self._metrics: MetricSum | None = None
         self._unmask: do.Unmask | None = None
+        self._outdated: set[str] = set()  # the silos whose clients know no census
         self._told: set[str | frozenset[str]] = set()  # the dropouts and bound cohorts that the engine knows of
 
     def act(self, action: do.Action) -> None:
@@ -100,6 +102,7 @@ class MaskedRounds:
             self._updates.close(action.survivors, now)
         kind = pb.SumContext.EVALUATION_METRICS if action.evaluation else pb.SumContext.TRAINING_METRICS
         context = self._context(kind, action.round, action.attempt, dict.fromkeys(action.survivors, 0))
+        context.census = self._outdated.isdisjoint(action.survivors)
         self._metrics = MetricSum(self._job, context, self._send, now, STEP_SECONDS)
 
     def _end(self) -> None:
@@ -119,7 +122,8 @@ class MaskedRounds:
                 each.take(silo, step, self._host.clock())
         return True
 
-    def joined(self, silo: str) -> None:
+    def joined(self, silo: str, features: Collection[str]) -> None:
+        self._outdated = self._outdated - {silo} if CENSUS in features else self._outdated | {silo}
         for each in self._sums():
             each.repeat(silo)
 

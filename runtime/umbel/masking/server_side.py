@@ -88,8 +88,8 @@ class RoundExchange(Protocol):
     def tick(self) -> None:
         """Acts on what has happened since the last call."""
 
-    def joined(self, silo: str) -> None:
-        """Repeats what a silo may have missed while it was not connected."""
+    def joined(self, silo: str, features: Collection[str]) -> None:
+        """Repeats what a silo may have missed while it was not connected. ``features``: of its Hello."""
 
     def take(self, silo: str, step: pb.SumStep) -> bool:
         """Takes a silo's step of a secure sum. Returns False if the job's protocol has no such messages."""
@@ -145,7 +145,7 @@ class PlainRounds:
     def tick(self) -> None:
         pass
 
-    def joined(self, silo: str) -> None:
+    def joined(self, silo: str, features: Collection[str]) -> None:
         pass
 
     def take(self, silo: str, step: pb.SumStep) -> bool:

@@ -55,26 +55,31 @@ class ServerSum:
     """The server's state in one secure sum.
 
     ``send``: delivers a step, if the silo is connected. ``present``: the silos that can still answer. ``deadline``:
-    when `tick` is due. ``keys``: those of the silos in the list that was passed on.
+    when `tick` is due. ``keys``: those of the silos in the list that was passed on. ``census``: see `MetricSum`.
     """
 
     def __init__(
         self, context: pb.SumContext, send: Callable[[str, pb.SumStep], None], now: float, patience: float
     ) -> None:
+        self._deliver = send
+        self._patience = patience
+        self._sent: dict[str, list[pb.SumStep]] = {}
+        self._start(context, now)
+
+    def _start(self, context: pb.SumContext, now: float) -> None:
         self.context = context
         self._begin = context.SerializeToString()
         self.id = hashlib.sha256(self._begin).digest()
         self.stage = SumStage.KEYS
         self.present = set(context.cohort)
-        self.deadline: float | None = now + patience
+        self.deadline: float | None = now + self._patience
         self.keys: dict[str, pb.SiloKeys] = {}
         self.survivors: list[str] = []
-        self._deliver = send
-        self._patience = patience
+        self.census: dict[str, bytes] = {}
         self._roll = b""
         self._sharers: list[str] = []
         self._answers: dict[str, Any] = {}
-        self._sent: dict[str, list[pb.SumStep]] = {silo: [] for silo in context.cohort}
+        self._sent |= {silo: [] for silo in context.cohort}
         self._tell_all(begin=self._begin)
 
     def _tell(self, silo: str, **step: Any) -> None:
@@ -157,7 +162,7 @@ class ServerSum:
             self._sharers, self.stage, self.deadline = sorted(self.present), SumStage.COLLECTING, None
             for silo in self._sharers:
                 theirs = {peer: answers[peer].of[silo] for peer in self._sharers if peer != silo}
-                self._tell(silo, your_shares=pb.BySilo(of=theirs))
+                self._tell(silo, your_shares=pb.BySilo(of=theirs), census=self.census)
         else:
             self.stage = SumStage.REVEALING
             self._tell_all(signatures=pb.BySilo(of=answers))

@@ -21,11 +21,11 @@ from umbel.aggregation.words import Words
 from umbel.manifest import rules
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.manifest.traits import Trait
-from umbel.masking import masks
+from umbel.masking import census, masks
 from umbel.masking.carries import LongNumbers
 from umbel.masking.identity import Identity, Objection
 from umbel.masking.journal import JournalEntry, UnmaskingJournal
-from umbel.masking.metric_words import MetricWords, shapes_of
+from umbel.masking.metric_words import MetricWords
 from umbel.masking.silo_sum import SiloSum
 from umbel.privacy.terms import OLD_ENCODING, JobTerms
 from umbel.wire import umbel_pb2 as pb
@@ -33,6 +33,10 @@ from umbel.wire import umbel_pb2 as pb
 PIECE_BYTES = 60_000  # of words in one message; HTTP takes 64 KiB
 REPEATED = "a sum over this model was unmasked before"
 START_AGAIN = "a second one could reveal the difference, so start a new job from the last model, with another seed"
+LISTED = (
+    "the server or a silo runs Umbel 0.3 or older, so the server learns which metrics each silo has a value for; "
+    "update that side"
+)
 UPDATES, ANSWERS = pb.SumContext.UPDATES, pb.SumContext.ANSWERS
 
 Token = tuple[int, int, int]  # server epoch, round, attempt
@@ -75,8 +79,9 @@ class OpenSum:
 class MaskingSilo:
     """A silo's state in all secure sums of one job.
 
-    ``identity``: reads this silo's files. ``object_``: gets the reason for each objection. ``sums``: the newest one of
-    each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries.
+    ``identity``: reads this silo's files. ``object_``: gets each objection and warning. ``sums``: the newest one of
+    each kind. ``measured``: by kind. ``old_encoding``: this silo also takes part in sums without carries, and in
+    sums without a census although it pins its peers.
     """
 
     def __init__(
@@ -99,6 +104,7 @@ class MaskingSilo:
         self._journal = journal
         self._object = object_
         self._old_encoding = old_encoding
+        self._warned = False
 
     def answer(self, step: pb.SumStep) -> list[pb.SumStep]:
         """Returns what to send. A step that comes again, as on a new session, gets the same answer."""
@@ -140,12 +146,14 @@ class MaskingSilo:
         if current is None:
             yield {"keys": self._begin(held, step.begin)}
         elif kind == "all_keys":
-            shares = current.share(step.all_keys.of)
+            shares = current.share(step.all_keys.of, self._census_entry(held))
             self._check_encoding(current)
-            yield {"shares": pb.BySilo(of=shares)}
+            yield {"shares": pb.BySilo(of=shares), "census": current.census}
         elif kind == "your_shares":
-            current.open(step.your_shares.of)
+            current.open(step.your_shares.of, step.census)
             if held.measured is not None:
+                if self.measured.get(held.context.kind) is held.measured:  # until now the sum could begin again
+                    del self.measured[held.context.kind]
                 yield from self._metrics(current, held.measured.own)
         elif kind == "survivors":
             signature = current.confirm(step.survivors.names)
@@ -163,7 +171,7 @@ class MaskingSilo:
         context, identity = held.context, self._identity()
         self._check(context, identity.approved.terms)
         if context.kind not in (UPDATES, ANSWERS):
-            held.measured = self.measured.pop(context.kind, None)
+            held.measured = self.measured.get(context.kind)
             if held.measured is None or (held.measured.token, held.measured.subject) != (
                 token_of(context),
                 context.subject,
@@ -172,8 +180,23 @@ class MaskingSilo:
         held.sum, earlier = SiloSum(self.silo, begin, identity), self._journal.find(context)
         if earlier is not None and earlier.round == context.round and not earlier.fits(context):
             raise Objection(f"{REPEATED}, and a silo's number of examples has changed since; {START_AGAIN}")
-        shapes = shapes_of(held.measured.own) if held.measured else []
+        shapes = self._list(held.measured.own, identity) if held.measured and not context.census else []
         return held.sum.advertise(shapes, sorted(earlier.survivors) if earlier else [])
+
+    def _census_entry(self, held: OpenSum) -> Words | None:
+        if held.measured is None or not held.context.census:
+            return None
+        return census.entry_of(census.shapes_of(held.measured.own), self.terms.sent_metrics)
+
+    def _list(self, own: Reducer, identity: Identity) -> list[pb.MetricShape]:
+        """Returns the unmasked list that older versions need. A server could pretend to be old, so a silo that guards
+        against a modified server by pins does not believe it."""
+        if identity.approved.peers is not None and not self._old_encoding:
+            raise Objection(f"no metrics are sent: {LISTED}, or accept this with policy.privacy.allowOldEncoding")
+        if not self._warned:
+            self._warned = True
+            self._object(LISTED)
+        return census.shapes_of(own)
 
     def _check(self, context: pb.SumContext, now_approved: JobTerms) -> None:
         terms, roster = self.terms, len(self.terms.silos)
@@ -200,7 +223,8 @@ class MaskingSilo:
             raise Objection(f"{older if current.context.carries else 'the server'}: {OLD_ENCODING}")
 
     def _metrics(self, current: SiloSum, own: Reducer) -> Iterator[dict[str, Any]]:
-        layout = MetricWords(current.keys, self.terms.sent_metrics, self.terms.threshold, self.terms.min_cohort)
+        terms, entries = self.terms, current.census.values() if current.context.census else None
+        layout = MetricWords(current.keys, terms.sent_metrics, terms.threshold, terms.min_cohort, entries)
         long = layout.long_numbers() if current.has_carries else []
         data = b"".join(block.tobytes() for block in masks.masked([layout.encode(own)], current.take_masks(), long))
         for offset in range(0, len(data), PIECE_BYTES):

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from google.protobuf.message import DecodeError
 
+from umbel.aggregation.words import Words
 from umbel.masking import masks, shamir
 from umbel.masking.identity import Identity, Objection, verify
 from umbel.privacy.endorsement import framed
@@ -43,12 +44,13 @@ class SiloSum:
     """A silo's keys and shares in one secure sum.
 
     ``begin``: the serialized context, which the caller has checked. ``keys``: those of every silo, after `share`.
-    ``survivors``: after `confirm`.
+    ``census``: the masked entries by silo; its own after `share`, and all after `open`. ``survivors``: after `confirm`.
     """
 
     def __init__(self, silo: str, begin: bytes, identity: Identity) -> None:
         self.context = pb.SumContext.FromString(begin)
         self.keys: dict[str, pb.SiloKeys] = {}
+        self.census: dict[str, bytes] = {}
         self.survivors: list[str] = []
         self._silo = silo
         self._begin = begin
@@ -76,8 +78,9 @@ class SiloSum:
     def _statement(self, silo: str, keys: bytes) -> bytes:
         return framed("umbel keys 1", self._begin, self._identity.approved.terms.digest, silo, keys)
 
-    def share(self, everybody: Mapping[str, pb.SignedKeys]) -> dict[str, bytes]:
-        """Returns the shares of both secrets, sealed for each peer."""
+    def share(self, everybody: Mapping[str, pb.SignedKeys], entry: Words | None = None) -> dict[str, bytes]:
+        """Returns the shares of both secrets, sealed for each peer. ``entry``: this silo's in the census. It is masked,
+        and the seals vouch for it."""
         self._require(not self._roll and self._silo in everybody, "the list of keys came twice, or without this silo")
         self._require_enough(list(everybody), self.context.cohort, "keys")
         self._require(
@@ -94,7 +97,12 @@ class SiloSum:
         )
         shares = {silo: seed + key for silo, seed, key in zip(silos, seeds, keys, strict=True)}
         self._held[self._silo] = shares.pop(self._silo)
-        return {peer: self._cipher(self._silo, peer).encrypt(NONCE, share, None) for peer, share in shares.items()}
+        if entry is not None:
+            pairs = (masks.census_mask(self._silo, peer, self._sealing[peer], self._roll) for peer in shares)
+            masks.MaskStreams(pairs).apply(entry)
+            self.census[self._silo] = entry.tobytes()
+        vouched = self.census.get(self._silo)
+        return {peer: self._cipher(self._silo, peer).encrypt(NONCE, share, vouched) for peer, share in shares.items()}
 
     def _take_keys(self, silo: str, shown: pb.SignedKeys) -> None:
         identity = self._identity
@@ -112,14 +120,17 @@ class SiloSum:
         shared = self._sealing[receiver if sender == self._silo else sender]
         return AESGCM(masks.derive(shared, "umbel shares 1", self._roll, sender, receiver))
 
-    def open(self, sealed: Mapping[str, bytes]) -> None:
-        """Takes the peers' shares. This silo masks with exactly those peers."""
+    def open(self, sealed: Mapping[str, bytes], census: Mapping[str, bytes]) -> None:
+        """Takes the peers' shares and entries. This silo masks with exactly those peers."""
         self._require(bool(self._roll) and not self._masks, "the shares came twice, or before the keys")
         self._require_enough([self._silo, *sealed], self.keys, "shares")
+        if own := self.census.get(self._silo):
+            self.census |= {peer: census[peer] for peer in sealed if len(census.get(peer, b"")) == len(own)}
+            self._require(self.census.keys() == self.keys.keys(), "the census of the metrics lacks a silo's entry")
         made = [masks.own_mask(self._seed, self._roll)]
         for peer, box in sealed.items():
             try:
-                self._held[peer] = self._cipher(peer, self._silo).decrypt(NONCE, box, None)
+                self._held[peer] = self._cipher(peer, self._silo).decrypt(NONCE, box, self.census.get(peer))
                 made.append(masks.pair_mask(self._silo, self._mask_key, peer, self.keys[peer].mask_key, self._roll))
             except (InvalidTag, ValueError):
                 raise Objection(f"the shares of {peer} are not for this list of keys") from None

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 # Features in Hello, which a client has only if its terms demand them. The first is in Welcome too.
 SECURE_AGGREGATION, EXAMPLE_PRIVACY = "secure-aggregation", "example-privacy"
 CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
+CENSUS = "metric-census"  # in Hello; see `umbel.masking.census`
 ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "

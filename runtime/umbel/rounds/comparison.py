@@ -26,6 +26,11 @@ class SiloSet:
     def of(cls, silos: Collection[str]) -> SiloSet:
         return cls(hashlib.blake2b("\n".join(sorted(silos)).encode(), digest_size=8).hexdigest(), len(silos))
 
+    @classmethod
+    def some_of(cls, silos: Collection[str], count: int) -> SiloSet:
+        """Stands for ``count`` of these silos, where masks hide which they are."""
+        return cls(cls.of([*silos, f"#{count}"]).digest, count)
+
     def against(self, reference: SiloSet, members: int) -> Comparison:
         """``members``: how many should evaluate. All of them are a new reference also after one was removed."""
         if reference in (self, SiloSet()):

@@ -13,7 +13,8 @@ from umbel.sdk.pooled import Pooled
 class EvaluationAttempt:
     """One attempt to evaluate a model.
 
-    Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``.
+    Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``. ``unnamed``: under secure
+    aggregation, the number of silos behind each metric that only some have. Nobody knows which they are.
     """
 
     round: int
@@ -22,6 +23,7 @@ class EvaluationAttempt:
     awaited: set[str]
     counted: set[str] = field(default_factory=set)
     declined: set[str] = field(default_factory=set)
+    unnamed: dict[str, int] = field(default_factory=dict)
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
@@ -44,14 +46,15 @@ class EvaluationAttempt:
             if math.isfinite(value) or (isinstance(value, Pooled) and value.cells):
                 self._reporters.setdefault(name, set()).add(silo)
 
-    def unmasked(self, silos: frozenset[str], reporters: Mapping[str, frozenset[str]]) -> None:
+    def unmasked(self, silos: frozenset[str], reporters: Mapping[str, int]) -> None:
         """Under secure aggregation, only the silos in the secure sum count."""
         self.declined |= self.counted - silos
         self.counted &= silos
-        self._reporters = {name: set(of) for name, of in reporters.items()}
+        self.unnamed = {name: count for name, count in reporters.items() if count < len(silos)}
+        self._reporters = {name: set() for name in self.unnamed}
 
     def reporters(self, metric: str) -> set[str]:
-        """Returns the silos behind a metric's mean. One that no silo names is derived from what they all have sent."""
+        """Returns the silos known to be behind a metric. One that no silo names is derived from what all have sent."""
         return self._reporters.get(metric, self.counted)
 
     def decline(self, silo: str) -> None:

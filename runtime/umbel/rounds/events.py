@@ -124,10 +124,10 @@ class UnmaskFailed:
 
 @value
 class EvaluationUnmasked:
-    """The answer to `Unmask` for an evaluation: the ``silos`` in the sum, and those behind each metric."""
+    """The answer to `Unmask` for an evaluation: the ``silos`` in the sum, and how many are behind each metric."""
 
     silos: frozenset[str]
-    reporters: Mapping[str, frozenset[str]]
+    reporters: Mapping[str, int]
 
 
 @value

@@ -46,5 +46,10 @@ def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -
 def _compare(state: State, evaluation: EvaluationAttempt, metric: str) -> tuple[SiloSet, do.Comparison]:
     if state.membership.sampled:  # every random sample estimates the same quantity
         return SiloSet(), "Same"
-    silos, reference = SiloSet.of(evaluation.reporters(metric)), state.saved.references.get(metric, SiloSet())
-    return silos, silos.against(reference, state.membership.expected_evaluators())
+    reference, members = state.saved.references.get(metric, SiloSet()), state.membership.expected_evaluators()
+    if metric not in evaluation.unnamed:
+        silos = SiloSet.of(evaluation.reporters(metric))
+        return silos, silos.against(reference, members)
+    silos = SiloSet.some_of(evaluation.counted, evaluation.unnamed[metric])
+    # Once all members have evaluated, no other set can be larger, so one of the same size is a new reference too.
+    return silos, silos.against(reference, reference.size if len(evaluation.counted) >= members else members)

@@ -563,7 +563,14 @@ class Ack(_message.Message):
     def __init__(self, code: _Optional[_Union[AckCode, str]] = ..., reason: _Optional[_Union[RejectReason, str]] = ...) -> None: ...
 
 class SumStep(_message.Message):
-    __slots__ = ("id", "begin", "keys", "all_keys", "shares", "your_shares", "words", "survivors", "confirm", "signatures", "reveal", "out")
+    __slots__ = ("id", "begin", "keys", "all_keys", "shares", "your_shares", "words", "survivors", "confirm", "signatures", "reveal", "out", "census")
+    class CensusEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -576,6 +583,7 @@ class SumStep(_message.Message):
     SIGNATURES_FIELD_NUMBER: _ClassVar[int]
     REVEAL_FIELD_NUMBER: _ClassVar[int]
     OUT_FIELD_NUMBER: _ClassVar[int]
+    CENSUS_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     begin: bytes
     keys: SignedKeys
@@ -588,10 +596,11 @@ class SumStep(_message.Message):
     signatures: BySilo
     reveal: BySilo
     out: bool
-    def __init__(self, id: _Optional[bytes] = ..., begin: _Optional[bytes] = ..., keys: _Optional[_Union[SignedKeys, _Mapping]] = ..., all_keys: _Optional[_Union[AllKeys, _Mapping]] = ..., shares: _Optional[_Union[BySilo, _Mapping]] = ..., your_shares: _Optional[_Union[BySilo, _Mapping]] = ..., words: _Optional[_Union[Words, _Mapping]] = ..., survivors: _Optional[_Union[Names, _Mapping]] = ..., confirm: _Optional[bytes] = ..., signatures: _Optional[_Union[BySilo, _Mapping]] = ..., reveal: _Optional[_Union[BySilo, _Mapping]] = ..., out: bool = ...) -> None: ...
+    census: _containers.ScalarMap[str, bytes]
+    def __init__(self, id: _Optional[bytes] = ..., begin: _Optional[bytes] = ..., keys: _Optional[_Union[SignedKeys, _Mapping]] = ..., all_keys: _Optional[_Union[AllKeys, _Mapping]] = ..., shares: _Optional[_Union[BySilo, _Mapping]] = ..., your_shares: _Optional[_Union[BySilo, _Mapping]] = ..., words: _Optional[_Union[Words, _Mapping]] = ..., survivors: _Optional[_Union[Names, _Mapping]] = ..., confirm: _Optional[bytes] = ..., signatures: _Optional[_Union[BySilo, _Mapping]] = ..., reveal: _Optional[_Union[BySilo, _Mapping]] = ..., out: bool = ..., census: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
 
 class SumContext(_message.Message):
-    __slots__ = ("kind", "job_uid", "epoch", "round", "attempt", "threshold", "cohort", "subject", "layout", "rounds", "parameters", "state", "planned_steps", "reply_bound", "carries")
+    __slots__ = ("kind", "job_uid", "epoch", "round", "attempt", "threshold", "cohort", "subject", "layout", "rounds", "parameters", "state", "planned_steps", "reply_bound", "carries", "census")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         KIND_UNSPECIFIED: _ClassVar[SumContext.Kind]
@@ -640,6 +649,7 @@ class SumContext(_message.Message):
     PLANNED_STEPS_FIELD_NUMBER: _ClassVar[int]
     REPLY_BOUND_FIELD_NUMBER: _ClassVar[int]
     CARRIES_FIELD_NUMBER: _ClassVar[int]
+    CENSUS_FIELD_NUMBER: _ClassVar[int]
     kind: SumContext.Kind
     job_uid: str
     epoch: int
@@ -655,7 +665,8 @@ class SumContext(_message.Message):
     planned_steps: float
     reply_bound: float
     carries: bool
-    def __init__(self, kind: _Optional[_Union[SumContext.Kind, str]] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., threshold: _Optional[int] = ..., cohort: _Optional[_Mapping[str, int]] = ..., subject: _Optional[bytes] = ..., layout: _Optional[bytes] = ..., rounds: _Optional[int] = ..., parameters: _Optional[_Mapping[str, float]] = ..., state: _Optional[_Mapping[str, float]] = ..., planned_steps: _Optional[float] = ..., reply_bound: _Optional[float] = ..., carries: bool = ...) -> None: ...
+    census: bool
+    def __init__(self, kind: _Optional[_Union[SumContext.Kind, str]] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., threshold: _Optional[int] = ..., cohort: _Optional[_Mapping[str, int]] = ..., subject: _Optional[bytes] = ..., layout: _Optional[bytes] = ..., rounds: _Optional[int] = ..., parameters: _Optional[_Mapping[str, float]] = ..., state: _Optional[_Mapping[str, float]] = ..., planned_steps: _Optional[float] = ..., reply_bound: _Optional[float] = ..., carries: bool = ..., census: bool = ...) -> None: ...
 
 class SiloKeys(_message.Message):
     __slots__ = ("mask_key", "seal_key", "seed_digest", "metrics", "bound", "carries")

@@ -15,7 +15,8 @@ import umbel
 from umbel.aggregation.accumulator import BLOCK, Accumulator
 from umbel.aggregation.release import Floors, Reducer, Releaser
 from umbel.masking import exact, masks, shamir
-from umbel.masking.metric_words import MetricWords, shapes_of
+from umbel.masking.census import shapes_of
+from umbel.masking.metric_words import MetricWords
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 

@@ -105,3 +105,17 @@ def test_masks_with_carries() -> None:
     assert with_carries([exact]) == wanted["-0.1 as a masked exact number"]
     floats = [(int(it * 2**156), list(range(1 + n, 13, 2)), 52) for n, it in enumerate(wanted["an answer"]["sums"])]
     assert with_carries([(7, [0], 64), *floats]) == wanted["its masked words"]
+
+
+def test_census() -> None:
+    wanted = VECTORS["a census of f1 and loss; b has only f1, as f1:macro of 16 classes"]
+    kind = [int.from_bytes(it, "little") for it in (b"f1:macr", b"o", b"", b"", b"")]
+    words = [1, *kind, int.from_bytes(hashlib.sha256(b"f1:macro").digest()[:8], "little"), *[0] * (6 + 13)]
+    for sign, peer, pair in ((-1, "a", (b"a", b"b")), (1, "c", (b"b", b"c"))):
+        secret = key(agreed("seal key", peer), b"umbel census mask 1", ROLL, *pair)
+        stream = Cipher(algorithms.AES(secret), modes.CTR(bytes(16))).encryptor().update(bytes(8 * 26))
+        words = [(it + sign * mask) % 2**64 for it, mask in zip(words, struct.unpack("<26Q", stream), strict=True)]
+    entry = struct.pack("<26Q", *words)
+    assert entry.hex() == wanted["b's masked entry"]
+    cipher = AESGCM(key(agreed("seal key", "a"), b"umbel shares 1", ROLL, b"b", b"a"))
+    assert cipher.decrypt(bytes(12), bytes.fromhex(wanted["66 zeros, sealed by b for a"]), entry) == bytes(66)

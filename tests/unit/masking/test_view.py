@@ -22,7 +22,8 @@ from umbel.aggregation.words import decode, encode
 from umbel.job import parse, resolve
 from umbel.masking import answers, carries, exact, masks
 from umbel.masking.carries import LimbOrder, LongNumbers
-from umbel.masking.metric_words import MetricWords, shapes_of
+from umbel.masking.census import shapes_of
+from umbel.masking.metric_words import MetricWords
 from umbel.masking.update_words import UpdateWords
 from umbel.privacy.terms import JobTerms
 from umbel.tensors.layout import Layout

@@ -99,3 +99,29 @@ def test_a_model_that_may_become_a_file_is_sent_exactly(model: dict[str, Any], v
         play.whole_round()
     sent = {(task.round if task.evaluation else task.round - 1, task.exact) for task in of(play.done, do.SendTask)}
     assert sent == {(version, version in versions) for version in range(6)}
+
+
+@pytest.mark.parametrize(
+    ("course", "expected"),
+    [
+        ([(ALL, 4), (ALL, 3), (ALL, 4)], ["Same", "Other", "Same"]),
+        ([(ALL, 3), (ALL, 3), ("s3", 3), (ALL, 4)], ["Same", "Same", "Other", "Wider"]),
+        ([("s3", 3), (ALL, 3), (ALL, 3)], ["Same", "Wider", "Same"]),
+        ([("s3", 2), ("s2", 2), ("s3", 2)], ["Same", "Other", "Same"]),
+    ],
+)
+def test_under_masks_the_evaluators_and_the_number_with_a_value_decide(course: Course, expected: list[str]) -> None:
+    play = Play(job(model={"keep": {"metric": "loss"}}, privacy={"secureAggregation": "Quorum"}, rounds={"quorum": 3}))
+    play.join_all()
+    found = []
+    for missing, having in course:
+        play.updates(*last(play.done, do.OpenRound).cohort)
+        play.tell(ev.Unmasked(0, 0, 0))
+        silos = {task.silo for task in of(play.committed(), do.SendTask)} - {missing}
+        play.evaluate(*silos)
+        if missing:
+            play.decline(missing, evaluation=True)
+        play.tell(ev.EvaluationUnmasked(frozenset(silos), {"loss": having}))
+        found.append(last(play.done, do.CloseEvaluation).comparison)
+        play.evaluated(loss=1.0)
+    assert found == expected

@@ -53,7 +53,8 @@ class PrivacyMinimum(Part):
     allow_old_encoding: Flag = Field(
         default=False,
         description="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics "
-        "and answers reveals more than the sum.",
+        "and answers reveals more than the sum. With `peers`, it is also needed to send "
+        "metrics in a job with Umbel 0.3.",
     )
 
     @model_validator(mode="after")

@@ -12,6 +12,7 @@ from umbel.algorithms.algorithm import Algorithm
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.masking.server_side import aggregation_of
+from umbel.privacy.terms import CENSUS
 from umbel.rounds import events as ev
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
@@ -55,7 +56,7 @@ class TrainingSession(MemberSession):
         self._features: tuple[str, ...] = ()
 
     def _missing_feature(self, hello: pb.Hello) -> str | None:
-        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS)
+        optional = (codecs.ENCODED_MODELS, codecs.INT8_TENSORS, CENSUS)
         self._features = tuple(feature for feature in optional if feature in hello.features)
         if self._layouts[0].half_precision and HALF_PRECISION not in hello.features:
             return "HALF_PRECISION"
@@ -110,7 +111,7 @@ class TrainingSession(MemberSession):
             return "BAD_EXAMPLE_COUNT"
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
-        self._driver.join(channel, declare.num_examples, declare.receipt)
+        self._driver.join(channel, declare.num_examples, declare.receipt, self._features)
         return None
 
     def _handle(self, channel: Channel, message: pb.ClientMessage) -> str | None:
