@@ -1,4 +1,4 @@
-"""Secure aggregation between today's release and 0.2.0, whose masks have no carries."""
+"""Secure aggregation with 0.2.0, whose masks have no carries, or 0.3.0, which has no census."""
 
 from __future__ import annotations
 
@@ -100,6 +100,15 @@ def test_silos_that_allow_it_work_with_an_old_party(older: str, processes, old: 
     result = start(processes, tmp_path, runtimes, allowing="abc".replace(older, "")).result()
     assert result.models["b"]["w"].tolist() == [MEAN]
     assert result.history[0]["train"] == {"loss": -MEAN / 8}
+
+
+@pytest.mark.parametrize("older", ["server", "a"])
+def test_metrics_are_summed_with_a_party_that_knows_no_census(older: str, processes, tmp_path: Path) -> None:
+    (tmp_path / "old").mkdir()
+    runtimes = dict.fromkeys(("server", *SILOS)) | {older: taken_from(Path("a2fa4c27"), "runtime", tmp_path / "old")}
+    federation = start(processes, tmp_path, runtimes, allowing="")
+    assert federation.result().history[0]["train"] == {"loss": -MEAN / 8}
+    assert "Umbel 0.3 or older" in (tmp_path / "b.log").read_text()
 
 
 def test_an_old_client_is_refused_for_a_model_with_buffers(processes, old: Path, tmp_path: Path) -> None:

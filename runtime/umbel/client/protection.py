@@ -137,8 +137,9 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
         yield "spec.metrics", bounded == terms.ranges
         yield "spec.model.localParameters", messages.private_patterns(welcome) == list(terms.local_parameters)
         yield "spec.strategy", welcome.algorithm.name in ("", terms.strategy) and not (noise and welcome.algorithm.name)
+    if terms.noise or terms.secure_aggregation:  # the config can select rows, and their number is declared exactly
+        yield "spec.app.config", json.loads(welcome.config_json or "{}") == terms.config_of(silo)
     if terms.secure_aggregation:
         yield "spec.silos", silo in terms.silos
-        yield "spec.app.config", json.loads(welcome.config_json or "{}") == terms.config_of(silo)
         yield "spec.limits.maxAbs", welcome.max_abs == terms.max_abs
         yield "spec.compression.updates", not welcome.update_codec

@@ -1,7 +1,6 @@
 """What a silo has agreed to. Its client gets that as a file from the silo's side, and never from the server.
 
-`JobTerms` are the same for all silos of a job: the hub shows them, and each administrator approves them. A
-`PrivacyFile` adds what one silo has decided.
+The hub shows a job's `JobTerms`, and each administrator approves them. A `PrivacyFile` adds what one silo has decided.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ import hashlib
 import json
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
@@ -95,8 +94,8 @@ class TightNoiseTerms(NoiseTerms):
 class JobTerms:
     """The settings of a job that a silo approves, and to which its client then holds the server.
 
-    ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program,
-    those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
+    ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program or
+    noise, those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
     metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where each silo applies
     its own. ``spool``: spec.server.spool, if the server may keep updates on its disk.
     """
@@ -129,12 +128,13 @@ class JobTerms:
     def of(cls, job: FederatedJob) -> JobTerms:
         """``job``: resolved."""
         spec, masks = job.spec, job.spec.privacy.secure_aggregation or ""
+        fixes_config = spec.app.program or spec.privacy.differential_privacy
         return cls(
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
             config=dict(spec.app.config),
-            silos={silo.name: dict(silo.config) for silo in spec.silos if masks or (spec.app.program and silo.config)},
+            silos={silo.name: dict(silo.config) for silo in spec.silos if masks or (fixes_config and silo.config)},
             strategy=spec.strategy.name,
             parameters=dict(spec.strategy.parameters),
             weighting=str(spec.strategy.weighting),
@@ -164,6 +164,13 @@ class JobTerms:
         except (TypeError, RecursionError) as error:
             raise ValueError(f"these are not the terms of a job ({error})") from None
 
+    def for_silo(self, silo: str) -> JobTerms:
+        """Returns the terms that the hub shows to one silo. Unless all silos have to sign the same terms, it does not
+        see the others' `config`, and its approval outlasts changes of the list of silos."""
+        if self.secure_aggregation or self.program or not self.silos:
+            return self
+        return replace(self, silos={name: config for name, config in self.silos.items() if name == silo})
+
     def config_of(self, silo: str) -> dict[str, Any]:
         return merge(self.config, self.silos.get(silo, {}))
 
@@ -179,7 +186,7 @@ class JobTerms:
         """The names under which silos send their metrics."""
         return counts.sent_names(self.ranges) if self.noise and self.noise.in_silos else list(self.metrics)
 
-    @property
+    @cached_property
     def text(self) -> str:
         """Has ``weights`` and ``spool`` only if they are set, so that other terms keep their released digests."""
         fields = {

@@ -15,6 +15,7 @@ from umbel.client.running_task import RunningTask
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import TaskRequest
 from umbel.core.task_batch import JoinedJob
+from umbel.job import parse, resolve
 from umbel.privacy import silo as silo_privacy
 from umbel.privacy.attempts import FILE, StoredBudget
 from umbel.privacy.budget import BudgetPlan, gaussian_epsilon
@@ -23,6 +24,7 @@ from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
 from umbel.sdk.context import Context, Dataset
+from umbel.server import messages
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
@@ -118,3 +120,19 @@ async def test_a_task_is_charged_before_it_begins(tmp_path: Path) -> None:
         (protection := Protection(tmp_path / "privacy.json", "s0", tmp_path)).join(f"uid-{number}")
         await protection.admits(work)
     assert [it.reply and it.reply.reason for it in works] == [None, None, None, pb.DECLINE_BUDGET_SPENT]
+
+
+@pytest.mark.parametrize("unit", ["Example", "Member"])
+@pytest.mark.parametrize(("silo", "approved"), [("s0", 18), ("s1", 65)])
+def test_the_server_cannot_select_rows_by_another_config(silo: str, approved: int, unit: str, tmp_path: Path) -> None:
+    spec = {
+        "app": {"client": "demo.client:app", "config": {"minAge": 18}},
+        "privacy": {"differentialPrivacy": {"unit": unit, "epsilon": 1, "delta": 1e-6, "clip": 1}},
+        "silos": [{"name": f"s{n}", "dataset": "d", "config": {"minAge": 65} if n == 1 else {}} for n in range(3)],
+    }
+    job = resolve(parse(play.job_manifest("demo", spec)))
+    (tmp_path / "privacy.json").write_text(PrivacyFile(JobTerms.of(job).for_silo(silo)).text)
+    protection, layout = Protection(tmp_path / "privacy.json", silo, tmp_path), Layout.of({"w": np.zeros(1)})
+    for age in (18, 65, 100):
+        welcome = messages.welcome(1, job, "uid", 1, {"minAge": age}, (layout, layout), ()).welcome
+        assert protection.disagreement(welcome) == ("" if age == approved else "spec.app.config")

@@ -125,7 +125,7 @@ def _clients(view: JobView) -> Iterator[Object]:
     """Yields the FederatedClients once the server has an address, so that each is written only once. A load balancer
     may take minutes to get one; then they are written earlier, and silos can ask for certificates meanwhile."""
     slow = view.job.spec.server.expose.type in ("LoadBalancer", "Gateway")
-    terms = JobTerms.of(view.job).text if needs_terms(view.job) else ""
+    terms = JobTerms.of(view.job) if needs_terms(view.job) else None
     for silo in view.silos:
         if not silo.present or not (view.url or slow):
             continue
@@ -142,7 +142,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             url=view.url,
             bundle=view.observed.bundle,
             certificate=view.observed.certificates.get(name),
-            terms=terms,
+            terms=terms.for_silo(silo.participant.name).text if terms else "",
             continues=earlier_job.recorded(view.obj),
             submitter=(view.obj["metadata"].get("annotations") or {}).get(names.SUBMITTER, ""),
         )

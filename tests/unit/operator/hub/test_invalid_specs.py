@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from unit.operator.hub.world import SILOS, UID, World, started
 
@@ -165,6 +167,13 @@ def test_the_settings_of_a_silo_cannot_change() -> None:
     world.change(silos=silos(b={"rate": 0.1}))
     world.settle()
     assert not world.has("SpecAccepted")
+
+
+def test_under_differential_privacy_each_silo_approves_its_own_settings_and_sees_no_others() -> None:
+    noise = {"differentialPrivacy": {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}}
+    world = started(silos=silos(b={"rate": 0.1})[:3], privacy=noise)
+    shown = [json.loads(client["spec"]["terms"])["silos"] for _, client in sorted(world.clients.items())]
+    assert shown == [{}, {"hospital-b": {"rate": 0.1}}, {}]
 
 
 def test_a_silo_that_is_added_may_have_settings() -> None:
