@@ -88,7 +88,7 @@ class Sum:
             case "all_keys":
                 return pb.SumStep(shares=pb.BySilo(of=self.silos[silo].share(step.all_keys.of)))
             case "your_shares":
-                self.silos[silo].open(step.your_shares.of)
+                self.silos[silo].open(step.your_shares.of, {})
             case "survivors":
                 return pb.SumStep(confirm=self.silos[silo].confirm(step.survivors.names))
             case "signatures":

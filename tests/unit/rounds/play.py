@@ -40,13 +40,14 @@ class Play:
         epoch: int = 1,
         members: frozenset[str] | Membership | str | None = "manifest",
         now: float = 1000.0,
+        masked: bool = False,
     ) -> None:
         self.job = the_job or job()
         self.now = now
         self.epoch = epoch
         known = frozenset(s.name for s in self.job.spec.silos) if isinstance(members, str) else members
         kept = json.loads(json.dumps(snapshot)) if snapshot is not None else None
-        self.engine = Engine(self.job, epoch=epoch, snapshot=kept, members=known, now=now)
+        self.engine = Engine(self.job, epoch=epoch, snapshot=kept, members=known, now=now, masked=masked)
         self.done: list[do.Action] = []
         self.sessions: dict[str, int] = {}
         self._next_session = 1

@@ -111,7 +111,7 @@ def test_a_model_that_may_become_a_file_is_sent_exactly(model: dict[str, Any], v
     ],
 )
 def test_under_masks_the_evaluators_and_the_number_with_a_value_decide(course: Course, expected: list[str]) -> None:
-    play = Play(job(model={"keep": {"metric": "loss"}}, privacy={"secureAggregation": "Quorum"}, rounds={"quorum": 3}))
+    play = Play(job(model={"keep": {"metric": "loss"}}, rounds={"total": 9}), masked=True)
     play.join_all()
     found = []
     for missing, having in course:
