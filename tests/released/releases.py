@@ -38,3 +38,12 @@ def taken_from(release: Path, part: str, folder: Path) -> Path:
     assert archive.returncode == 0, f"{archive.stderr.decode()}The whole history is needed: git fetch --unshallow"
     subprocess.run(["tar", "x", "-C", str(folder)], input=archive.stdout, check=True)
     return folder / part
+
+
+def unpacked(file: Path, folder: Path) -> Path:
+    """The directory of the run. What it knows of its job's folder is where that lies now."""
+    # The module tarfile has no filters in Debian 12's Python, and warns without one in later versions.
+    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", file, "--directory", folder], check=True)
+    facts = folder / "run/run.json"
+    facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
+    return folder / "run"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from pathlib import Path
 
 import ml_dtypes
@@ -12,21 +11,12 @@ import pytest
 from process.harness import Processes, processes
 from safetensors.numpy import load_file
 
-from .releases import files
+from .releases import files, unpacked
 
 pytestmark = pytest.mark.process
 
 QUORUM = 7
 LOCAL = {"output.weight", "output.bias"}
-
-
-def unpacked(file: Path, folder: Path) -> Path:
-    """The directory of the run. What it knows of its job's folder is where that lies now."""
-    # The module tarfile has no filters in Debian 12's Python, and warns without one in later versions.
-    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", file, "--directory", folder], check=True)
-    facts = folder / "run/run.json"
-    facts.write_text(facts.read_text().replace("JOB", str(folder / "job")))
-    return folder / "run"
 
 
 @files("stopped-run.tar.gz")

@@ -46,10 +46,6 @@ class Coordinator:
     of all clients, if they are not the engine's members. Faults are names of the protocol's RejectReason.
     """
 
-    # These defaults are the class's, because a simulation's older checkpoint lacks the attributes.
-    _declared_weights: Mapping[str, int] = {}  # of the silos whose sites have chosen one
-    _site_weights: Mapping[str, int] = {}  # those that count in the open attempt
-
     def __init__(
         self,
         job: FederatedJob,
@@ -81,6 +77,8 @@ class Coordinator:
         self._population = population
         self._cohort: Mapping[str, int] = {}  # the examples of each invited member
         self._weights: Mapping[str, int] = {}  # the same, as the strategy sees them
+        self._declared_weights: Mapping[str, int] = {}  # of the silos whose sites have chosen one
+        self._site_weights: Mapping[str, int] = {}  # those that count in the open attempt
         self._unsummed: list[Accepted] = []
         self._receipts: dict[str, int] = {}  # of the open attempt
         self._failure: ev.CannotContinue | None = None  # the strategy has raised
@@ -254,6 +252,8 @@ class Coordinator:
         if not result.finite:
             return await self._undo(action, reasons.NOT_FINITE if result.readable else reasons.CHECKPOINT_FAILED)
         self.recorder.commit(record, result)
+        if not result.changed:  # the engine hears of that only after the checkpoint
+            engine = engine | {"unchanged": engine.get("unchanged", 0) + 1}
         state = self.state(engine) | {"receipts": self.receipts.after(action.round, self._receipts)}
         if not await self._storage.checkpoint(action.round, state):
             self.recorder.take_back(record)

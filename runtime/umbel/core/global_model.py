@@ -108,7 +108,7 @@ class GlobalModel:
             for segment in segments(down, up)
             if not segment.trained or isinstance(self.strategy, RebasingStrategy)
         ]
-        self._earlier: dict[int, list[NDArray[Any]]] = {}  # by version
+        self.earlier: dict[int, list[NDArray[Any]]] = {}  # by version
         self._masters: dict[str, NDArray[np.float32]] = {}
         self._scalar_sums: dict[str, Fraction] = {}  # weighted, of the algorithm's scalar replies
         self._round = 0
@@ -228,7 +228,7 @@ class GlobalModel:
         staleness, rescale = self._round - event.round, admitted.rescale
         for index, segment in enumerate(self._needed):
             values, newest = segment.of_update(update), segment.of_model(self.model)
-            received = self._earlier[event.round - 1][index] if staleness else newest
+            received = self.earlier[event.round - 1][index] if staleness else newest
             if not segment.trained and is_float(values.dtype):
                 if not arrival.buffer_values:
                     add_finitely(values, received)
@@ -251,9 +251,9 @@ class GlobalModel:
     def advance(self, population: int, in_use: Collection[int]) -> RoundResult:
         """Makes the next model. ``in_use``: the versions on which silos still train. Unless the result is finite, the
         model has to be restored."""
-        self._earlier = {version: parts for version, parts in self._earlier.items() if version in in_use}
+        self.earlier = {version: parts for version, parts in self.earlier.items() if version in in_use}
         if self._round - 1 in in_use:
-            self._earlier[self._round - 1] = [segment.of_model(self.model).copy() for segment in self._needed]
+            self.earlier[self._round - 1] = [segment.of_model(self.model).copy() for segment in self._needed]
         if self._algorithm is not None:
             self._algorithm.close(self._total(population))
         result = self.aggregation.finish(self.model, self.model, self._masters)

@@ -27,8 +27,6 @@ class Recorder:
     again can release it. ``best``: describes the best model of the released rounds.
     """
 
-    _site_weighted = 0  # updates of the latest attempt; a simulation's older checkpoint lacks the attribute
-
     def __init__(
         self,
         job: FederatedJob,
@@ -55,7 +53,7 @@ class Recorder:
         self._training = self._evaluation = self._releaser.reducer()
         self._rounding = Rounding()
         self.evaluating = False
-        self._rescale_capped = 0  # updates of the latest attempt
+        self._rescale_capped = self._site_weighted = 0  # updates of the latest attempt
 
     @property
     def best_round(self) -> int | None:

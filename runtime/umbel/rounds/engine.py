@@ -22,7 +22,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import handlers, transitions
+from umbel.rounds import handlers, interlude, transitions
 from umbel.rounds.attempt import scale_of_update
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.state import Phase, State
@@ -156,6 +156,13 @@ class Engine:
         if state.phase is not Phase.CLOSING or state.attempt is None or state.outcomes is None:
             raise RuntimeError("no commit is pending")
         return state.saved.after_commit(state.attempt.number, state.attempt.planned, state.outcomes).to_json()
+
+    def interlude(self) -> dict[str, Any]:
+        """Returns what a simulation saves beside `snapshot_after_commit`, ready for JSON."""
+        return interlude.to_json(self._state)
+
+    def restore_interlude(self, data: Mapping[str, Any]) -> None:
+        interlude.restore(self._state, data)
 
     def view(self, now: float) -> View:
         return view_of(self._state, now)

@@ -7,7 +7,7 @@ training on all its data, as in the federation. The models are evaluated by the 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from umbel.aggregation.release import Reducer
@@ -26,6 +26,7 @@ from umbel.simulation.clients import ClientError, Clients
 from umbel.simulation.population.census import Census
 from umbel.simulation.population.devices import Devices
 from umbel.simulation.settings import CENTRAL, TEST, SimulationPlan
+from umbel.simulation.snapshot import Saver, Snapshot
 from umbel.tensors.layout import FLOATS
 
 MODEL = "model"  # its name in the state of a client that trains alone
@@ -51,7 +52,7 @@ class Baseline(ABC):
         counts = Census(clients, complain).examples(names)
         self.panel = [name for name, examples in zip(names, counts, strict=True) if examples]
         self.measured: list[Mapping[str, float]] = []
-        self._best: dict[str, Any] = {}
+        self.best: dict[str, Any] = {}
         self._devices = Devices(plan, takes_partial=False, examples=clients.count)
 
     def view(self) -> View:
@@ -59,7 +60,7 @@ class Baseline(ABC):
         by = self.trained_by
         return View(outcome or "Training", min(self.version + 1, total), 1, total, by, by, by, None, "", "")
 
-    def run(self) -> Iterator[RoundRecord]:
+    def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
         total, every = self.plan.job.spec.rounds.total, self.plan.job.spec.evaluation.every_rounds
         while self.version < total:
             record = RoundRecord(self.version + 1, 1, self.now, outcome="Committed", mark=self.now)
@@ -72,7 +73,19 @@ class Baseline(ABC):
             if every and (record.round % every == 0 or record.round == total):
                 self._evaluate(record)
             yield record
+            if save:
+                save(self._snapshot)
         self.end = do.Finish("Complete", ALL_ROUNDS_COMMITTED, "")
+
+    def _snapshot(self) -> Snapshot:
+        values = {"clock": self.now, "round": self.version, "best": self.best}
+        return Snapshot(self.layout, self.model, values, clients=self.saved_states())
+
+    def resume(self, snapshot: Snapshot) -> None:
+        """Makes a new baseline go on from a snapshot."""
+        self.now, self.version, self.best = (snapshot.values[key] for key in ("clock", "round", "best"))
+        self.model = snapshot.model
+        self.restore_states(snapshot.clients)
 
     def _train(self, round: int) -> None:
         works = (
@@ -107,8 +120,8 @@ class Baseline(ABC):
         record.take("evaluate", self._releaser.release("evaluate", record.round, found))
         missing = len(self.panel) - found.members
         record.evaluation = {"silos": found.members, "missing": missing, "examples": found.examples}
-        if not missing and (value := better(self.plan.job, record.evaluate, self._best)):
-            record.best = self._best = {"round": record.round, **value}
+        if not missing and (value := better(self.plan.job, record.evaluate, self.best)):
+            record.best = self.best = {"round": record.round, **value}
 
     def _evaluated(self) -> Reducer:
         found, self.measured = self._releaser.reducer(), []
@@ -155,6 +168,13 @@ class Baseline(ABC):
         """Returns what these clients keep in ``ctx.state``."""
 
     @abstractmethod
+    def saved_states(self) -> Iterable[tuple[str, State]]:
+        """Returns all that the clients keep, for a checkpoint."""
+
+    @abstractmethod
+    def restore_states(self, states: Iterable[tuple[str, State]]) -> None: ...
+
+    @abstractmethod
     def seconds(self) -> list[float]:
         """Returns the virtual time of a round for each who trains, on the typical device."""
 
@@ -179,6 +199,12 @@ class CentralBaseline(Baseline):
 
     def states(self, silos: Sequence[str]) -> list[State]:
         return [self._state] * len(silos) if self._state else []
+
+    def saved_states(self) -> Iterable[tuple[str, State]]:
+        return [(CENTRAL, self._state)] if self._state else []
+
+    def restore_states(self, states: Iterable[tuple[str, State]]) -> None:
+        self._state = dict(states).get(CENTRAL)
 
     def seconds(self) -> list[float]:
         work = self._devices.work([CENTRAL])[0] if self.plan.device.examples else self.plan.population
@@ -211,6 +237,12 @@ class LocalBaseline(Baseline):
 
     def states(self, silos: Sequence[str]) -> list[State]:
         return [{name: value for name, value in state.items() if name != MODEL} for state in self._models.of(silos)]
+
+    def saved_states(self) -> Iterable[tuple[str, State]]:
+        return self._models.committed()
+
+    def restore_states(self, states: Iterable[tuple[str, State]]) -> None:
+        self._models.take(states)
 
     def seconds(self) -> list[float]:
         return [self.plan.typical_seconds * work for work in self._devices.work(self.panel)]

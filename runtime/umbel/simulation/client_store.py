@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from umbel.core.silo_state import State, from_bytes, to_bytes
@@ -52,16 +52,23 @@ class ClientStore:
             self._proposed[silo] = {name: array.copy() for name, array in state.items()}  # not views of a whole batch
 
     def commit(self) -> None:
-        if self._file is None:
-            self._states |= self._proposed
-        else:
-            for silo, state in self._proposed.items():
-                data = to_bytes(state)
-                if self._places.get(silo, (0, 0))[1] < len(data):
-                    self._places[silo], self._end = (self._end, len(data)), self._end + len(data)
-                if os.pwrite(self._file, data, self._places[silo][0]) < len(data):
-                    raise ClientError(f"{FILE}: clientState.storage: the disk is full; make room in the run's folder")
+        self.take(self._proposed.items())
         self.discard()
+
+    def take(self, states: Iterable[tuple[str, State]]) -> None:
+        """Sets states that count at once."""
+        if self._file is None:
+            return self._states.update(states)
+        for silo, state in states:
+            data = to_bytes(state)
+            if self._places.get(silo, (0, 0))[1] < len(data):
+                self._places[silo], self._end = (self._end, len(data)), self._end + len(data)
+            if os.pwrite(self._file, data, self._places[silo][0]) < len(data):
+                raise ClientError(f"{FILE}: clientState.storage: the disk is full; make room in the run's folder")
+
+    def committed(self) -> Iterator[tuple[str, State]]:
+        """Yields the state of each client that has one of its own."""
+        return ((silo, self._read(silo)) for silo in self._states or self._places)
 
     def discard(self) -> None:
         self._proposed = {}
@@ -80,7 +87,7 @@ class ClientStore:
 
 
 class ScratchFile(int):
-    """The descriptor of a file without a name, which is closed with this object. A checkpoint copies the file."""
+    """The descriptor of a file without a name, which is closed with this object."""
 
     @classmethod
     def create(cls, folder: Path) -> ScratchFile:

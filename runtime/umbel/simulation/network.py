@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from umbel.aggregation.checks import ValueCheck
 from umbel.core.global_model import GlobalModel
@@ -91,3 +92,11 @@ class VirtualNetwork:
         record.bytes_down, record.bytes_up = self._fetched, self.sent * self.up
         record.bytes_saved = self.accepted * (self._query.reply.nbytes - self._encoded_bytes)
         self.sent = self.accepted = self._fetched = 0
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns the traffic that no round has been charged with yet."""
+        return {"sent": self.sent, "accepted": self.accepted, "fetchedBytes": self._fetched, "replyBytes": self.up}
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        self.sent, self.accepted = data["sent"], data["accepted"]
+        self._fetched, self.up = data["fetchedBytes"], data["replyBytes"]

@@ -7,12 +7,18 @@ its answer is about to be needed, together with that of others that have the sam
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
-from umbel.core.task_batch import Bytes, TaskBatch
+import numpy as np
+
+from umbel.aggregation.checks import ValueCheck
+from umbel.core.silo_state import from_bytes, to_bytes
+from umbel.core.task_batch import Bytes, TaskBatch, TrainedBatch
 from umbel.simulation.network import ReceivedReplies
 from umbel.simulation.population.devices import Participation
+from umbel.tensors.layout import Array
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +62,7 @@ class PendingTasks:
     ) -> None:
         self._prepare = prepare
         self._train = train
-        self.batch = batch
+        self._batch = batch
         self._ahead = ahead
         self._waiting: list[PendingTask] = []
         self._given = 0
@@ -98,10 +104,65 @@ class PendingTasks:
             if visit.share > 0.0 and visit.silo not in self._trained:
                 groups.setdefault((task.round, task.attempt), (task, []))[1].append(visit)
         works = (
-            self._prepare(task, visits[start : start + self.batch])
+            self._prepare(task, visits[start : start + self._batch])
             for task, visits in groups.values()
-            for start in range(0, len(visits), self.batch)
+            for start in range(0, len(visits), self._batch)
         )
         for received in self._train(works):
             for row, silo in enumerate(received.work.silos):
                 self._trained[silo] = received, row
+
+    # ---- a checkpoint
+
+    def save(self) -> tuple[dict[str, Any], dict[str, Array]]:
+        """Returns values for JSON, and arrays. A client that was trained ahead is not trained again after `restore`,
+        since it may have written files."""
+        arrays: dict[str, Array] = {}
+        models: dict[int, str] = {}  # their names, by identity
+        waiting = []
+        for pending in self._waiting:
+            task, visit = pending.task, pending.visit
+            model = models.setdefault(id(task.model), f"model/{len(models)}")
+            arrays[model] = task.model
+            entry = {"silo": visit.silo, "at": visit.at, "share": visit.share, "number": pending.number}
+            entry |= {"round": task.round, "attempt": task.attempt, "version": task.version, "model": model}
+            if visit.silo in self._trained:
+                received, row = self._trained[visit.silo]
+                entry["answer"] = _answer_to_json(received, row)
+                arrays[f"reply/{visit.silo}"] = received.replies[row]
+                arrays[f"state/{visit.silo}"] = np.frombuffer(to_bytes(received.trained.states[row]), np.uint8)
+            waiting.append(entry)
+        return {"given": self._given, "waiting": waiting}, arrays
+
+    def restore(self, data: Mapping[str, Any], arrays: Mapping[str, Any]) -> None:
+        self._given = data["given"]
+        for entry in data["waiting"]:
+            silo = entry["silo"]
+            task = SimulatedTask(entry["round"], entry["attempt"], arrays[entry["model"]], entry["version"])
+            self._waiting.append(PendingTask(Participation(entry["at"], silo, entry["share"]), task, entry["number"]))
+            if "answer" in entry:
+                work = TaskBatch(task.model, task.version, task.round, [silo])
+                self._trained[silo] = _answer_from_json(work, entry["answer"], arrays), 0
+
+
+def _answer_to_json(received: ReceivedReplies, row: int) -> dict[str, Any]:
+    trained, examined = received.trained, received.examined[row]
+    return {
+        "steps": [trained.done[row], trained.planned[row]],
+        "scalars": dict(trained.scalars[row]),
+        "gradients": trained.gradients[row],
+        "cutShort": row in trained.cut_short,
+        "failure": trained.failed.get(row),
+        "norm": examined.norm,
+        "fault": examined.fault,
+        "codecErrors": received.errors[row],
+    }
+
+
+def _answer_from_json(work: TaskBatch, data: Mapping[str, Any], arrays: Mapping[str, Any]) -> ReceivedReplies:
+    (silo,), (done, planned) = work.silos, data["steps"]
+    replies, state = arrays[f"reply/{silo}"][np.newaxis], from_bytes(arrays[f"state/{silo}"].tobytes())
+    trained = TrainedBatch(replies, [done], [planned], [data["scalars"]], [data["gradients"]], [state])
+    trained.failed = {} if data["failure"] is None else {0: data["failure"]}
+    trained.cut_short = {0} if data["cutShort"] else set()
+    return ReceivedReplies(work, trained, replies, [ValueCheck(data["norm"], data["fault"])], [data["codecErrors"]])

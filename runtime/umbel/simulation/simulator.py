@@ -15,7 +15,10 @@ import contextlib
 import gc
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar
+
+import numpy as np
 
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client.explanations import refused
@@ -37,6 +40,7 @@ from umbel.simulation.pending_tasks import PendingTasks, SimulatedTask
 from umbel.simulation.population.devices import Devices, Participation
 from umbel.simulation.population.members import members_of
 from umbel.simulation.settings import TEST, SimulationPlan
+from umbel.simulation.snapshot import Saver, Snapshot, named
 from umbel.wire import umbel_pb2 as pb
 
 EPOCH = 1
@@ -83,11 +87,12 @@ class Simulator:
             examples=clients.examples,
             trainings=strategy.trainings if isinstance(strategy, Algorithm) else 1,
         )
-        members = members_of(clients, self.clock, complain)
-        self._coordinator = Coordinator(
-            job, server, self, self, epoch=EPOCH, members=members, population=plan.population
+        self._members = members_of(clients, self.clock, complain)
+        self._coordinator_of = partial(
+            Coordinator, job, server, self, self, epoch=EPOCH, members=self._members, population=plan.population
         )
-        self._engine, self._feed = self._coordinator.engine, self._coordinator.handle
+        self._coordinate(None)
+        self._save: Saver | None = None
         self._tasks: list[do.SendTask] = []
         self._steps: deque[Step] = deque()
         self._released: deque[RoundRecord] = deque()
@@ -97,12 +102,21 @@ class Simulator:
         self._needs_scalars = bool(strategy.scalars)
         self._buffered = rounds.mode == "Buffered"
 
+    def _coordinate(self, saved: Mapping[str, Any] | None) -> None:
+        self._coordinator = self._coordinator_of(saved=saved)
+        self._engine, self._feed = self._coordinator.engine, self._coordinator.handle
+
     def view(self) -> View:
         return self._engine.view(self.now)
 
-    def run(self) -> Iterator[RoundRecord]:
-        """Yields every released round until the job ends. The caller may pause between two rounds."""
-        self._pending.batch = self.clients.batch  # a resumed simulation may have other workers
+    @property
+    def best(self) -> Mapping[str, Any]:
+        """The description of the best model of the released rounds."""
+        return self._coordinator.recorder.best
+
+    def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
+        """Yields every released round until the job ends. ``save`` is called when a round is committed."""
+        self._save = save
         self._feed(ev.Tick())
         while self.end is None:
             if self._steps:
@@ -318,6 +332,8 @@ class Simulator:
         self._store.commit()
         self.model[:] = self._server.model
         self.version, self._received = round, self._network.broadcast()
+        if self._save:
+            self._save(partial(self._snapshot, state))
         return True
 
     async def restore(self) -> None:
@@ -333,6 +349,40 @@ class Simulator:
     async def publish(self, record: RoundRecord, state: SavedState) -> None:
         self._network.charge(record)
         self._released.append(record)
+
+    # ---- a checkpoint
+
+    def _snapshot(self, state: SavedState) -> Snapshot:
+        server, (pending, arrays) = self._server, self._pending.save()
+        values = {
+            "clock": self.now,
+            "round": self.version,
+            "server": {**state, "board": {"best": self.best}},
+            "interlude": self._engine.interlude(),
+            "members": self._members.to_json(),
+            "network": self._network.to_json(),
+            "pending": pending,
+            "earlierModels": [[version, len(parts)] for version, parts in server.earlier.items()],
+        }
+        own = {name: np.asarray(array) for name, array in server.arrays().items()}
+        earlier = {f"{version}/{n}": part for version, parts in server.earlier.items() for n, part in enumerate(parts)}
+        arrays = named("server", own) | named("earlier", earlier) | named("pending", arrays)
+        return Snapshot(self.layout, self.model, values, arrays, self._store.committed())
+
+    def resume(self, snapshot: Snapshot) -> None:
+        """Makes a new simulator go on from a snapshot."""
+        values, server, earlier = snapshot.values, self._server, snapshot.arrays_of("earlier")
+        self.now, self.version = values["clock"], values["round"]
+        self.model[:] = snapshot.model
+        server.restore(snapshot.model, snapshot.arrays_of("server"))
+        server.earlier = {v: [earlier[f"{v}/{n}"] for n in range(parts)] for v, parts in values["earlierModels"]}
+        self._store.take(snapshot.clients)
+        self._received = self._network.broadcast()
+        self._network.restore(values["network"])
+        self._pending.restore(values["pending"], snapshot.arrays_of("pending"))
+        self._members.restore(values["members"])
+        self._coordinate(values["server"])
+        self._engine.restore_interlude(values["interlude"])
 
 
 @contextlib.contextmanager

@@ -1,80 +1,78 @@
-"""Writes a simulator's whole state between two rounds into a folder, and reads it back.
+"""The files in which a simulation keeps its state, in a format that later releases can read.
 
-A server's checkpoint is not enough to give the same result as without the interruption: that takes the virtual clock,
-the resting devices and the trainings that are under way too. So the objects are pickled, and only the same version of
-Umbel can read them.
+A simulation is saved at the moment at which a server writes its checkpoint: a round is committed, and not yet
+evaluated. It saves what a server saves. To give the same result as without the interruption, it adds the virtual clock,
+the resting devices, the trainings that are under way and the clients' states.
+
+The files hold data only, and no name of a class or an attribute. A key that is added needs a default when it is read.
+Any other change needs a new `FORMAT`, and a reader for the old one. `tests/released/simulations` has samples.
 """
 
 from __future__ import annotations
 
-import pickle
-import shutil
-from collections.abc import Mapping
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
-import numpy as np
+from umbel.core.silo_state import State, from_bytes, to_bytes
+from umbel.core.task_batch import Bytes
+from umbel.server.storage import tensors
+from umbel.tensors.layout import Array, Layout
 
-from umbel.simulation.client_store import ScratchFile
-
-STATE, STORE = "state.pickle", "client-states"
-
-
-def write(folder: Path, state: object, outside: Mapping[str, object]) -> None:
-    """Writes the state. The objects in ``outside`` are written only as their names, and `read` gets new ones."""
-    with (folder / STATE).open("wb") as file:
-        _Pickler(file, folder, outside).dump(state)
+FORMAT = 1
+FILES = VALUES, MODEL, ARRAYS, CLIENTS = "state.json", "model.safetensors", "arrays.safetensors", "client-states"
 
 
-def read(folder: Path, outside: Mapping[str, object]) -> Any:
-    with (folder / STATE).open("rb") as file:
-        return _Unpickler(file, folder, outside).load()
+@dataclass
+class Snapshot:
+    """The state of a simulation after a committed round.
+
+    Attributes:
+        values: Everything that JSON can hold.
+        arrays: The other arrays beside the model. The first part of a name says whose it is, as in ``server/moment``.
+        clients: The state of each client that has one. All together may not fit into memory.
+    """
+
+    layout: Layout
+    model: Bytes
+    values: Mapping[str, Any]
+    arrays: Mapping[str, Array] = field(default_factory=dict)
+    clients: Iterable[tuple[str, State]] = ()
+
+    def arrays_of(self, part: str) -> dict[str, Array]:
+        """Returns the arrays that `named` has given to this part."""
+        prefix = f"{part}/"
+        return {name.removeprefix(prefix): array for name, array in self.arrays.items() if name.startswith(prefix)}
 
 
-class _Pickler(pickle.Pickler):
-    """A pickler that refers to the outside objects by name, and copies the file of the clients' states."""
-
-    def __init__(self, file: IO[bytes], folder: Path, outside: Mapping[str, object]) -> None:
-        super().__init__(file, pickle.HIGHEST_PROTOCOL)
-        self._folder = folder
-        self._names = {id(value): name for name, value in outside.items()}
-
-    def persistent_id(self, obj: Any) -> str | None:
-        if type(obj) is not ScratchFile:
-            return self._names.get(id(obj))
-        with open(obj, "rb", closefd=False) as source, (self._folder / STORE).open("xb") as target:
-            source.seek(0)
-            shutil.copyfileobj(source, target)
-        return STORE
-
-    def reducer_override(self, obj: Any) -> Any:
-        """Keeps a view of an array a view. NumPy would make a copy of it, which misses later changes."""
-        if type(obj) is not np.ndarray or not obj.size:
-            return NotImplemented
-        owner = obj
-        while isinstance(owner.base, np.ndarray):
-            owner = owner.base
-        if owner is obj or not owner.flags.c_contiguous:
-            return NotImplemented
-        return _view, (owner, obj.shape, obj.dtype, obj.ctypes.data - owner.ctypes.data, obj.strides)
+Saver = Callable[[Callable[[], Snapshot]], None]  # asks for a snapshot only if one is due
 
 
-def _view(owner: Any, shape: tuple[int, ...], dtype: Any, offset: int, strides: tuple[int, ...]) -> Any:
-    return np.ndarray(shape, dtype, owner.reshape(-1).view(np.uint8), offset, strides)
+def named(part: str, arrays: Mapping[str, Array]) -> dict[str, Array]:
+    return {f"{part}/{name}": array for name, array in arrays.items()}
 
 
-class _Unpickler(pickle.Unpickler):
-    """The reader for what `_Pickler` has written."""
+def write(folder: Path, snapshot: Snapshot) -> None:
+    """Raises OSError, or ValueError for an array of another type than numbers."""
+    (folder / VALUES).write_text(json.dumps(snapshot.values, default=lambda number: number.item()))
+    tensors.write_model(folder / MODEL, snapshot.layout, snapshot.model)
+    tensors.write_arrays(folder / ARRAYS, snapshot.arrays)
+    with (folder / CLIENTS).open("wb") as file:
+        for silo, state in snapshot.clients:
+            data = to_bytes(state)
+            file.writelines([json.dumps([silo, len(data)]).encode(), b"\n", data])
 
-    def __init__(self, file: IO[bytes], folder: Path, outside: Mapping[str, object]) -> None:
-        super().__init__(file)
-        self._folder = folder
-        self._outside = outside
 
-    def persistent_load(self, pid: Any) -> object:
-        if pid != STORE:
-            return self._outside[pid]
-        scratch = ScratchFile.create(self._folder.parent)
-        with (self._folder / STORE).open("rb") as source, open(scratch, "wb", closefd=False) as target:
-            shutil.copyfileobj(source, target)
-        return scratch
+def read(folder: Path) -> Snapshot:
+    layout, model = tensors.read_model(folder / MODEL)
+    values = json.loads((folder / VALUES).read_text())
+    return Snapshot(layout, model, values, tensors.read_arrays(folder / ARRAYS), _states_in(folder / CLIENTS))
+
+
+def _states_in(path: Path) -> Iterator[tuple[str, State]]:
+    with path.open("rb") as file:
+        while line := file.readline():
+            silo, length = json.loads(line)
+            yield silo, from_bytes(file.read(length))

@@ -41,6 +41,7 @@ NUMBERED = {"population": 30, "cohort": 6, "dataset": "d-{client}", "device": SL
 BUFFERED = {"total": 8, "mode": "Buffered"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.1}}
 POOL = {"pool": {"name": "phones"}, "rounds": {"total": 8, "updates": 6}, "privacy": {"allowSmallCohort": True}}
+NOISE = {"unit": "Member", "epsilon": 8, "delta": 1e-3, "clip": 1}
 FILES = ("model.safetensors", "best.safetensors", "server/state/history.jsonl", "report.html")
 
 
@@ -72,7 +73,7 @@ def resume(run: Path, *options: str) -> int:
 
 
 def results(run: Path) -> list[bytes]:
-    return [(run / name).read_bytes() for name in FILES]
+    return [(run / name).read_bytes() for name in FILES if (run / name).exists()]
 
 
 @pytest.mark.parametrize(
@@ -86,8 +87,20 @@ def results(run: Path) -> list[bytes]:
         ({"rounds": BUFFERED}, NUMBERED),
         ({"rounds": BUFFERED, "compression": {"updates": "TopK"}}, NUMBERED),
         (POOL, {**NUMBERED, "population": 500}),
+        ({**POOL, "rounds": {**BUFFERED, "updates": 6}}, {**NUMBERED, "population": 500}),
+        ({"rounds": BUFFERED, "config": {"files": True}, "silos": 12}, {"device": SLOW, "cohort": 4}),
+        ({"rounds": {**BUFFERED, "timeoutSeconds": 60}, "compression": {"model": "Int8"}}, NUMBERED),
+        (
+            {"rounds": {"total": 8, "timeoutSeconds": 40, "maxConsecutiveAbandoned": 50}},
+            {"device": {"seconds": 20, "dropOut": 0.2}},
+        ),
+        ({"privacy": {"differentialPrivacy": NOISE}, "model": {}}, NUMBERED),
+        ({"privacy": {"secureAggregation": "Everyone"}}, {}),
     ],
-    ids=["folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "pool"],
+    ids=[
+        *("folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "pool", "buffered pool"),
+        *("buffered folders", "buffered deadlines", "abandoned rounds", "noise", "masks"),
+    ],
 )
 def test_two_interruptions_and_a_move_change_nothing(
     tmp_path: Path, spec: dict[str, Any], settings: dict[str, Any]
@@ -126,6 +139,7 @@ def test_without_a_checkpoint_it_begins_again(tmp_path: Path, capsys: pytest.Cap
     run = stopped(job, 4)
     shutil.rmtree(run / "server/state/simulation")
     assert resume(run) == 0
+    assert "repeats its rounds from round 1" in capsys.readouterr().err
     assert results(run) == results(simulate(job).path)
     assert resume(run) == 2
     assert "is Complete" in capsys.readouterr().err
@@ -140,8 +154,18 @@ def test_a_resumption_that_cannot_start_changes_nothing(tmp_path: Path, monkeypa
     assert [(run / name).read_bytes() for name in FILES] == before
 
 
-def test_a_baseline_stays_one(tmp_path: Path) -> None:
-    local = umbel.compare(job_in(tmp_path), baselines="local", out=tmp_path / "out", quiet=True).runs[1].path
+def test_a_model_that_never_changes_is_still_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    job, code = job_in(tmp_path), tmp_path / "steady.py"
+    code.write_text(code.read_text().replace("w -= 0.1", "w -= 0.0"))
+    assert resume(stopped(job, 4)) == 0
+    assert "no silo has changed the model" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("kind", ["local", "central"])
+def test_a_baseline_stays_one(tmp_path: Path, kind: str) -> None:
+    job = job_in(tmp_path)
+    (tmp_path / "simulation.yaml").write_text("central: d-9")
+    local = umbel.compare(job, baselines=kind, out=tmp_path / "out", quiet=True).runs[1].path
     before = results(local)
     (local / "run.json").write_text((local / "run.json").read_text().replace("Complete", ""))
     (tmp_path / "stop-5").touch()
@@ -154,7 +178,9 @@ def test_a_baseline_stays_one(tmp_path: Path) -> None:
     [
         ("job.yaml", b"total: 8", b"total: 9", "job.yaml has changed since the checkpoint"),
         ("simulation.yaml", b"seconds: 0", b"seconds: 5", "simulation.yaml has changed since the checkpoint"),
-        ("**/state.pickle", b"Simulator", b"", "cannot be read"),
+        ("../steady.py", b"w=np.zeros(1)", b"w=np.zeros(2)", "the model has changed since the checkpoint"),
+        ("**/state.json", b'"round": 2', b'"round": 1', "state.json is damaged"),
+        ("**/about.json", b'"format": 1', b'"format": 99', "resume with that version"),
     ],
 )
 def test_a_checkpoint_that_does_not_fit_is_refused(

@@ -7,8 +7,9 @@ once, and no round waits for it until it has left the queue.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from umbel.rounds.actions import EndSession
 from umbel.rounds.members.selection import select
@@ -187,3 +188,14 @@ class Membership:
         missing = (self.members or frozenset()) - self.sessions.keys() - self._queued
         latest = max((self._absent_since.get(silo, since) for silo in missing), default=float("-inf"))
         return min(since, latest) + patience
+
+    # ---- a simulation's checkpoint
+
+    def to_json(self) -> dict[str, Any]:
+        """A server never stores this: its members join again."""
+        sessions = {silo: [member.number, member.examples, member.eligible] for silo, member in self.sessions.items()}
+        return {"sessions": sessions, "newest": self._newest, "absentSince": self._absent_since}
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        self.sessions = {silo: ConnectedMember(*member) for silo, member in data["sessions"].items()}
+        self._newest, self._absent_since = data["newest"], data["absentSince"]

@@ -7,6 +7,7 @@ for less long. The times that single devices get are spread, so that they do not
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 
 SHORTEST, LONGEST = 10.0, 86_400.0  # seconds, on average
 FIRST = 60.0
@@ -34,3 +35,9 @@ class Pace:
     def seconds(self) -> float:
         """Returns for how long the next device has to stay away."""
         return self._mean * self._generator.uniform(0.5, 1.5)
+
+    def to_json(self) -> list[float]:
+        return [self._mean, self._arrived]
+
+    def restore(self, data: Sequence[float]) -> None:
+        self._mean, self._arrived = data[0], int(data[1])

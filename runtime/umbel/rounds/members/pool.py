@@ -10,7 +10,8 @@ Nothing is kept about a device once it has left, except until the next round ope
 from __future__ import annotations
 
 import random
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from typing import Any
 
 from umbel.rounds.actions import EndSession
 from umbel.rounds.members.membership import Membership
@@ -189,6 +190,14 @@ class DrawableDevices:
     def other(self, generator: random.Random) -> str:
         """Returns any device but the newest."""
         return self._order[generator.randrange(len(self._order) - 1)]
+
+    def to_json(self) -> dict[str, Any]:
+        """Both orders decide who is drawn."""
+        return {"examples": self.examples, "order": self._order}
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        self.examples, self._order = data["examples"], data["order"]
+        self._places = {silo: place for place, silo in enumerate(self._order)}
 
     def add(self, silo: str, examples: int) -> None:
         self.examples[silo] = examples

@@ -9,8 +9,9 @@ from __future__ import annotations
 import itertools
 import random
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
+from typing import Any
 
 from umbel.rounds.members.membership import ConnectedMember, Membership
 from umbel.rounds.members.presence import Presence
@@ -103,6 +104,14 @@ class Population(Membership):
     def wait_ends_at(self, since: float, patience: float) -> float:
         """Returns ``since``, because clients that are missing now may be so for hours."""
         return since
+
+    def to_json(self) -> dict[str, Any]:
+        return super().to_json() | (self._presence.to_json() if self._presence else {})
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        super().restore(data)
+        if self._presence:
+            self._presence.restore(data)
 
     def _counted(self, busy: Collection[str]) -> dict[str, int]:
         """Returns the examples of every client that can be selected."""

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import heapq
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 HOUR = 3600.0
 EMPTY = hashlib.blake2b(digest_size=7)  # a copy is made faster than a new one
@@ -53,6 +54,12 @@ class Presence:
     def rest(self, client: int, seconds: float) -> None:
         self._resting.add(client)
         heapq.heappush(self._rested, (self.clock() + seconds, client))
+
+    def to_json(self) -> dict[str, Any]:
+        return {"resting": sorted(self._resting), "rested": self._rested}
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        self._resting, self._rested = set(data["resting"]), [(time, client) for time, client in data["rested"]]
 
     def _share(self) -> float:
         return self._eligible[int(self.clock() // HOUR) % len(self._eligible)] if self._eligible else 1.0

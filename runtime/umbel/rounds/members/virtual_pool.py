@@ -8,7 +8,8 @@ population. They are drawn from those that are eligible and were not told to sta
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
 
 from umbel.job import FederatedJob
 from umbel.rounds.members.pool import ARRIVALS, PoolMembership
@@ -56,6 +57,29 @@ class VirtualPool(PoolMembership):
             if not self._presence.is_there(self._numbers[silo]):
                 self.leave(silo, SESSION, self._presence.clock())
         self._arrive(busy)
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            **super().to_json(),
+            **self._presence.to_json(),
+            "numbers": self._numbers,
+            "idle": self._idle.to_json(),
+            "seen": self._seen,
+            "cohort": sorted(self._cohort),
+            "evaluating": sorted(self._evaluating),
+            "pace": self._pace.to_json(),
+            "generators": [self._generator.getstate(), self._arrivals.getstate()],
+        }
+
+    def restore(self, data: Mapping[str, Any]) -> None:
+        super().restore(data)
+        self._presence.restore(data)
+        self._idle.restore(data["idle"])
+        self._pace.restore(data["pace"])
+        self._numbers, self._seen, self._examples = data["numbers"], data["seen"], sum(self._idle.examples.values())
+        self._cohort, self._evaluating = set(data["cohort"]), set(data["evaluating"])
+        for generator, (kind, words, normal) in zip((self._generator, self._arrivals), data["generators"], strict=True):
+            generator.setstate((kind, tuple(words), normal))
 
     def _arrive(self, busy: Collection[str]) -> None:
         def may_come(number: int) -> bool:

@@ -115,7 +115,7 @@ def _train(
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
     app = load(plan.job.spec.app.client, [machines.source])
-    with rewound_without_checkpoint(run):
+    with rewound_without_checkpoint(run, presenter.note):
         simulator = create_simulator(app, plan, run.path, faults, machines)
     run.facts.partitions = list(simulator.clients.partitions)
     with contextlib.closing(simulator.clients):
@@ -123,7 +123,6 @@ def _train(
         for warning in simulation_warnings(machines.source):
             faults(warning)
         progress = _Progress(run, simulator, presenter, faults, PersonalModels(run, app, simulator.clients))
-        del simulator  # a checkpoint may have replaced it
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
                 ended = tracked(run, plan, presenter, file, progress.run)
@@ -181,20 +180,21 @@ class _Progress:
         self._faults = faults
         self._explained: set[str] = set()  # kinds of departures
         self.checkpoints = Checkpoints(run, simulator.clients, faults)
-        if (restored := self.checkpoints.restore()) is not None:
-            self._simulator, self._best, self._last = restored
-            self._recent.extend(records.read(run.history)[-1:])
+        if self.checkpoints.restore(simulator):
+            earlier = records.read(run.history)
+            self._best = dict(simulator.best)
+            self._last = next((record for record in reversed(earlier) if record.evaluate or record.train), None)
+            self._recent.extend(earlier[-1:])
 
     def run(self, history: Any) -> SimulationResult:
         began, simulator = time.monotonic(), self._simulator
         stopped, first = False, simulator.version
         try:
-            for made in simulator.run():
+            for made in simulator.run(self.checkpoints.save_if_due):
                 self._keep_if_best(made)
                 record = made.to_json() | details(simulator, made, self._faults)
                 history.write(json.dumps(record, separators=(",", ":")) + "\n")
                 self._take(records.parse(record))
-                self.checkpoints.save_if_due((simulator, self._best, self._last))
         except KeyboardInterrupt:
             stopped = True
         finally:

@@ -1,7 +1,8 @@
 """Saves a simulation from time to time, and continues it: ``umbel simulate --resume``.
 
 A checkpoint is a folder that gets its name when it is complete. Resuming puts the run's files back to that moment, and
-the rounds since then are simulated again.
+the rounds since then are simulated again. `umbel.simulation.snapshot` has the format. Releases before 0.4.0 pickled
+their objects, which no other release can read: such a simulation begins at round 1 again.
 """
 
 from __future__ import annotations
@@ -19,17 +20,25 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from umbel.common import files
 from umbel.errors import CliError, described
 from umbel.job import load
 from umbel.runner.directory import RunDirectory
+from umbel.server.storage.tensors import digest_of
 from umbel.simulation import snapshot
+from umbel.simulation.baselines import Baseline
 from umbel.simulation.clients import Clients
+from umbel.simulation.fields import SimulationSettings
 from umbel.simulation.settings import SimulationPlan, baseline_of, prepare, read
+from umbel.simulation.simulator import Simulator
+from umbel.tensors.layout import Layout
 
 EVERY_SECONDS = 30.0
 PAUSE_FACTOR = 50  # times the duration of a checkpoint until the next one, so that large ones cost 2 % at most
 ABOUT = "about.json"
+PICKLE = "state.pickle"  # in the checkpoints of releases before 0.4.0
 COPIED = ("best.safetensors", "silos")  # what later rounds overwrite in the run's directory
 
 
@@ -54,32 +63,39 @@ class Checkpoints:
         self._run = run
         self._folder = run.server_state / "simulation"
         self._complain = complain
-        self._outside = {"clients": clients, "plan": clients.plan, "complain": complain}
         self._due = time.monotonic() + EVERY_SECONDS
         self._plan = clients.plan
         self._partitions = list(clients.partitions)
 
-    def save_if_due(self, state: object) -> None:
-        """The history must be written up to this state."""
+    def save_if_due(self, state: Callable[[], snapshot.Snapshot]) -> None:
+        """The history must have the rounds that were released before this state."""
         if (began := time.monotonic()) < self._due:
             return
         new = self._folder / "new"
         try:
-            self._save(new, state)
-        except Exception as error:  # a full disk, or a user's strategy that cannot be pickled
+            self._save(new, state())
+        except Exception as error:  # a full disk, or a user's strategy whose state is no array of numbers
             shutil.rmtree(new, ignore_errors=True)
             self._complain(f"checkpoint: cannot be written, so --resume would repeat rounds ({described(error)})")
             self._due = math.inf
         else:
             self._due = began + max(EVERY_SECONDS, PAUSE_FACTOR * (time.monotonic() - began))
 
-    def _save(self, new: Path, state: object) -> None:
+    def _save(self, new: Path, state: snapshot.Snapshot) -> None:
         older, length = _checkpoints(self._run), self._run.history.stat().st_size
         shutil.rmtree(new, ignore_errors=True)
         new.mkdir(parents=True)
-        snapshot.write(new, state, self._outside)
+        snapshot.write(new, state)
         _mirror(self._run.path, new)
-        (new / ABOUT).write_text(json.dumps({"origin": self._origin(), "history": length}))
+        about = {
+            "format": snapshot.FORMAT,
+            "umbel": version("umbel"),
+            "origin": self._origin(),
+            "settings": self._plan.settings.model_dump(mode="json", by_alias=True, exclude_none=True),
+            "history": length,
+            "sha256": {name: digest_of(new / name) for name in snapshot.FILES},
+        }
+        (new / ABOUT).write_text(json.dumps(about))
         for path in (self._run.history, *new.rglob("*"), new):
             if not path.is_symlink():
                 files.sync(path)
@@ -88,51 +104,71 @@ class Checkpoints:
         for path in older:
             shutil.rmtree(path)
 
-    def restore(self) -> Any:
-        """Returns the newest state; None if there is none. Raises CliError before it changes anything."""
+    def restore(self, simulator: Simulator | Baseline) -> bool:
+        """Puts a new simulator into the newest state, if there is one. Raises CliError before it changes a file."""
         if not (found := _checkpoints(self._run)):
-            return None
-        remedy = f"remove {self._folder} to begin at round 1"
+            return False
+        folder, remedy = found[-1], f"remove {self._folder} to begin at round 1"
         try:
-            about = json.loads((found[-1] / ABOUT).read_text())
-            changed = [name for name, value in self._origin().items() if about["origin"][name] != value]
-            if self._run.history.stat().st_size < about["history"]:
-                changed.append("the history")
-            state = None if changed else snapshot.read(found[-1], self._outside)
-        except Exception as error:  # a damaged pickle raises nearly anything
-            raise CliError(f"{found[-1]} cannot be read ({described(error)}); {remedy}") from error
+            about = json.loads((folder / ABOUT).read_text())
+            if about["format"] > snapshot.FORMAT:
+                raise CliError(f"{folder} was written by Umbel {about['umbel']}; resume with that version, or {remedy}")
+            if damaged := [name for name, digest in about["sha256"].items() if digest_of(folder / name) != digest]:
+                raise ValueError(f"{damaged[0]} is damaged")
+            state = snapshot.read(folder)
+            changed = self._changed(about) or (
+                "the model" if _shapes(state.layout) != _shapes(simulator.layout) else ""
+            )
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            raise CliError(f"{folder} cannot be read ({described(error)}); {remedy}") from error
         if changed:
-            raise CliError(f"{self._run.path}: {changed[0]} has changed since the checkpoint; undo that, or {remedy}")
-        _mirror(found[-1], self._run.path)
+            raise CliError(f"{self._run.path}: {changed} has changed since the checkpoint; undo that, or {remedy}")
+        simulator.resume(state)
+        _mirror(folder, self._run.path)
         os.truncate(self._run.history, about["history"])
         if self._plan.silos:
             self._complain("resumed: as after a restart of real silos, the clients' objects have lost their attributes")
-        return state
+        return True
 
     def remove(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def _origin(self) -> dict[str, Any]:
-        """Returns what must be the same for a checkpoint to be valid. Paths may change."""
-        plan = self._plan
-        settings = plan.settings.model_dump_json(exclude={"data": True, "device": {"trace"}})
+        """Returns what must be the same for a checkpoint to be valid. The job is taken as its file has it, since a
+        later release knows more fields."""
+        trace = self._plan.trace
         return {
-            "the version of Umbel": version("umbel"),
-            "simulation.yaml": hashlib.sha256(
-                (settings + (plan.trace.text() if plan.trace else "")).encode()
-            ).hexdigest(),
-            "job.yaml": hashlib.sha256(plan.job.model_dump_json().encode()).hexdigest(),
+            "job.yaml": _digest(json.dumps(yaml.safe_load(self._run.job.read_bytes()), sort_keys=True, default=str)),
+            "the trace of the devices": _digest(trace.text()) if trace else "",
             "the partition of the data": self._partitions,
         }
 
+    def _changed(self, about: dict[str, Any]) -> str:
+        """Returns the name of something that is not as it was; empty if there is nothing. Paths may change."""
+        both = SimulationSettings.model_validate(about["settings"]), self._plan.settings
+        if len({settings.model_dump_json(exclude={"data": True, "device": {"trace"}}) for settings in both}) > 1:
+            return "simulation.yaml"
+        if self._run.history.stat().st_size < about["history"]:
+            return "the history"
+        return next((name for name, value in self._origin().items() if about["origin"][name] != value), "")
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _shapes(layout: Layout) -> list[tuple[str, str, tuple[int, ...]]]:
+    return [(tensor.name, tensor.dtype, tensor.shape) for tensor in layout.tensors]
+
 
 @contextlib.contextmanager
-def rewound_without_checkpoint(run: RunDirectory) -> Iterator[None]:
-    """Removes what the rounds have left if there is no checkpoint, so that the simulation begins at round 1. After an
-    exception it is there again."""
-    left = (
-        [] if _checkpoints(run) else [path for path in (run.history, *(run.path / n for n in COPIED)) if path.exists()]
-    )
+def rewound_without_checkpoint(run: RunDirectory, note: Callable[[str], None]) -> Iterator[None]:
+    """Removes what the rounds have left if there is no checkpoint that can be used, so that the simulation begins at
+    round 1, and says so. After an exception it is there again."""
+    found = _checkpoints(run)
+    pickled = [folder for folder in found if (folder / PICKLE).exists()]
+    results = [path for path in (run.history, *(run.path / name for name in COPIED)) if path.exists()]
+    left = pickled + results if found == pickled else pickled
     with tempfile.TemporaryDirectory(dir=run.server_state) as aside:
         for path in left:
             path.rename(Path(aside, path.name))
@@ -143,6 +179,11 @@ def rewound_without_checkpoint(run: RunDirectory) -> Iterator[None]:
                 shutil.rmtree(path, ignore_errors=True)
                 Path(aside, path.name).replace(path)
             raise
+    if run.history in left:
+        why = (
+            "its checkpoint is from a release before 0.4.0" if pickled else "it was stopped before its first checkpoint"
+        )
+        note(f"the simulation repeats its rounds from round 1, because {why}")
 
 
 def _checkpoints(run: RunDirectory) -> list[Path]:
