@@ -59,7 +59,7 @@ def remove(kube: Kubernetes) -> bool:
         if kube.get("crd", *DEFINITIONS):
             _refuse_if_others_use_the_hub(kube)
             # This is the command of the chart's hook. Run from here, it also works if the nodes cannot pull its image.
-            kube.umbel("hub", "uninstall")
+            kube.umbel("hub", "uninstall", "--yes")
         kube.helm("uninstall", RELEASE, f"--namespace={HUB}", "--no-hooks")
     if own:
         kube.kubectl("delete", "namespace", *own, "--ignore-not-found", "--timeout=300s")

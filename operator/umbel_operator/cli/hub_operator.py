@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+import sys
 from collections.abc import Awaitable, Callable
 from importlib.metadata import version
 from pathlib import Path
@@ -127,22 +128,30 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
 @click.option("--keep", is_flag=True, help="Keep jobs and silos for a hub that is installed later; stop the servers.")
 @click.option("--timeout", default=240.0, show_default=True, help="Seconds to wait for jobs, servers and silos to end.")
 @click.option("--release", default="", metavar="NAME", help="Do nothing unless Helm is uninstalling this release.")
+@click.option("--yes", is_flag=True, help="Do not ask before deleting.")
 def uninstall_command(
-    kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float, release: str
+    kubeconfig: Path | None, namespace: str, deployment: str, keep: bool, timeout: float, release: str, yes: bool
 ) -> None:
     """Prepare the hub for removal, so that no object is left waiting for the operator.
 
     The command deletes jobs, silos and the certificate authority; with --keep it only stops the jobs' servers. Then it
     stops the operator and removes its finalizers. The chart runs this command before it is uninstalled.
+
+    In a terminal, it asks before it deletes anything.
     """
     from umbel_operator.helm_release import reason_to_stay
     from umbel_operator.hub.settings import HubSettings
-    from umbel_operator.hub.uninstall import Uninstall
+    from umbel_operator.hub.uninstall import Uninstall, what_is_lost
+
+    if release and (reason := _with_hub(kubeconfig, lambda kube: reason_to_stay(kube, namespace, release))):
+        click.echo(reason)
+        return
+    if not (keep or yes) and sys.stdin.isatty():  # nobody could answer the chart's hook, or a pipeline
+        click.echo(_with_hub(kubeconfig, what_is_lost), err=True)
+        if not click.confirm("Delete them?", err=True):
+            raise CliError("nothing was deleted; to keep jobs, silos and the certificate authority, add --keep")
 
     async def work(kube: Kube) -> None:
-        if reason := await reason_to_stay(kube, namespace, release):
-            click.echo(reason)
-            return
         steps = Uninstall(kube, namespace, deployment, HubSettings().operator_labels, timeout, click.echo)
         await (steps.keeping() if keep else steps.removing())
 

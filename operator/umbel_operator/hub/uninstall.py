@@ -85,16 +85,7 @@ class Uninstall:
         await self._delete_own_objects()
 
     async def _jobs(self) -> Objects:
-        return await self._list(FEDERATED_JOB)
-
-    async def _list(self, kind: Kind) -> Objects:
-        """Returns nothing if the kind does not exist."""
-        try:
-            return await self._kube.list(kind)
-        except ApiError as error:
-            if error.status == 404:
-                return []
-            raise
+        return await _list(self._kube, FEDERATED_JOB)
 
     async def _operator_ready(self) -> bool:
         found = await self._kube.get(DEPLOYMENT, self._deployment, self._namespace)
@@ -141,7 +132,7 @@ class Uninstall:
                 raise
 
     async def _remove_silos(self) -> None:
-        silos = await self._list(SILO)
+        silos = await _list(self._kube, SILO)
         for silo in silos:
             await self._kube.delete(SILO, silo["metadata"]["name"], uid=silo["metadata"]["uid"])
         await self._wait_until_gone(self._silo_namespaces, "the silos' namespaces")
@@ -165,6 +156,25 @@ class Uninstall:
                 self._say(f"gave up waiting for {len(found)} {what}")
                 return
             await asyncio.sleep(LOOK_SECONDS)
+
+
+async def what_is_lost(kube: Kube) -> str:
+    """Says what `Uninstall.removing` would delete, and where."""
+    jobs, silos = len(await _list(kube, FEDERATED_JOB)), len(await _list(kube, SILO))
+    return (
+        f"This deletes from the hub at {kube.access.server}: all jobs ({jobs}), all silos ({silos}), and the "
+        "certificate authority. It cannot be undone, and every silo would need a new invitation."
+    )
+
+
+async def _list(kube: Kube, kind: Kind) -> Objects:
+    """Returns nothing if the kind does not exist."""
+    try:
+        return await kube.list(kind)
+    except ApiError as error:
+        if error.status == 404:
+            return []
+        raise
 
 
 def _has_finalizer(job: Object) -> bool:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import io
+import sys
+from types import SimpleNamespace
+
 import pytest
 from unit.operator.api_fake import Api
 
+from umbel.cli import main
 from umbel_operator import names
 from umbel_operator.hub import uninstall
 from umbel_operator.hub.uninstall import STOP_SECONDS, Uninstall
-from umbel_operator.kube import ApiError
+from umbel_operator.kube import ApiError, Kube
 
 SYSTEM = "umbel-system"
 OTHER = "example.org/somebody-else"
@@ -56,6 +61,11 @@ class Hub(Api):
         for name in self.names("Namespace"):
             if name.removeprefix("umbel-silo-") not in self.names("Silo"):
                 self.gone("Namespace", name)
+
+    access = SimpleNamespace(server="https://hub.example.org")
+
+    async def close(self) -> None:
+        pass
 
     def steps(self) -> Uninstall:
         return Uninstall(self, SYSTEM, "umbel-operator", {"app": "operator"}, TIME, self.said.append)  # type: ignore[arg-type]
@@ -187,3 +197,35 @@ async def test_other_errors_are_raised(hub: Hub) -> None:
     hub.list = forbidden  # type: ignore[method-assign, assignment]
     with pytest.raises(ApiError, match="403"):
         await hub.steps().removing()
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "asked", "deleted"),
+    [
+        ([], "y\n", True, True),
+        ([], "n\n", True, False),
+        ([], "\n", True, False),
+        ([], "", True, False),
+        (["--yes"], "", False, True),
+        (["--keep"], "", False, False),
+        ([], None, False, True),  # no terminal: the chart's hook, or a pipeline
+    ],
+)
+def test_a_person_is_asked_before_anything_is_deleted(
+    hub: Hub,
+    options: list[str],
+    typed: str | None,
+    asked: bool,
+    deleted: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    keyboard = io.StringIO(typed)
+    monkeypatch.setattr(keyboard, "isatty", lambda: typed is not None)
+    monkeypatch.setattr(sys, "stdin", keyboard)
+    monkeypatch.setattr(Kube, "in_cluster", lambda: hub)
+    code = main.run(["hub", "uninstall", *options])
+    assert ("at https://hub.example.org: all jobs (2), all silos (2)" in capsys.readouterr().err) == asked
+    assert ("umbel-ca" not in hub.names("Secret")) == deleted
+    declined = asked and not deleted
+    assert (code != 0, hub.calls == []) == (declined, declined)
