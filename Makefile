@@ -1,6 +1,6 @@
 # Every target sets up what it needs and may be called again at any time.
 .PHONY: help run test test-frameworks test-system test-fast test-lowest test-lowest-short test-newest test-oldest
-.PHONY: lint bench bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
+.PHONY: lint lint-elsewhere bench bench-science monitoring pictures charts docs release cluster cluster-down clean cluster-programs system-programs
 .PHONY: demo demo-down demo-programs
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
@@ -78,6 +78,12 @@ lint: .venv/.test  ## ruff, mypy --strict, import-linter
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
 	.venv/bin/lint-imports
+
+NEWEST_PYTHON := 3.14
+
+lint-elsewhere: .venv/.test  ## mypy as on the newest Python and on macOS, neither of which has to be here
+	@hack/setup elsewhere $(NEWEST_PYTHON)
+	.venv/bin/mypy --python-version $(NEWEST_PYTHON) --platform darwin --python-executable build/elsewhere/bin/python
 
 bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations, as docs/reference/performance.md explains
 	$(PY) benchmarks/rounds.py

@@ -100,7 +100,8 @@ def with_lightning() -> Case:
 
 
 def measure(work: Callable[[], object], turns: int, start: Barrier, results: Connection) -> None:
-    os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
+    if sys.platform == "linux":
+        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
     seconds = []
     for _ in range(turns + 1):
         start.wait()

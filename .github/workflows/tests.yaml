@@ -38,9 +38,9 @@ jobs:
           - {target: test-lowest, os: ubuntu-24.04, python: "3.11"}
           - {target: test-newest, os: ubuntu-24.04, python: "3.x"}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false} # tests take earlier releases from the history
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
       - run: .ci/leaves-nothing make ${{ matrix.target }}
@@ -50,20 +50,22 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - run: .ci/leaves-nothing make test-frameworks
 
   system:
     name: make test-system
-    runs-on: ubuntu-22.04 # its Slurm and containerd are the closest to those of Debian 12
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.11"}
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes, Helm, Apptainer and podman
+      - name: Allow the user namespaces of Apptainer and podman
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/leaves-nothing make test-system

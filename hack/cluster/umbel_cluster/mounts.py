@@ -6,6 +6,7 @@ Every mount goes with the namespace, so that nothing is left to unmount.
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 from . import linux
@@ -17,6 +18,8 @@ SHADOWED = [Path("/var/lib"), Path("/var/log")]
 
 
 def prepare(own: Layout) -> None:
+    if sys.platform != "linux":
+        raise OSError("a cluster needs Linux")
     root = Path("/")
     linux.mount("none", root, flags=linux.MS_REC | linux.MS_PRIVATE)
     kept = [(path, os.open(path, os.O_PATH)) for path in (cache().resolve(), Path(__file__).resolve().parents[3])]

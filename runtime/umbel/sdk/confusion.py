@@ -47,7 +47,7 @@ def _blocks(*arrays: Array) -> Iterator[Any]:
 
 
 def _as_classes(block: Array, classes: int) -> NDArray[np.int64]:
-    if not (block.min() >= 0 and block.max() < classes):
+    if not (float(block.min()) >= 0 and float(block.max()) < classes):
         raise NotAClass(bool(np.isfinite(block).all()))
     integers = block.astype(np.int64, copy=False)
     if integers is not block and (integers != block).any():

@@ -57,7 +57,7 @@ def surveyed(ctx: QuestionContext, index: int, model: GlmSpec) -> dict[str, Any]
         for batch, rows, dropped in model.batches(ctx):
             response, weights, offset = model.outcomes(batch)
             model.check(response, weights)
-            sums = {"weight": weights.sum(), "response": weights @ response, "offset": weights @ offset}
+            sums: dict[str, Any] = {"weight": weights.sum(), "response": weights @ response, "offset": weights @ offset}
             survey.add(batch, rows, dropped, nonzero=(response != 0).sum(), notOne=(response != 1).sum(), **sums)
         # With one outcome in all rows, a silo's own intercept is infinite, and its rows say nothing of the others.
         varies = survey.sums["nonzero"] > 0 and (survey.sums["notOne"] > 0 or model.family == "Poisson")

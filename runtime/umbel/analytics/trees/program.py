@@ -152,7 +152,7 @@ def _importances(setup: BoostingSetup, trees: Sequence[Tree]) -> list[dict[str, 
     splits = np.bincount(features, minlength=len(setup.features))
     return [
         {
-            "feature": setup.features[feature].name,
+            "feature": setup.features[int(feature)].name,
             "gain": float(gains[feature] / (gains.sum() or 1)),
             "splits": int(splits[feature]),
         }

@@ -9,6 +9,7 @@ from __future__ import annotations
 import mmap
 import os
 import secrets
+import sys
 from typing import NamedTuple
 
 import numpy as np
@@ -63,7 +64,7 @@ class Shared(NamedTuple):
 
 def create(label: str) -> int:
     """Returns a descriptor of new, empty memory. ``label`` is its name in /proc."""
-    if hasattr(os, "memfd_create"):
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create(label, os.MFD_CLOEXEC)
     import _posixshmem  # type: ignore[import-not-found]  # on macOS; the standard library uses it too
 

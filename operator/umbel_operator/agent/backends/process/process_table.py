@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -91,16 +92,23 @@ def is_marked(pid: int, variable: str, folder: Path) -> bool:
 def send_signal(found: ProcessEntry, number: signal.Signals) -> None:
     """Sends a signal to this process, and not to a later one with the same number."""
     with contextlib.suppress(ProcessLookupError):
-        try:
-            handle = os.pidfd_open(found.pid)
-        except ProcessLookupError:
-            return
-        except (OSError, AttributeError):  # before Linux 5.3, or with a Python from conda, which lacks the function
-            if is_alive(found):
-                os.kill(found.pid, number)
-            return
-        try:
-            if is_alive(found):
-                signal.pidfd_send_signal(handle, number)
-        finally:
-            os.close(handle)
+        if not _sent_by_descriptor(found, number) and is_alive(found):
+            os.kill(found.pid, number)
+
+
+def _sent_by_descriptor(found: ProcessEntry, number: signal.Signals) -> bool:
+    """Returns False where a process has no descriptor. Raises ProcessLookupError."""
+    if sys.platform != "linux":
+        return False
+    try:
+        handle = os.pidfd_open(found.pid)
+    except ProcessLookupError:
+        raise
+    except (OSError, AttributeError):  # before Linux 5.3, or with a Python from conda, which lacks the function
+        return False
+    try:
+        if is_alive(found):
+            signal.pidfd_send_signal(handle, number)
+    finally:
+        os.close(handle)
+    return True
