@@ -276,6 +276,16 @@ alerts:
     for: "15m"
     # Its label severity.
     severity: "warning"
+  # UmbelSiloFailing: Silos of fl_namespace/fl_job keep failing.
+  siloFailing:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "5m"
+    # Its label severity.
+    severity: "warning"
+    # How long the alert keeps firing after the job has ended.
+    endedSeconds: 3600
   # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old.
   checkpointOld:
     # Whether it is there.

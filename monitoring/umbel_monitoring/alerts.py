@@ -94,6 +94,22 @@ max by (fl_namespace, fl_job, reason) (
             description=f"{JOB} has been waiting for its silos for a long time: {{{{ $labels.reason }}}}.",
         ),
         Alert(
+            name="UmbelSiloFailing",
+            key="siloFailing",
+            expr=f"""\
+max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
+unless {PER_JOB.replace("by", "on")}
+  time() - max {PER_JOB} (fl_federatedjob_completion_timestamp_seconds) > <<endedSeconds>>""",
+            hold="5m",
+            severity="warning",
+            summary=f"Silos of {JOB} keep failing",
+            description=(
+                f"{{{{ $value }}}} of the silos of {JOB} keep failing: {{{{ $labels.reason }}}}. Its model may lack "
+                "their data."
+            ),
+            parameters={"endedSeconds": (3600, "How long the alert keeps firing after the job has ended.")},
+        ),
+        Alert(
             name="UmbelCheckpointOld",
             key="checkpointOld",
             expr=f"""\

@@ -14,6 +14,7 @@ JOBS, JOB, SILO = "umbel-jobs", "umbel-job", "umbel-silo"  # Grafana's uids, whi
 TITLES = {JOBS: "Umbel: jobs", JOB: "Umbel: job", SILO: "Umbel: silo"}
 TAG = "umbel"
 KNOWN = '{__name__=~"fl_job_round|fl_federatedjob_round"}'  # every job that a server or the operator reports
+JOB_LABELS = "fl_namespace, fl_job"
 SELECTED = 'fl_namespace=~"$namespace", fl_job=~"$job"'
 # Agents export the operator's metrics of reconciles too, and a scrape job may have any name. Only an operator has this.
 OPERATOR = "fl_operator_watch_echo_timestamp_seconds"
@@ -37,6 +38,26 @@ def either(first: str, second: str, *labels: str, where: str = "", per_job: bool
 def with_label(query: str, label: str, value: str, source: str = "") -> str:
     """Returns a query whose series have one more label. In ``value``, ``$1`` stands for the label ``source``."""
     return f'label_replace({query}, "{label}", "{value}", "{source}", "(.*)")'
+
+
+def counts(query: str, by: str = "") -> str:
+    """Returns a query for the counts above zero by their label ``reason``, or else for one zero named "none". ``by``:
+    the labels of a job, if there is one."""
+    return f"{query} > 0 or on ({by}) {with_label(f'sum by ({by}) ({query})', 'reason', 'none')}"
+
+
+def phase_or_wait(phase: str) -> str:
+    """Returns a query with one series for each job. Its label ``phase`` is that of the query ``phase``, unless the job
+    waits for an approval or its turn."""
+    waits = by_job("fl_federatedjob_waiting", "max", "reason", where='reason=~"WaitingForApproval|WaitingForTurn"')
+    named = with_label(f"{waits} == 1", "phase", "$1", "reason")
+    return f"(max by ({JOB_LABELS}, phase) ({named}) or on ({JOB_LABELS}) {phase} == 1)"
+
+
+def progress(committed: str, total: str) -> str:
+    """Returns a query for the share of a job's rounds. An analysis has no total, so it has none until its end."""
+    complete = by_job("fl_federatedjob_status_phase", where='phase="Complete"')
+    return f"{committed} / ({total} > 0) or ({complete} == 1 and {committed})"
 
 
 def per_interval(metric: str, *labels: str, where: str = "") -> str:

@@ -12,11 +12,14 @@ from umbel_monitoring.dashboards import (
     OPERATOR,
     SELECTED,
     by_job,
+    counts,
     either,
     increments,
     job_variables,
     new_dashboard,
     per_interval,
+    phase_or_wait,
+    progress,
     to_job,
     to_job_of_row,
 )
@@ -25,6 +28,7 @@ from umbel_monitoring.panels import BAD, GOOD, SOON, Column, Panel, Query, graph
 A_JOB = "{{fl_namespace}}/{{fl_job}}"
 EARLIEST = "fl_federatedjob_certificate_earliest_expiry_timestamp_seconds"
 PROGRESSING = by_job("fl_federatedjob_status_phase", where='phase="Progressing"') + " == 1"
+FAILING = by_job("fl_federatedjob_silos_failing", "max", "reason")
 HOUR, DAY = 3600, 86400
 LONG_ENDED = f"time() - {by_job('fl_federatedjob_completion_timestamp_seconds')} > {HOUR}"
 
@@ -84,7 +88,43 @@ def _now() -> Sequence[Panel]:
             Query("time() - max(fl_operator_watch_echo_timestamp_seconds)"),
             steps=[(None, GOOD), (HEARTBEAT_SECONDS / 2, SOON), (HEARTBEAT_SECONDS, BAD)],
         ),
+        *_held_up(),
         _jobs(),
+    ]
+
+
+def _held_up() -> Sequence[Panel]:
+    queued = by_job("fl_federatedjob_waiting", where='reason="WaitingForTurn"')
+    unapproved = by_job("fl_federatedjob_silos_not_ready", where='reason="ApprovalPending"')
+    failing = f"sum by (reason) ({FAILING} unless on (fl_namespace, fl_job) {LONG_ENDED})"
+    return [
+        number(
+            "Jobs queued",
+            "Jobs that wait for their turn, because older jobs use their silos.",
+            "none",
+            Query(f"sum({queued})"),
+            width=8,
+            height=3,
+        ).no_value("0"),
+        number(
+            "Approvals pending",
+            "Answers that silos' administrators have yet to give: one for each job and silo.",
+            "none",
+            Query(f"sum({unapproved})"),
+            steps=[(None, "text"), (1, SOON)],
+            width=8,
+            height=3,
+        ).no_value("0"),
+        number(
+            "Silos failing",
+            "Silos that keep failing, by reason. A silo counts once for each job, until an hour after that job's end.",
+            "none",
+            Query(counts(failing), "{{reason}}"),
+            steps=[(None, "text"), (1, BAD)],
+            text="value_and_name",
+            width=8,
+            height=3,
+        ).no_value("0"),
     ]
 
 
@@ -94,7 +134,7 @@ def _jobs() -> Panel:
         "As their status says; a job links to its own dashboard. The deadline is spec.activeDeadlineSeconds.",
         {"fl_namespace": "Namespace", "fl_job": "Job", "phase": "Phase"},
         [
-            Column("", by_job("fl_federatedjob_status_phase", "max", "phase") + " == 1"),
+            Column("", phase_or_wait(by_job("fl_federatedjob_status_phase", "max", "phase"))),
             Column("Round", by_job("fl_federatedjob_round")),
             Column("of", by_job("fl_federatedjob_rounds_target")),
             Column(
@@ -105,6 +145,7 @@ def _jobs() -> Panel:
             ),
             Column("Silos ready", by_job("fl_federatedjob_silos", where='state="ready"')),
             Column("not ready", by_job("fl_federatedjob_silos", where='state="not_ready"')),
+            Column("failing", f"sum by (fl_namespace, fl_job) ({FAILING})", steps=[(None, "text"), (1, BAD)]),
             Column("Abandoned in a row", by_job("fl_federatedjob_rounds_abandoned_in_a_row")),
             Column("Loss", by_job("fl_federatedjob_model_loss", where='phase="evaluate"'), "short", decimals=4),
         ],
@@ -119,9 +160,9 @@ def _rounds() -> Sequence[Panel]:
     return [
         graph(
             "Progress",
-            "Committed rounds, of spec.rounds.total.",
+            "Committed rounds, of spec.rounds.total. An analysis appears when it is Complete.",
             "percentunit",
-            Query(f"{committed} / {total}", A_JOB),
+            Query(progress(committed, total), A_JOB),
             link=to_job(),
         ),
         graph(

@@ -66,7 +66,7 @@ def _rounds() -> Sequence[Panel]:
             "And spec.rounds.total, which may be changed while the job runs.",
             "none",
             Query(either("fl_job_round", "fl_federatedjob_round"), "committed"),
-            Query(either("fl_job_rounds_target", "fl_federatedjob_rounds_target"), "total"),
+            Query(either("fl_job_rounds_target", "fl_federatedjob_rounds_target") + " > 0", "total"),
         ),
         graph(
             "Attempts closed",

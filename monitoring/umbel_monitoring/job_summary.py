@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from umbel_monitoring.dashboards import Rows, by_job, either, with_label
+from umbel_monitoring.dashboards import JOB_LABELS, Rows, by_job, counts, either, phase_or_wait, progress, with_label
 from umbel_monitoring.panels import BAD, LINE, POINT, ROUND, SOON, Panel, Query, curve, number
 
 HOUR = 3600
@@ -18,17 +18,21 @@ NOTHING = "n/a"
 COMMITTED = either("fl_federatedjob_round", "fl_job_round")
 TOTAL = either("fl_federatedjob_rounds_target", "fl_job_rounds_target")
 PER_ROUND = by_job("fl_federatedjob_round_duration_seconds")
+ANSWERS = "Silos to answer"  # applies only to a job without a total, such as an analysis
 
 # What a job waits for: the metric, its labels, and the words for them. The first line that applies is shown.
 WAITS = (
     ("fl_federatedjob_status_phase", 'phase="Complete"', "Nothing: it is complete"),
     ("fl_federatedjob_status_phase", 'phase="Failed"', "Nothing: it has failed"),
     ("fl_federatedjob_status_phase", 'phase="Suspended"', "Somebody to resume it"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForApproval"', "Silos to approve it"),
+    ("fl_federatedjob_waiting", 'reason="WaitingForTurn"', "Its turn, after other jobs"),
     ("fl_federatedjob_waiting", 'reason="Starting"', "Its server to start"),
     ("fl_federatedjob_waiting", 'reason="WaitingForEndpoint"', "An address for its server"),
     ("fl_federatedjob_waiting", 'reason="TooFewSilos"', "Silos that match its selector"),
     ("fl_federatedjob_waiting", 'reason="WaitingForSilos"', "Silos to connect"),
     ("fl_job_status_phase", 'phase="Gathering"', "Silos to connect"),
+    ("fl_job_status_phase", 'phase="Training"', ANSWERS),
     ("fl_job_status_phase", 'phase="Training"', "Silos to train"),
     ("fl_job_status_phase", 'phase="Evaluating"', "Silos to evaluate"),
     ("fl_job_status_phase", 'phase=~"Closing|Releasing"', "Its server to finish the round"),
@@ -55,9 +59,9 @@ def _progress() -> Sequence[Panel]:
     return [
         number(
             "Job",
-            "The job's phase, and the reason if it has failed.",
+            "The job's phase, and the reason if it has failed or has not been admitted.",
             "none",
-            Query(f"{failure} or {SAME_JOB} {phase} == 1", "{{phase}}"),
+            Query(f"{failure} or {SAME_JOB} {phase_or_wait(phase)}", "{{phase}}"),
             text="name",
         ),
         number(
@@ -65,13 +69,13 @@ def _progress() -> Sequence[Panel]:
             "The last committed round, and spec.rounds.total. An analysis counts the questions that it has asked.",
             "none",
             Query(COMMITTED, "committed"),
-            Query(TOTAL, "total"),
+            Query(f"{TOTAL} > 0", "total"),
         ),
         number(
             "Progress",
-            "Committed rounds as a share of spec.rounds.total.",
+            "Committed rounds as a share of spec.rounds.total. An analysis has none until it is Complete.",
             "percentunit",
-            Query(f"{COMMITTED} / {TOTAL}"),
+            Query(progress(COMMITTED, TOTAL)),
             width=3,
         ).no_value(NOTHING),
     ]
@@ -80,7 +84,7 @@ def _progress() -> Sequence[Panel]:
 def _times() -> Sequence[Panel]:
     start, end = (by_job(f"fl_federatedjob_{name}_timestamp_seconds") for name in ("start", "completion"))
     running = f"{_is_in('Progressing')} unless {by_job('fl_federatedjob_waiting')} == 1"
-    estimate = f"clamp_min({TOTAL} - {COMMITTED}, 0) * {PER_ROUND} and ({running})"
+    estimate = f"clamp_min(({TOTAL} > 0) - {COMMITTED}, 0) * {PER_ROUND} and ({running})"
     return [
         number(
             "Time left",
@@ -155,10 +159,14 @@ def _learning() -> Sequence[Panel]:
     ]
 
 
+def _applies(metric: str, where: str, words: str) -> str:
+    found = by_job(metric, where=where) + " == 1"
+    return f"{found} unless {TOTAL} > 0" if words == ANSWERS else found
+
+
 def _waiting() -> Sequence[Panel]:
-    waits = (with_label(by_job(metric, where=where) + " == 1", "what", words) for metric, where, words in WAITS)
-    by_cause = by_job("fl_federatedjob_silos_not_ready", "max", "reason")
-    none = with_label(by_job("fl_federatedjob_silos_not_ready"), "reason", "none")
+    waits = (with_label(_applies(metric, where, words), "what", words) for metric, where, words in WAITS)
+    by_cause, failing = (by_job(f"fl_federatedjob_silos_{name}", "max", "reason") for name in ("not_ready", "failing"))
     return [
         number(
             "Waiting for",
@@ -166,7 +174,7 @@ def _waiting() -> Sequence[Panel]:
             "none",
             Query(f" or {SAME_JOB} ".join(waits), "{{what}}"),
             text="name",
-            width=7,
+            width=6,
         ),
         number(
             "Silos of the job",
@@ -174,16 +182,25 @@ def _waiting() -> Sequence[Panel]:
             "none",
             Query(by_job("fl_federatedjob_silos", where='state="ready"'), "ready"),
             Query(f"sum({by_job('fl_federatedjob_silos', 'max', 'state')})", "total"),
+            width=3,
         ).no_value(NOTHING),
         number(
             "Silos not ready",
             "The silos whose client should run and does not, by cause. Metrics name no silo; the condition SilosReady "
             "in `kubectl describe federatedjob` does.",
             "none",
-            Query(f"{by_cause} > 0 or {SAME_JOB} {none}", "{{reason}}"),
+            Query(counts(by_cause, JOB_LABELS), "{{reason}}"),
             steps=[(None, "text"), (1, SOON)],
             text="value_and_name",
-            width=5,
+        ).no_value(NOTHING),
+        number(
+            "Silos failing",
+            "The silos that keep failing, by reason. The condition SilosFailing names them.",
+            "none",
+            Query(counts(failing, JOB_LABELS), "{{reason}}"),
+            steps=[(None, "text"), (1, BAD)],
+            text="value_and_name",
+            width=3,
         ).no_value(NOTHING),
         number(
             "Last round",

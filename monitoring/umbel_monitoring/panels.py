@@ -98,11 +98,19 @@ def graph(
 
 def curve(title: str, description: str, expr: str) -> trend.Panel:
     """Returns a graph over rounds. Each series of ``expr`` is one cell of a table: the label `POINT` names its row,
-    and the label `LINE` its column. The column `ROUND` is the x axis, and every other column is a line."""
-    (target,) = _targets([Query(expr)], instant=True)
+    and the label `LINE` its column. The column `ROUND` is the x axis, and every other column is a line.
+
+    Without its x axis, Grafana shows an error in place of the text for no data. So a row stands in for an empty result,
+    and is filtered out once it has made that column.
+    """
+    stand_in = f'label_replace(label_replace(vector(-1), "{POINT}", "none", "", ""), "{LINE}", "{ROUND}", "", "")'
+    (target,) = _targets([Query(f"{expr} or on () {stand_in}")], instant=True)
     panel = _headed(trend.Panel(), title, description, "short", 8, 8).targets([target.format(PromQueryFormat.TABLE)])
     matrix = {"rowField": POINT, "columnField": LINE, "valueField": "Value", "emptyValue": "null"}
-    for name, options in (("groupingToMatrix", matrix), ("sortBy", {"sort": [{"field": ROUND}]})):
+    negative = {"fieldName": ROUND, "config": {"id": "lower", "options": {"value": 0}}}
+    real = {"type": "exclude", "match": "any", "filters": [negative]}
+    order = {"sort": [{"field": ROUND}]}
+    for name, options in (("groupingToMatrix", matrix), ("filterByValue", real), ("sortBy", order)):
         panel = panel.with_transformation(models.DataTransformerConfig(id_val=name, options=options))
     panel = panel.x_field(ROUND).legend(_legend()).tooltip(_tooltip()).no_value("None released")
     return panel.show_points(common_models.VisibilityMode.ALWAYS).span_nulls(True)  # not every round is evaluated

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from grafana_foundation_sdk.builders import dashboard
 
 from umbel_monitoring.alerts import CERTIFICATE_HOURS
-from umbel_monitoring.dashboards import SILO, increments, label_variable, new_dashboard, with_label
+from umbel_monitoring.dashboards import SILO, counts, increments, label_variable, new_dashboard
 from umbel_monitoring.panels import BAD, GOOD, SOON, Column, Panel, Query, graph, number, rows
 
 HOUR = 3600
@@ -38,7 +38,7 @@ def _jobs() -> Sequence[Panel]:
             "Jobs refused",
             "Jobs that have not ended, and that the site file, a budget or your answer keeps out.",
             "none",
-            Query(f"{refused} > 0 or on () {with_label(f'sum({refused})', 'reason', 'none')}", "{{reason}}"),
+            Query(counts(refused), "{{reason}}"),
             text="value_and_name",
             height=8,
         ),

@@ -23,12 +23,14 @@ from prometheus_client import (
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from umbel.common import failure
 from umbel.errors import UmbelError
 from umbel.server.curve import MOST_POINTS
 
 SILO_STATES = ("Ready", "Unknown", "Invited", "Suspended")
 PHASES = ("Progressing", "Suspended", "Complete", "Failed")
-WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos")
+IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such a job, and nothing of it runs
+WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
 FAILURES = (
     "TooManyAbandoned",
     "Diverged",
@@ -44,7 +46,16 @@ RELEASED = ("train", "evaluate")
 ERRORS = ("ApplyFailed", "Unreachable", "AccessError", "Fault")
 MAX_JOBS = 500  # the most jobs that have metrics of their own
 MAX_CURVE_SERIES = 20_000  # the most series that the learning curves of all jobs have together
-NOT_READY = ("ApprovalPending", "Refused", "NotAdmitted", "AgentSilent", "Queued", "Starting", "Failing")
+NOT_READY = (
+    "ApprovalPending",
+    "Refused",
+    "NotAdmitted",
+    "AgentSilent",
+    "WaitingForTurn",
+    "Queued",
+    "Starting",
+    "Failing",
+)
 STAGES = ("invited", "full", "partial", "declined", "timed_out", "lost")
 # A point's round is a value and not a label, so that a job does not make new series in every round.
 POINTS = tuple(str(place) for place in range(MOST_POINTS))
@@ -68,7 +79,7 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_waiting": MetricDeclaration("1 for the reason why no round can open.", {"reason": WAITING}),
     "fl_federatedjob_failed": MetricDeclaration("1 for the reason why the job has failed.", {"reason": FAILURES}),
     "fl_federatedjob_round": MetricDeclaration("The last committed round in the job's status."),
-    "fl_federatedjob_rounds_target": MetricDeclaration("spec.rounds.total."),
+    "fl_federatedjob_rounds_target": MetricDeclaration("spec.rounds.total; absent for an analysis or a program."),
     "fl_federatedjob_rounds_abandoned_in_a_row": MetricDeclaration("Attempts abandoned since the last commit."),
     "fl_federatedjob_rounds_withheld_in_a_row": MetricDeclaration(
         "Committed rounds, up to the last, that each withheld a declared metric; at most 20."
@@ -78,7 +89,9 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
         "Unix time when spec.activeDeadlineSeconds have passed."
     ),
     "fl_federatedjob_completion_timestamp_seconds": MetricDeclaration("Unix time of the job's end."),
-    "fl_federatedjob_server_ready": MetricDeclaration("1 when the operator reaches the job's server."),
+    "fl_federatedjob_server_ready": MetricDeclaration(
+        "1 when the operator reaches the job's server; absent while it waits for an approval or its turn."
+    ),
     "fl_federatedjob_silos": MetricDeclaration("Silos of the job.", {"state": ("ready", "not_ready")}),
     "fl_federatedjob_certificate_earliest_expiry_timestamp_seconds": MetricDeclaration(
         "Unix time when the first of the certificates of the job's silos ends, while the job goes on."
@@ -104,6 +117,7 @@ OF_A_JOB: Final[Mapping[str, MetricDeclaration]] = {
     "fl_federatedjob_silos_not_ready": MetricDeclaration(
         "Silos whose client should run and does not.", {"reason": NOT_READY}
     ),
+    "fl_federatedjob_silos_failing": MetricDeclaration("Silos that keep failing.", {"reason": failure.REASONS}),
 }
 
 MetricValues = Mapping[tuple[str, tuple[str, ...]], float]

@@ -35,6 +35,7 @@ SHORTER = {
     "siloUnknown": {"for": "1s"},
     "serverNotReady": {"for": "1s"},
     "waitingForSilos": {"for": "1s"},
+    "siloFailing": {"for": "1s"},
     "roundPastDeadline": {"for": "1s", "graceSeconds": 1},
     "checkpointOld": {"for": "1s", "rounds": 1},
     "updatesRejected": {"for": "1s", "ratio": 0.01},
@@ -166,6 +167,7 @@ def _training(scene: Scene, job: hubs.Job, number: int) -> None:
 def _abandoned(scene: Scene, job: hubs.Job) -> None:
     """Attempts fail one after the other until the alert has been seen."""
     scene.alarm("UmbelRoundsAbandoned")
+    scene.alarm("UmbelSiloFailing")
     for silo in FEW:
         job.control.end(f"fit.{ABANDONED}.{silo}")
 

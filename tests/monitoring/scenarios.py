@@ -46,6 +46,7 @@ def silent(alert: str, what: str, series: Mapping[str, str], at: str) -> Scenari
 DEADLINE = of("fl_round_deadline_timestamp_seconds")
 ABANDONED = of("fl_federatedjob_rounds_abandoned_in_a_row")
 WITHHELD = of("fl_federatedjob_rounds_withheld_in_a_row")
+FAILING = of("fl_federatedjob_silos_failing", reason="Code")
 COMPLETION = of("fl_federatedjob_completion_timestamp_seconds")
 CHECKPOINT = of("fl_checkpoint_last_success_timestamp_seconds")
 TIMEOUT = of("fl_job_round_timeout_seconds")
@@ -136,6 +137,20 @@ ROUNDS = [
         {of("fl_federatedjob_waiting", reason="Starting"): "1+0x30"},
         "25m",
     ),
+    *(
+        silent("UmbelWaitingForSilos", reason, {of("fl_federatedjob_waiting", reason=reason): "1+0x60"}, "55m")
+        for reason in ("WaitingForApproval", "WaitingForTurn")
+    ),
+    fires(
+        "UmbelSiloFailing",
+        "the code of two, in a job that has just ended",
+        {FAILING: "0 2+0x60", COMPLETION: f"_ _ {2 * MINUTE}+0x60"},
+        "7m",
+        "2 of the silos of oncology/trial keep failing: Code. Its model may lack their data.",
+        reason="Code",
+    ),
+    silent("UmbelSiloFailing", "it has recovered", {FAILING: "0 1 1 1 0+0x9"}, "7m"),
+    silent("UmbelSiloFailing", "long after the end", {FAILING: "1+0x200", COMPLETION: f"{3 * MINUTE}+0x200"}, "90m"),
     fires(
         "UmbelCheckpointOld",
         "rounds close and nothing is written",

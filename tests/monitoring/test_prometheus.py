@@ -38,6 +38,7 @@ VARIABLES = {"namespace": "default", "job": "steered", "__rate_interval": "15s",
 ALL = [query for path in FILES for query in queries(read(path)) if query.panel != ONLY_WITH_NOISE]
 # These panels change only if the server is broken, or too quickly to be observed.
 STILL = {"Updates held", "Checkpoints not written", "How long an update is held"}
+STILL |= {"Jobs queued", "Approvals pending"}  # no other job holds this one up; see test_grafana.py
 MOVING = [query for query in ALL if query.panel not in STILL and query.said not in {*ENDS, "Silos of the job B"}]
 
 

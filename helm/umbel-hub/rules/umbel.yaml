@@ -1,6 +1,6 @@
 # Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
 groups:
-  {{- if or .Values.alerts.roundPastDeadline.enabled .Values.alerts.roundsAbandoned.enabled .Values.alerts.updatesRejected.enabled .Values.alerts.waitingForSilos.enabled .Values.alerts.checkpointOld.enabled .Values.alerts.jobFailed.enabled .Values.alerts.serverNotReady.enabled }}
+  {{- if or .Values.alerts.roundPastDeadline.enabled .Values.alerts.roundsAbandoned.enabled .Values.alerts.updatesRejected.enabled .Values.alerts.waitingForSilos.enabled .Values.alerts.siloFailing.enabled .Values.alerts.checkpointOld.enabled .Values.alerts.jobFailed.enabled .Values.alerts.serverNotReady.enabled }}
   - name: umbel-rounds
     rules:
       {{- if .Values.alerts.roundPastDeadline.enabled }}
@@ -70,6 +70,22 @@ groups:
           description: >-
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has been waiting for its silos for a long time: {{`{{ $labels.reason }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelWaitingForSilos.md" | quote }}
+      {{- end }}
+      {{- if .Values.alerts.siloFailing.enabled }}
+      - alert: UmbelSiloFailing
+        expr: >-
+          max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
+          unless on (fl_namespace, fl_job)
+            time() - max by (fl_namespace, fl_job) (fl_federatedjob_completion_timestamp_seconds) > {{ .Values.alerts.siloFailing.endedSeconds }}
+        for: {{ .Values.alerts.siloFailing.for }}
+        labels:
+          severity: {{ .Values.alerts.siloFailing.severity | quote }}
+        annotations:
+          summary: >-
+            Silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} keep failing
+          description: >-
+            {{`{{ $value }}`}} of the silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} keep failing: {{`{{ $labels.reason }}`}}. Its model may lack their data.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSiloFailing.md" | quote }}
       {{- end }}
       {{- if .Values.alerts.checkpointOld.enabled }}
       - alert: UmbelCheckpointOld

@@ -29,6 +29,13 @@ waitingForSilos:
   enabled: true
   for: 15m
   severity: warning
+# UmbelSiloFailing: Silos of fl_namespace/fl_job keep failing
+siloFailing:
+  enabled: true
+  for: 5m
+  severity: warning
+  # How long the alert keeps firing after the job has ended.
+  endedSeconds: 3600
 # UmbelCheckpointOld: The checkpoint of fl_namespace/fl_job is old
 checkpointOld:
   enabled: true

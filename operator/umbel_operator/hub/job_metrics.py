@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from umbel.aggregation.release import UNDECLARED
+from umbel.common.failure import REASONS
 from umbel.rounds import reasons as rounds
 from umbel.server.curve import Point, curve_of
 from umbel_operator.conditions import find, is_true, seconds
@@ -13,6 +14,7 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object
 from umbel_operator.metrics import (
     FAILURES,
+    IN_LINE,
     MAX_CURVE_SERIES,
     MAX_JOBS,
     NOT_READY,
@@ -67,16 +69,11 @@ def _figures(obj: Object, certificates: list[float]) -> Iterator[tuple[Key, floa
     yield from _one_hot("fl_federatedjob_failed", FAILURES, known)
     yield from _rounds(spec, status)
     yield from _times(spec, status)
-    yield _without_labels("server_ready"), float(is_true(conditions, reasons.SERVER_READY))
-    silos = status.get("silos") or {}
-    if silos:
-        yield ("fl_federatedjob_silos", ("ready",)), silos["ready"]
-        yield ("fl_federatedjob_silos", ("not_ready",)), silos["total"] - silos["ready"]
-    if certificates and now_in not in ENDED:
-        yield _without_labels("certificate_earliest_expiry_timestamp_seconds"), min(certificates)
-    not_ready = {} if now_in in ENDED else status.get("silosNotReady") or {}
-    for cause in NOT_READY:
-        yield ("fl_federatedjob_silos_not_ready", (cause,)), not_ready.get(cause, 0)
+    if waits not in IN_LINE:  # otherwise server and clients are stopped on purpose, which must fire no alert
+        yield _without_labels("server_ready"), float(is_true(conditions, reasons.SERVER_READY))
+        if certificates and now_in not in ENDED:
+            yield _without_labels("certificate_earliest_expiry_timestamp_seconds"), min(certificates)
+    yield from _silos(status, ended=now_in in ENDED)
     yield from _model(status)
     yield from _privacy(spec, status)
     yield from _last_rounds(status.get("history") or [])
@@ -91,12 +88,26 @@ def _one_hot(name: str, values: Iterable[str], which: str | None) -> Iterator[tu
         yield (name, (value,)), float(value == which)
 
 
+def _silos(status: Mapping[str, Any], *, ended: bool) -> Iterator[tuple[Key, float]]:
+    silos = status.get("silos") or {}
+    if silos:
+        yield ("fl_federatedjob_silos", ("ready",)), silos["ready"]
+        yield ("fl_federatedjob_silos", ("not_ready",)), silos["total"] - silos["ready"]
+    not_ready = {} if ended else status.get("silosNotReady") or {}
+    for cause in NOT_READY:
+        yield ("fl_federatedjob_silos_not_ready", (cause,)), not_ready.get(cause, 0)
+    failures = [row.get("failure") for row in silos.get("rows") or ()]
+    for reason in REASONS:
+        yield ("fl_federatedjob_silos_failing", (reason,)), failures.count(reason)
+
+
 def _rounds(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[tuple[Key, float]]:
     round_ = status.get("round") or {}
     history = status.get("history") or []
     yield _without_labels("round"), round_.get("number", 0)
     total = round_.get("total", (spec.get("rounds") or {}).get("total"))
-    if total is not None:
+    has_program = "analysis" in spec or "program" in (spec.get("app") or {})  # its total is only the field's default
+    if total is not None and not has_program:
         yield _without_labels("rounds_target"), total
     yield _without_labels("rounds_abandoned_in_a_row"), abandoned_in_a_row(history)
     yield _without_labels("rounds_withheld_in_a_row"), withheld_in_a_row(history)

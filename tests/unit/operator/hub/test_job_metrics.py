@@ -52,6 +52,27 @@ def test_the_reason_why_no_round_opens(reason: str) -> None:
     assert ones(found, "fl_federatedjob_waiting") == [reason]
 
 
+@pytest.mark.parametrize("reason", ["WaitingForApproval", "WaitingForTurn"])
+def test_a_job_in_line_has_no_server_or_certificate_to_worry_about(reason: str) -> None:
+    found = of(condition("Progressing", "True", reason), certificates=(NOW,))
+    assert ones(found, "fl_federatedjob_waiting") == [reason]
+    assert not [name for name in found if "server_ready" in name or "certificate" in name]
+
+
+def test_failing_silos_are_counted_by_reason_also_after_the_end() -> None:
+    rows = [{"name": "a"}, *({"name": "b", "failure": reason} for reason in ("Code", "Data", "Code", "Unheard of"))]
+    found = of(condition("Complete", "True", "Other"), silos={"ready": 5, "total": 5, "rows": rows})
+    failing = {name.partition("[")[2][:-1]: count for name, count in found.items() if "silos_failing" in name}
+    assert failing == {"Code": 2, "Memory": 0, "Data": 1, "Policy": 0}
+
+
+@pytest.mark.parametrize("spec", [{"analysis": {}}, {"app": {"program": "study:main"}}])
+def test_a_program_has_no_total(spec: dict[str, Any]) -> None:
+    found = job_metrics({"spec": {**spec, "rounds": {"total": 50}}, "status": {"round": {"number": 15}}}, ())
+    assert found["fl_federatedjob_round", ()] == 15
+    assert ("fl_federatedjob_rounds_target", ()) not in found
+
+
 @pytest.mark.parametrize(("status", "reason"), [("True", "Training"), ("False", "Suspended"), ("False", "Complete")])
 def test_a_job_that_trains_or_has_ended_waits_for_nothing(status: str, reason: str) -> None:
     assert ones(of(condition("Progressing", status, reason)), "fl_federatedjob_waiting") == []
