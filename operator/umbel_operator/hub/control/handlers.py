@@ -1,6 +1,7 @@
 """The handlers that kopf calls for FederatedJobs. While a job exists, one daemon runs its loop.
 
-The handlers keep no state in the objects: a job carries a finalizer of the operator and nothing else.
+The handlers keep no state in the objects: a job carries a finalizer of the operator and nothing else. A job in the
+operator's own namespace does not even have that; see `own_namespace`.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.job_loops import JobLoops
 from umbel_operator.hub.control.kopf_runner import kopf_session
 from umbel_operator.hub.control.loop import JobLoop
+from umbel_operator.hub.control.own_namespace import JobsWithoutFinalizer
 from umbel_operator.hub.planning.job_stage import LINGER_SECONDS
 from umbel_operator.kube import ApiError
 
@@ -34,6 +36,10 @@ def is_managed(spec: Mapping[str, Any], **_: Any) -> bool:
 def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
     made = kopf.OperatorRegistry()
     jobs_kind = ("umbel.dev", "v1alpha1", "federatedjobs")
+    beside_operator = JobsWithoutFinalizer(loops, context)
+
+    def has_finalizer(spec: Mapping[str, Any], namespace: str | None, **_: Any) -> bool:
+        return is_managed(spec) and namespace != context.settings.namespace
 
     @kopf.on.login(registry=made)
     async def login(**_: Any) -> kopf.AiohttpSession:
@@ -46,9 +52,18 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
         else:
             loops.offer(plain(body))
 
+    @kopf.on.event(*jobs_kind, when=is_managed, registry=made)
+    async def changed_beside_operator(type: str | None, body: kopf.Body, namespace: str | None, **_: Any) -> None:
+        if namespace == context.settings.namespace:
+            await beside_operator.changed(plain(body), deleted=type == "DELETED")
+
+    @kopf.on.cleanup(registry=made)
+    async def stop(**_: Any) -> None:
+        await beside_operator.stop_all()
+
     @kopf.daemon(
         *jobs_kind,
-        when=is_managed,
+        when=has_finalizer,
         registry=made,
         id="reconcile",
         cancellation_backoff=10.0,
@@ -67,7 +82,7 @@ def registry(loops: JobLoops, context: HubContext) -> kopf.OperatorRegistry:
             waiting.cancel()
             await asyncio.gather(running, waiting, return_exceptions=True)
 
-    @kopf.on.delete(*jobs_kind, when=is_managed, registry=made, id="remove", backoff=RETRY_SECONDS)
+    @kopf.on.delete(*jobs_kind, when=has_finalizer, registry=made, id="remove", backoff=RETRY_SECONDS)
     async def remove(body: kopf.Body, **_: Any) -> None:
         obj = plain(body)
         loop = loops.get_or_make(obj, context)  # kept until the removal succeeds, so that all tries share its lock

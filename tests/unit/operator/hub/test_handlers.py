@@ -17,6 +17,7 @@ from umbel_operator.hub.control.job_loops import JobLoops
 from umbel_operator.hub.control.loop import JobLoop
 from umbel_operator.hub.planning.job_stage import LINGER_SECONDS
 from umbel_operator.hub.planning.plan import REST_SECONDS
+from umbel_operator.hub.settings import HubSettings
 
 JOB = {"metadata": {"name": "a", "namespace": "default", "uid": "u", "resourceVersion": "1"}, "spec": {}}
 
@@ -123,3 +124,34 @@ async def test_a_deletion_waits_until_the_silos_have_the_final_model(
     await handlers._release(loop)
     assert clock.now == began + seconds
     assert not loop.passes
+
+
+@pytest.mark.parametrize("namespace", ["default", "umbel-system"])
+async def test_a_job_beside_the_operator_runs_and_is_removed_without_a_finalizer(
+    monkeypatch: pytest.MonkeyPatch, namespace: str
+) -> None:
+    """kopf sets its finalizer on the objects that a daemon or a handler of deletions applies to."""
+    applies, events, removed = [], [], []
+    for module, name in ((kopf, "daemon"), (kopf.on, "delete")):
+        monkeypatch.setattr(module, name, lambda *_, when, **__: lambda _: applies.append(when))
+    monkeypatch.setattr(kopf.on, "event", lambda *_, **__: events.append)
+
+    async def list_clients(obj: Any) -> list[str]:
+        return ["a client"]
+
+    async def remove(obj: Any, clients: list[str]) -> None:
+        removed.append((loop.ended.is_set(), clients))
+
+    loop, loops, parts = Busy(), JobLoops(), SimpleNamespace(list_clients=list_clients, remove=remove)
+    loops.by_uid["u"] = loop
+    handlers.registry(loops, SimpleNamespace(settings=HubSettings(), reader=parts, executor=parts))  # type: ignore[arg-type]
+    own = namespace == "umbel-system"
+    assert [when(spec={}, namespace=namespace) for when in applies] == [not own] * 2
+    async with asyncio.timeout(10):
+        for change in (None, "MODIFIED"):
+            await events[-1](type=change, body=JOB, namespace=namespace)
+        if own:
+            await loop.at_it.wait()
+        loop.goes_on.set()
+        await events[-1](type="DELETED", body=JOB, namespace=namespace)
+    assert (loop.passes, removed, list(loops.by_uid)) == ((1, [(True, ["a client"])], []) if own else (0, [], ["u"]))
