@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from pydantic import ConfigDict, Field
+from pydantic import ConfigDict, Field, model_validator
+from pydantic_core import PydanticCustomError
 
 from umbel.manifest.fields.config import Config
 from umbel.manifest.fields.scalars import (
@@ -24,6 +26,7 @@ from umbel.manifest.rules import OBJECT
 
 STOCK_APP = {"client": "umbel.analytics:app", "program": "umbel.analytics:program"}  # of spec.analysis
 MAX_NAME = 40  # limits a job's name, because the names of other objects contain it
+GENERATED = 5  # the characters that Kubernetes appends to metadata.generateName
 
 
 class App(Part):
@@ -97,7 +100,11 @@ class Model(Part):
 
 
 class Metadata(Part):
-    """The fields of Kubernetes' ObjectMeta that Umbel reads. Other keys are allowed and ignored."""
+    """The fields of Kubernetes' ObjectMeta that Umbel reads. Other keys are allowed and ignored.
+
+    `generateName` may stand in for `name`, with at most 35 characters. A cluster appends five random ones. Local
+    commands use it as the name, without a final `-`.
+    """
 
     model_config = ConfigDict(extra="allow")
 
@@ -108,3 +115,15 @@ class Metadata(Part):
     namespace: DnsLabel = Field(default="default", description="Namespace of the job, a DNS label.")
     labels: Mapping[str, Text] = Field(default_factory=dict, description="Labels, as in Kubernetes.")
     annotations: Mapping[str, Text] = Field(default_factory=dict, description="Annotations, as in Kubernetes.")
+
+    @model_validator(mode="before")
+    @classmethod
+    def _generate_name(cls, data: Any) -> Any:
+        if not isinstance(data, dict) or data.get("name") is not None or (start := data.get("generateName")) is None:
+            return data
+        most = MAX_NAME - GENERATED
+        if not isinstance(start, str) or len(start) > most or not re.fullmatch(LABEL, start.rstrip("-")):
+            remedy = f"use at most {most} lower-case letters, digits and '-', as in nightly-"
+            words = {"fault": "has a generateName that cannot begin a job's name", "remedy": remedy}
+            raise PydanticCustomError("umbel", "{fault}; {remedy}", words)
+        return {**data, "name": start.rstrip("-")}
