@@ -678,31 +678,37 @@ spec:
               fieldPath: .tracking
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .analysis
             - rule: 'has(self.continueFrom) ? has(oldSelf.continueFrom) && self.continueFrom == oldSelf.continueFrom
                 : !has(oldSelf.continueFrom)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .continueFrom
             - rule: 'has(self.tracking) ? has(oldSelf.tracking) && self.tracking == oldSelf.tracking :
                 !has(oldSelf.tracking)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .tracking
             - rule: 'has(self.siloSelector) ? has(oldSelf.siloSelector) && self.siloSelector == oldSelf.siloSelector
                 : !has(oldSelf.siloSelector)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .siloSelector
             - rule: 'has(self.pool) ? has(oldSelf.pool) && self.pool == oldSelf.pool : !has(oldSelf.pool)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .pool
             - rule: 'has(self.managedBy) ? has(oldSelf.managedBy) && self.managedBy == oldSelf.managedBy
                 : !has(oldSelf.managedBy)'
-              message: cannot change once the job exists; delete the job and apply it again
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .managedBy
             properties:
@@ -742,16 +748,19 @@ spec:
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.image) ? has(oldSelf.image) && self.image == oldSelf.image : !has(oldSelf.image)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .image
                 - rule: 'has(self.client) ? has(oldSelf.client) && self.client == oldSelf.client : !has(oldSelf.client)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .client
                 - rule: 'has(self.program) ? has(oldSelf.program) && self.program == oldSelf.program :
                     !has(oldSelf.program)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .program
               analysis:
@@ -1400,7 +1409,8 @@ spec:
                 format: int64
                 x-kubernetes-validations:
                 - rule: self == oldSelf
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
               model:
                 description: The initial model, the parameters that stay in the silos, and the final model.
@@ -1421,7 +1431,8 @@ spec:
                       fieldPath: .uri
                       reason: FieldValueForbidden
                     - rule: 'has(self.uri) ? has(oldSelf.uri) && self.uri == oldSelf.uri : !has(oldSelf.uri)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .uri
                     properties:
@@ -1433,7 +1444,8 @@ spec:
                         default: App
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                       uri:
                         description: A safetensors file, an index of shards, or a Hugging Face model's
@@ -1483,7 +1495,8 @@ spec:
                         33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52,
                         53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: set
                     items:
@@ -1532,12 +1545,14 @@ spec:
                 default: {}
                 x-kubernetes-validations:
                 - rule: 'has(self.keep) ? has(oldSelf.keep) && self.keep == oldSelf.keep : !has(oldSelf.keep)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .keep
                 - rule: 'has(self.credentialsSecret) ? has(oldSelf.credentialsSecret) && self.credentialsSecret
                     == oldSelf.credentialsSecret : !has(oldSelf.credentialsSecret)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .credentialsSecret
               continueFrom:
@@ -2091,12 +2106,14 @@ spec:
                   fieldPath: .parameters.alpha
                 - rule: 'has(self.weighting) ? has(oldSelf.weighting) && self.weighting == oldSelf.weighting
                     : !has(oldSelf.weighting)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .weighting
                 - rule: 'has(self.weights) ? has(oldSelf.weights) && self.weights == oldSelf.weights :
                     !has(oldSelf.weights)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .weights
                 properties:
@@ -2108,7 +2125,8 @@ spec:
                     default: FedAvg
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   parameters:
                     description: Parameters of the strategy, which are numbers. Those left out have their
@@ -2121,7 +2139,8 @@ spec:
                     - rule: self.all(key, 1 <= key.size() && key.size() <= 63)
                       message: a key is empty or has more than 63 characters; use 1 to 63
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                     default: {}
                   weighting:
@@ -2157,31 +2176,37 @@ spec:
                   fieldPath: .graceSeconds
                 - rule: 'has(self.updates) ? has(oldSelf.updates) && self.updates == oldSelf.updates :
                     !has(oldSelf.updates)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .updates
                 - rule: 'has(self.quorum) ? has(oldSelf.quorum) && self.quorum == oldSelf.quorum : !has(oldSelf.quorum)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .quorum
                 - rule: 'has(self.graceSeconds) ? has(oldSelf.graceSeconds) && self.graceSeconds == oldSelf.graceSeconds
                     : !has(oldSelf.graceSeconds)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .graceSeconds
                 - rule: 'has(self.partialUpdates) ? has(oldSelf.partialUpdates) && self.partialUpdates
                     == oldSelf.partialUpdates : !has(oldSelf.partialUpdates)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .partialUpdates
                 - rule: 'has(self.overSelection) ? has(oldSelf.overSelection) && self.overSelection ==
                     oldSelf.overSelection : !has(oldSelf.overSelection)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .overSelection
                 - rule: 'has(self.selection) ? has(oldSelf.selection) && self.selection == oldSelf.selection
                     : !has(oldSelf.selection)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .selection
                 properties:
@@ -2201,7 +2226,8 @@ spec:
                     default: Synchronous
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   updates:
                     description: 'A round closes as soon as it has this many updates. Default: the number
@@ -2226,7 +2252,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   gatherSeconds:
                     description: How long a round waits for `updates` members to be available. After that
@@ -2238,7 +2265,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   graceSeconds:
                     description: 'How long before the deadline clients are told to finish. Default: timeout/10,
@@ -2258,7 +2286,8 @@ spec:
                     default: 4
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   overSelection:
                     description: 'How many members are invited for each update that a round needs. Default:
@@ -2280,7 +2309,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   stopWhen:
                     description: Ends the job before `total` rounds.
@@ -2301,22 +2331,26 @@ spec:
                         plateau' : 'none of atLeast, atMost, plateau'])
                     - rule: 'has(self.metric) ? has(oldSelf.metric) && self.metric == oldSelf.metric :
                         !has(oldSelf.metric)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .metric
                     - rule: 'has(self.atLeast) ? has(oldSelf.atLeast) && self.atLeast == oldSelf.atLeast
                         : !has(oldSelf.atLeast)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .atLeast
                     - rule: 'has(self.atMost) ? has(oldSelf.atMost) && self.atMost == oldSelf.atMost :
                         !has(oldSelf.atMost)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .atMost
                     - rule: 'has(self.plateau) ? has(oldSelf.plateau) && self.plateau == oldSelf.plateau
                         : !has(oldSelf.plateau)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .plateau
                     properties:
@@ -2365,7 +2399,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   timeoutSeconds:
                     description: Time from the opening of an evaluation to its deadline.
@@ -2376,7 +2411,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                 default: {}
               metrics:
@@ -2413,7 +2449,8 @@ spec:
                     47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j <
                     i && self[j].name == self[i].name)[0]]))[0]
                 - rule: self == oldSelf
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [name]
@@ -2457,12 +2494,14 @@ spec:
                   fieldPath: .minCohort
                 - rule: 'has(self.secureAggregation) ? has(oldSelf.secureAggregation) && self.secureAggregation
                     == oldSelf.secureAggregation : !has(oldSelf.secureAggregation)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .secureAggregation
                 - rule: 'has(self.differentialPrivacy) ? has(oldSelf.differentialPrivacy) && self.differentialPrivacy
                     == oldSelf.differentialPrivacy : !has(oldSelf.differentialPrivacy)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .differentialPrivacy
                 properties:
@@ -2475,7 +2514,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   minExamples:
                     description: Minimum number of examples behind a released value.
@@ -2486,7 +2526,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   allowSmallCohort:
                     description: Permits minCohort below 3, and below 100 with spec.pool.
@@ -2494,7 +2535,8 @@ spec:
                     default: false
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   allowIndividualRelease:
                     description: Permits strategies that look at single updates, such as Median and Krum.
@@ -2502,7 +2544,8 @@ spec:
                     default: false
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   secureAggregation:
                     description: 'Silos mask what they send, so that the server learns only sums. Quorum
@@ -2559,7 +2602,8 @@ spec:
                     format: int64
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   maxAbs:
                     description: Maximum absolute value of any component of an update.
@@ -2570,7 +2614,8 @@ spec:
                     exclusiveMinimum: true
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                 default: {}
               compression:
@@ -2586,7 +2631,8 @@ spec:
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                   model:
                     description: Encoding of the model that is sent to the silos. It reduces its size
@@ -2596,7 +2642,8 @@ spec:
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                 default: {}
               tracking:
@@ -2824,7 +2871,8 @@ spec:
                         34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53,
                         54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: set
                     items:
@@ -2847,7 +2895,8 @@ spec:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                         default: {}
                       limits:
@@ -2863,7 +2912,8 @@ spec:
                         - rule: self.all(key, key.size() <= 317)
                           message: a key has more than 317 characters; use at most 317
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                         default: {}
                     default: {}
@@ -2910,7 +2960,8 @@ spec:
                         51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j].name
                         == self[i].name)[0]]))[0]
                     - rule: self == oldSelf
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                     x-kubernetes-list-type: map
                     x-kubernetes-list-map-keys: [name]
@@ -2937,7 +2988,8 @@ spec:
                         minimum: 0
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                       storageClassName:
                         description: 'StorageClass. Default: the cluster''s.'
@@ -2975,7 +3027,8 @@ spec:
                             38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56,
                             57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                         x-kubernetes-list-type: set
                         items:
@@ -2985,7 +3038,8 @@ spec:
                     x-kubernetes-validations:
                     - rule: 'has(self.storageClassName) ? has(oldSelf.storageClassName) && self.storageClassName
                         == oldSelf.storageClassName : !has(oldSelf.storageClassName)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .storageClassName
                   expose:
@@ -3010,17 +3064,20 @@ spec:
                       fieldPath: .loadBalancerClass
                       reason: FieldValueForbidden
                     - rule: 'has(self.host) ? has(oldSelf.host) && self.host == oldSelf.host : !has(oldSelf.host)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .host
                     - rule: 'has(self.gatewayRef) ? has(oldSelf.gatewayRef) && self.gatewayRef == oldSelf.gatewayRef
                         : !has(oldSelf.gatewayRef)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .gatewayRef
                     - rule: 'has(self.loadBalancerClass) ? has(oldSelf.loadBalancerClass) && self.loadBalancerClass
                         == oldSelf.loadBalancerClass : !has(oldSelf.loadBalancerClass)'
-                      message: cannot change once the job exists; delete the job and apply it again
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
                       reason: FieldValueForbidden
                       fieldPath: .loadBalancerClass
                     properties:
@@ -3031,7 +3088,8 @@ spec:
                         default: ClusterIP
                         x-kubernetes-validations:
                         - rule: self == oldSelf
-                          message: cannot change once the job exists; delete the job and apply it again
+                          message: cannot change once the job exists; apply a new job, which may continue
+                            this one with spec.continueFrom
                           reason: FieldValueForbidden
                       host:
                         description: 'Host name that clients connect to. Default: the one of the Service
@@ -3082,11 +3140,13 @@ spec:
                 x-kubernetes-validations:
                 - rule: 'has(self.uploadMemory) ? has(oldSelf.uploadMemory) && self.uploadMemory == oldSelf.uploadMemory
                     : !has(oldSelf.uploadMemory)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .uploadMemory
                 - rule: 'has(self.spool) ? has(oldSelf.spool) && self.spool == oldSelf.spool : !has(oldSelf.spool)'
-                  message: cannot change once the job exists; delete the job and apply it again
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .spool
               suspend:

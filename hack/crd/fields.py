@@ -18,7 +18,7 @@ RULES = "x-kubernetes-validations"
 COPIED = ("description", "type", "required", "enum", "minimum", "maximum", "minLength", "maxLength", "pattern")
 SIZES = ("minItems", "maxItems", "minProperties", "maxProperties")
 FIXED = {
-    "message": "cannot change once the job exists; delete the job and apply it again",
+    "message": "cannot change once the job exists; apply a new job, which may continue this one with spec.continueFrom",
     "reason": "FieldValueForbidden",
 }
 # CEL cannot see a value without a type, nor the mapping that holds it. The operator compares these.

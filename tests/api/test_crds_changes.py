@@ -105,7 +105,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "server": {"server__expose__type": "LoadBalancer"},
 }
 NOT_SEEN = {"app.config"}  # the operator compares this field, and the silos' settings too
-CANNOT_CHANGE = "cannot change once the job exists; delete the job and apply it again"
+CANNOT_CHANGE = "cannot change once the job exists; apply a new job, which may continue this one with spec.continueFrom"
 
 
 def mutable(path: str) -> bool:

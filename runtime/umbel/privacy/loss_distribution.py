@@ -111,7 +111,7 @@ def _convolved(one: Values, other: Values) -> Values:
 
 def _split(masses: Values, size: int) -> tuple[int, Values, NDArray[np.complex128], NDArray[np.complex128]]:
     """Returns where the peak starts, its masses, its spectrum, and the spectrum of all other masses."""
-    start = max(0, int(masses.argmax()) - PEAK)
+    start = max(0, int(np.argmax(masses)) - PEAK)
     around, rest = slice(start, start + 2 * PEAK), masses.copy()
     rest[around] = 0
     return start, masses[around], np.fft.rfft(masses - rest, size), np.fft.rfft(rest, size)

@@ -37,7 +37,7 @@ def awaited(job: FederatedJob, observed: Observed) -> str:
         remedy = "apply that job, or start a new one without it"
         return f"{FIELD}: namespace {job.metadata.namespace} has no job {name}; {remedy}"
     if recorded_outcome(earlier.get("status") or {}) is None:
-        return f"{FIELD}: job {name} has not ended"
+        return f"{FIELD}: job {name} has not ended; to end it now, lower its spec.activeDeadlineSeconds"
     if not observed.earlier_volume:
         raise JobError([Fault(FIELD, f"job {name} has no model volume", "start a new job without it")])
     if fault := next(_differences(job, earlier), None):

@@ -262,7 +262,7 @@ def _config_unchanged(parsed: FederatedJob, running: Object | None) -> None:
     if (running["app"].get("config") or {}) != parsed.spec.app.config:
         changed.insert(0, "spec.app.config")
     if changed:
-        remedy = "change it back, or delete the job and apply it again"
+        remedy = "change it back, or apply a new job, which may continue this one with spec.continueFrom"
         raise JobError(Fault(path, "cannot change once the job exists", remedy) for path in changed)
 
 
