@@ -30,8 +30,42 @@ UNREAD = {"status"}
 BEGINNING = """\
 # The FederatedJob
 
-Every field of a manifest, with its default and its bounds. This page is made from the code by `hack/jobdoc.py`.
+Most jobs need only these ten fields of `spec`. [All fields](#the-manifest) follow, and then the
+[rules between them](#rules-between-fields). This page is made from the code by `hack/jobdoc.py`.
 
+```yaml
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: my-job}
+spec:
+  app:
+    client: client:app
+    config: {rate: 0.1}
+    image: registry.example.org/my-job:1
+  silos:
+    - {name: hospital-a, dataset: scans}
+    - {name: hospital-b, dataset: scans}
+    - {name: hospital-c, dataset: scans}
+  rounds: {total: 20, timeoutSeconds: 1800, quorum: 3}
+  strategy: {name: FedAvg}
+  metrics: [{name: accuracy}]
+  privacy: {secureAggregation: Quorum}
+```
+"""
+COMMON = (
+    "app.client",
+    "app.config",
+    "app.image",
+    "silos",
+    "rounds.total",
+    "rounds.timeoutSeconds",
+    "rounds.quorum",
+    "strategy.name",
+    "metrics",
+    "privacy.secureAggregation",
+)
+
+READING = """\
 Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client` or `spec.analysis` are required.
 Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest may have at most
 1 MiB. Each error is reported in one line, which names the field, the fault and the remedy.
@@ -39,7 +73,9 @@ Unknown fields and duplicate keys are refused, and a field that is null counts a
 ```sh
 .venv/bin/umbel run --dry-run examples/digits/job.yaml   # a job with every default filled in, and warnings
 ```
+"""
 
+NOTES = """\
 ## Rules between fields
 
 - `privacy.minCohort` ≤ `rounds.quorum` ≤ `rounds.updates` ≤ the number of silos.
@@ -139,7 +175,7 @@ LISTS = (
 
 def page() -> str:
     schema = FederatedJob.model_json_schema(by_alias=True)
-    parts = [BEGINNING]
+    parts = [BEGINNING, "\n".join(_common(schema)) + "\n", READING]
     queue: list[tuple[str, Mapping[str, Any]]] = [("", schema)]
     shown: dict[str, str] = {}
     while queue:
@@ -153,9 +189,26 @@ def page() -> str:
         items = [_field(field, path, part, schema, inner) for field in part["properties"] if field not in UNREAD]
         parts.append("\n".join([f"## {title}", "", part["description"], "", *items, ""]))
         queue = inner + queue  # what belongs together stays together
+    parts.append(NOTES)
     parts.append(RULES + "\n".join(_parameters()) + "\n")
     parts += ["\n".join([text, "", *_settings(kind), ""]) for text, kind in LISTS]
     return "\n".join(parts)
+
+
+def _common(schema: Mapping[str, Any]) -> Iterator[str]:
+    """Yields the table of the fields that most jobs need."""
+    yield from ("| field | meaning | default |", "|---|---|---|")
+    for path in COMMON:
+        *parents, field = ["spec", *path.split(".")]
+        part = schema
+        for parent in parents:
+            _, reference = words(part["properties"][parent], schema)
+            assert reference is not None, path
+            part = reference[1]
+        found = part["properties"][field]
+        meaning, _, computed = found["description"].partition(SEPARATOR)
+        absent = "required" if field in part.get("required", ()) else default(found, computed)
+        yield f"| [`{path}`](#{anchor('.'.join(parents))}) | {meaning} | {absent} |"
 
 
 def _field(

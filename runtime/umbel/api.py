@@ -12,6 +12,7 @@ from typing import Any
 from safetensors.numpy import load_file
 
 from umbel.client.loader import importing
+from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.built import Job
@@ -134,7 +135,7 @@ def run(
     Ctrl-C stops the processes, and the result has the rounds so far.
 
     Args:
-        job: The path of a manifest, or a `Job`.
+        job: The path of a manifest or of a folder with a job.yaml, or a `Job`.
         data: The path of each dataset that has one, by the dataset's name.
         table: How the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
         out: The directory for the results. By default, a new one is made.
@@ -183,7 +184,7 @@ def simulate(
     Ctrl-C stops the simulation, and the result has the rounds so far.
 
     Args:
-        job: The path of a manifest, or a `Job`.
+        job: The path of a manifest or of a folder with a job.yaml, or a `Job`.
         workers: The number of processes that train.
         engine: A Dask cluster that trains instead of this machine, as ``dask://host:port`` of its scheduler.
         table: How the tables of all silos are read, such as ``{"names": ["age", "sex"]}``.
@@ -236,7 +237,7 @@ def compare(
     """Simulates one or several jobs and compares them, as the command `umbel compare` does.
 
     Args:
-        jobs: The path of a manifest, a `Job`, or a list of these.
+        jobs: The path of a manifest or of a folder with a job.yaml, a `Job`, or a list of these.
         sweep: Lists of values for fields of the manifest's ``spec`` or of simulation.yaml, such as
             ``{"app.config.epochs": [1, 5]}``. Each job is simulated with every combination.
         seeds: A list of seeds, or their number: 3 means the seeds 1, 2 and 3. With 1, each job keeps its own seed.
@@ -283,7 +284,7 @@ def _sources(jobs: str | Path | Job | Sequence[str | Path | Job]) -> list[JobSou
     listed = [jobs] if isinstance(jobs, str | Path | Job) else list(jobs)
     if not listed:
         raise CliError("jobs: is empty; give at least one manifest's path or umbel.Job")
-    return [JobSource(*_opened(job)[1:]) if isinstance(job, Job) else JobSource(Path(job)) for job in listed]
+    return [JobSource(*_opened(job)[1:]) if isinstance(job, Job) else JobSource(manifest_path(job)) for job in listed]
 
 
 def _seeds(seeds: int | Iterable[int], settings: Mapping[str, Any]) -> Sequence[int]:
@@ -325,9 +326,10 @@ def _opened(job: str | Path | Job) -> tuple[FederatedJob, Path, bytes | None]:
     """Returns the job, the path of its manifest, and the manifest's text if it is not on disk."""
     if isinstance(job, Job):
         return job.manifest, _folder(job.manifest.spec.app.client) / "job.yaml", job.yaml().encode()
-    loaded = load(Path(job))
-    warn_of_changes(Path(job))
-    return loaded, Path(job), None
+    path = manifest_path(job)
+    loaded = load(path)
+    warn_of_changes(path)
+    return loaded, path, None
 
 
 def _folder(client: str) -> Path:

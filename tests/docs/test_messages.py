@@ -125,7 +125,7 @@ def field_pattern() -> str:
 @pytest.mark.parametrize(
     ("pattern", "exists", "invented"),
     [
-        (r"(?<=`)umbel [^`]+(?=`)", is_command, "umbel model get --out x"),
+        (r"(?<=`)umbel [^`]+(?=`)", is_command, "umbel model get --into x"),
         (r"(?<![\w-])--[a-z][a-z-]+[a-z](?![\w{-])", is_option, "--state-folder"),
         (field_pattern(), is_field, "spec.server.memory"),
         (r"(?:'[^']+' in )?docs/[\w/-]+\.md(?:#[\w-]+)?", is_page, "docs/hub/silos.md#nowhere"),

@@ -92,8 +92,9 @@ def test_the_python_reference_has_every_public_name() -> None:
     assert sorted(told) == dir(umbel)
 
 
-def test_the_readmes_manifest_is_valid() -> None:
-    (manifest,) = [block for block in blocks("yaml") if block.page == ROOT / "README.md"]
+@pytest.mark.parametrize("page", ["README.md", "docs/reference/job.md"])
+def test_the_first_manifest_is_valid(page: str) -> None:
+    manifest = next(block for block in blocks("yaml") if block.page == ROOT / page)
     assert resolve(parse(yaml.safe_load(manifest.text))).spec.rounds.quorum == 3
 
 

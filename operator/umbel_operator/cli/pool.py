@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from umbel.cli.options import OUT
 from umbel.errors import CliError
 from umbel.manifest.fields.scalars import LABEL
 from umbel.wire import pki
@@ -29,7 +30,7 @@ def pool() -> None:
 @pool.command("create")
 @click.argument("name")
 @click.option(
-    "-o", "--output", required=True, type=click.Path(path_type=Path), help="Folder for tls.crt, tls.key and ca.crt."
+    *OUT, "output", required=True, type=click.Path(path_type=Path), help="Folder for tls.crt, tls.key and ca.crt."
 )
 @click.option(
     "--days",

@@ -10,6 +10,7 @@ from typing import Any
 import click
 import yaml
 
+from umbel.cli.options import OUT, add_alias
 from umbel.errors import CliError
 from umbel_operator import joining, names, silo_access
 from umbel_operator.cli import invitations, removal
@@ -21,7 +22,7 @@ from umbel_operator.kube import SILO, Kube, Object
 
 MANAGER = "umbel-silo-add"
 NAMESPACE = click.option(
-    "--namespace", default="umbel-system", show_default=True, help="The hub operator's own namespace."
+    "-n", "--namespace", default="umbel-system", show_default=True, help="The hub operator's own namespace."
 )
 
 
@@ -37,7 +38,7 @@ def silo() -> None:
     default="",
     help="URL at which this silo reaches the join service, if it differs from the hub's setting.",
 )
-@click.option("-o", "--output", type=click.Path(path_type=Path), help="File to write the bundle to. Default: print it.")
+@click.option(*OUT, "output", type=click.Path(path_type=Path), help="File to write the bundle to. Default: print it.")
 @NAMESPACE
 @KUBECONFIG
 @CONTEXT
@@ -188,3 +189,7 @@ def _age(passed: float) -> str:
         if passed >= size:
             return f"{int(passed // size)}{unit}"
     return f"{int(max(0.0, passed))}s"
+
+
+add_alias(silo, "ls", "list")
+add_alias(silo, "rm", "remove")

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from umbel.common import files
+from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.images import architecture, check, credentials, pinning, recipe
 from umbel.images.builder import PROGRAMS, REFERENCE, Builder, registry_of
@@ -51,7 +52,7 @@ def build_command(
     that `initial` downloads. Before the push, `initial` runs in it as in a pod: offline, read-only and not as root.
     Tables, data/ and credentials from the folder stop the push, unless the ignore file has a line !NAME for them.
     """
-    manifest = path / "job.yaml" if path.is_dir() else path
+    manifest = manifest_path(path)
     job = load(manifest)
     warn_of_changes(manifest)
     image = push or f"localhost/{job.metadata.name}"

@@ -7,11 +7,12 @@ from typing import Any
 
 import click
 
+from umbel.cli.options import OUT, Manifest
 from umbel.cli.simulate import chosen_machines, given_settings, settings_options, use_one_thread
 
 
 @click.command("compare")
-@click.argument("jobs", type=click.Path(path_type=Path), nargs=-1, required=True, metavar="JOB...")
+@click.argument("jobs", type=Manifest(), nargs=-1, required=True, metavar="JOB...")
 @click.option(
     "--seeds",
     type=click.IntRange(1, 1000),
@@ -24,7 +25,7 @@ from umbel.cli.simulate import chosen_machines, given_settings, settings_options
     "--baselines", metavar="NAMES", help="Also train the first job's model without federation: central,local."
 )
 @settings_options
-@click.option("--out", type=click.Path(path_type=Path), help="The comparison's folder; default: runs/compare-<time>.")
+@click.option(*OUT, type=click.Path(path_type=Path), help="The comparison's folder; default: runs/compare-<time>.")
 @click.option("--quiet", is_flag=True, help="Show only the result, not the progress.")
 def compare_command(
     jobs: tuple[Path, ...],
@@ -38,7 +39,7 @@ def compare_command(
     quiet: bool,
     **given: Any,
 ) -> int:
-    """Simulate the FederatedJobs in the manifests JOB... and compare them.
+    """Simulate several jobs and compare them. Each JOB is a manifest or a folder with a job.yaml.
 
     Each job is simulated as by `umbel simulate`, with the simulation.yaml beside its manifest. Options override it for
     all jobs. Without `--seeds`, each job is simulated once, with its own seed. With `--sweep

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from umbel.cli.options import Manifest
 from umbel.common import exit_codes
 from umbel.errors import CliError
 
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @click.command("conformance", context_settings={"ignore_unknown_options": True})
-@click.argument("job", type=click.Path(path_type=Path))
+@click.argument("job", type=Manifest())
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
     "--transport", type=click.Choice(["grpc", "http"]), default="grpc", help="The transport to check; default: grpc."

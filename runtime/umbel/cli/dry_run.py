@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from umbel.job import FederatedJob
 from umbel.manifest.notation import scalar
 from umbel.manifest.read import document
@@ -31,9 +33,11 @@ def render_plan(
     data: Mapping[str, Path] | None = None,
     tables: Tables | None = None,
     try_train: bool = False,
+    text: bytes | None = None,
 ) -> str:
-    """Returns the text. It is valid YAML, and can be saved and run. ``link``: as in `estimate`."""
-    given = document(path)
+    """Returns the text. It is valid YAML, and can be saved and run. ``link``: as in `estimate`.
+    ``text``: the manifest, if an option has changed it."""
+    given = document(path) if text is None else yaml.safe_load(text)
     resolved = job.model_dump(mode="json", by_alias=True)
     lines = [*annotate(resolved, given)]
     if not job.spec.app.program:  # only a program itself knows what it will ask

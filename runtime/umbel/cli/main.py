@@ -28,7 +28,10 @@ FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 BUILT_IN = {
     "new": ("umbel.cli.new:new_command", "Write a job and its client, ready to run."),
     "run": ("umbel.cli.run:run_command", "Run a job on this machine, with one process for each silo."),
-    "simulate": ("umbel.cli.simulate:simulate_command", "Train millions of virtual clients on this machine."),
+    "simulate": (
+        "umbel.cli.simulate:simulate_command",
+        "Try a job in virtual time, with its silos or many more.",
+    ),
     "compare": ("umbel.cli.compare:compare_command", "Simulate several jobs, and show them side by side."),
     "build": ("umbel.cli.build:build_command", "Build the container image of a job, and push it."),
     "server": ("umbel.cli.server:server_command", "Run the server of one job."),
@@ -37,6 +40,16 @@ BUILT_IN = {
     "report": ("umbel.cli.report:report_command", "Write the report of a run again."),
     "table": ("umbel.cli.table:table_command", "Show how a silo's table is read."),
 }
+
+# The sections of `umbel --help`. A command that is in none of them is listed under OTHERS.
+ROLES = {
+    "Develop a job on this machine": ("new", "run", "simulate", "compare", "report"),
+    "Run a job on a hub": ("build", "status", "logs", "model"),
+    "Run the hub": ("hub", "silo", "pool"),
+    "Run a silo": ("agent", "table"),
+    "Run or test a single process": ("server", "client", "conformance"),
+}
+OTHERS = "Other commands"
 
 OF_THE_OPERATOR = ("agent", "hub", "model", "pool", "silo")
 INSTALL_OPERATOR = (
@@ -68,14 +81,18 @@ class Commands(click.Group):
         return None if point is None else _load(cmd_name, point.value)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        rows = [(name, text) for name, (_, text) in BUILT_IN.items()]
+        helps = {name: text for name, (_, text) in BUILT_IN.items()}
         for name, point in sorted(_plugged_in().items()):
             try:
-                rows.append((name, _load(name, point.value).get_short_help_str(limit=80)))
+                helps[name] = _load(name, point.value).get_short_help_str(limit=80)
             except CliError as error:
-                rows.append((name, f"({error})"))
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+                helps[name] = f"({error})"
+        width = max(map(len, helps))
+        others = [name for name in helps if not any(name in names for names in ROLES.values())]
+        for role, names in {**ROLES, OTHERS: others}.items():
+            if rows := [(name.ljust(width), helps[name]) for name in names if name in helps]:
+                with formatter.section(role):
+                    formatter.write_dl(rows)
 
 
 def _plugged_in() -> dict[str, metadata.EntryPoint]:
@@ -99,7 +116,7 @@ def _load(name: str, location: str) -> click.Command:
 def umbel() -> None:
     """Federated learning in production: one FederatedJob, from a laptop to many clusters.
 
-    Begin with `umbel new my-job`, then `umbel run my-job/job.yaml`.
+    Begin with `umbel new my-job`, then `umbel run my-job`.
     """
 
 

@@ -26,7 +26,7 @@ LEARNING_RATES = {"numpy": 0.1, "torch": 0.1, "sklearn": 0.1, "transformers": 0.
 def new_command(directory: Path, template: str | None, from_flower: bool) -> int:
     """Write a job and its client into the new folder DIRECTORY.
 
-    The last part of DIRECTORY is the job's name. You can run the job at once: `umbel run DIRECTORY/job.yaml`. Then
+    The last part of DIRECTORY is the job's name. You can run the job at once: `umbel run DIRECTORY`. Then
     change `load` in client.py to read your own data, and the rest of it to train your own model.
     """
     if from_flower and template:

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from umbel.analytics.report.export import export
+from umbel.cli.options import OUT
 from umbel.errors import CliError
 from umbel.job import load
 from umbel.runner import program_results
@@ -21,7 +22,7 @@ from umbel.runner.reporting import write_report
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="Assumptions for CO2e; default DIR/energy.yaml.",
 )
-@click.option("--out", type=click.Path(path_type=Path), help="File to write the report to; default DIR/report.html.")
+@click.option(*OUT, type=click.Path(path_type=Path), help="File to write the report to; default DIR/report.html.")
 @click.option(
     "--export",
     "folder",

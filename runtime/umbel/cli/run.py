@@ -9,6 +9,7 @@ import click
 from rich.console import Console
 
 from umbel.cli import streams
+from umbel.cli.options import OUT, Manifest
 from umbel.cli.programs import print_result, table_options
 from umbel.client.ranks.place import MAX_LOCAL_RANKS
 from umbel.common import exit_codes
@@ -35,10 +36,10 @@ from umbel.runner.supervisor import RunResult
 
 
 @click.command("run")
-@click.argument("job", type=click.Path(path_type=Path), required=False)
-@click.option("--out", type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
+@click.argument("job", type=Manifest(), required=False)
+@click.option(*OUT, type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
 @click.option("--resume", type=click.Path(path_type=Path), metavar="DIR", help="Continue a run that was stopped.")
-@click.option("--rounds", type=click.IntRange(1), metavar="N", help="With --resume: train until round N.")
+@click.option("--rounds", type=click.IntRange(1), metavar="N", help="Train until round N; default: spec.rounds.total.")
 @click.option("--data", multiple=True, metavar="NAME=PATH", help="Path of a dataset on this machine; may be repeated.")
 @table_options
 @click.option(
@@ -73,7 +74,7 @@ def run_command(
     link: float | None,
     quiet: bool,
 ) -> int:
-    """Run the FederatedJob in the manifest JOB on this machine.
+    """Run JOB on this machine. JOB is a manifest, or a folder with a job.yaml.
 
     The command starts the server and one client process for each silo, and shows the progress. They are connected over
     mutual TLS, with certificates that are made for this run. A process that dies is started again. Ctrl-C stops all of
@@ -89,8 +90,6 @@ def run_command(
         raise click.UsageError("--link works only with --dry-run, since it changes the estimate and not the run")
     if try_train and not dry_run:
         raise click.UsageError("--try-train works only with --dry-run; a run prints the same messages in round 1")
-    if rounds is not None and resume is None:
-        raise click.UsageError("--rounds works only with --resume; for a new run, set spec.rounds.total")
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
         if job is not None or out is not None or dry_run or table or names or ranks:
@@ -102,7 +101,9 @@ def run_command(
         return _resume(resume, rounds, data, eligibility, silo, port, quiet)
     if job is None:
         raise click.UsageError("name a manifest (umbel run job.yaml), or a run to continue (--resume DIR)")
-    loaded = preflight.read_job(job)
+    loaded, text = preflight.for_rounds(preflight.read_job(job), job, rounds)
+    if text is not None:
+        loaded = preflight.with_defaults(loaded)
     paths = preflight.dataset_paths(data, loaded)
     rules = preflight.eligibility_files(eligibility, loaded)
     preflight.check_silo(silo, loaded)
@@ -111,13 +112,13 @@ def run_command(
     if dry_run:
         from umbel.cli.dry_run import render_plan  # imports numpy, which runs do not need
 
-        click.echo(render_plan(job, loaded, link, paths, settings, try_train))
+        click.echo(render_plan(job, loaded, link, paths, settings, try_train, text))
         return 0
     tables.check_given(loaded, paths)
     preflight.check_port(port)
     streams.keep_going()
     run = RunDirectory.create(
-        out or fresh_path(loaded.metadata.name), job, paths, rules, tables=settings, ranks=ranks or 1
+        out or fresh_path(loaded.metadata.name), job, paths, rules, text, tables=settings, ranks=ranks or 1
     )
     with run.held():
         return _finish(run, loaded, _supervise(run, loaded, silo, port, quiet))

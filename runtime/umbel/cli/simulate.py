@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from umbel.cli.options import OUT, Manifest
 from umbel.cli.programs import table_options
 from umbel.runner.variables import ONE_THREAD
 
@@ -62,20 +63,30 @@ def use_one_thread() -> None:
 
 
 @click.command("simulate")
-@click.argument("job", type=click.Path(path_type=Path), required=False)
+@click.argument("job", type=Manifest(), required=False)
 @settings_options
 @table_options
+@click.option("--rounds", type=click.IntRange(1), metavar="N", help="Train until round N; default: spec.rounds.total.")
+@click.option("--dry-run", is_flag=True, help="Only check the simulation, and print its settings with all defaults.")
 @click.option("--resume", type=click.Path(path_type=Path), metavar="DIR", help="Continue a stopped simulation.")
-@click.option("--out", type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
+@click.option(*OUT, type=click.Path(path_type=Path), help="The run's directory; default: runs/<job>-<time>.")
 @click.option("--quiet", is_flag=True, help="Show only the result, not the progress.")
 def simulate_command(
-    job: Path | None, resume: Path | None, workers: int, engine: str | None, out: Path | None, quiet: bool, **given: Any
+    job: Path | None,
+    rounds: int | None,
+    dry_run: bool,
+    resume: Path | None,
+    workers: int,
+    engine: str | None,
+    out: Path | None,
+    quiet: bool,
+    **given: Any,
 ) -> int:
-    """Train virtual clients with the FederatedJob in the manifest JOB, on this machine and in virtual time.
+    """Simulate JOB in virtual time. JOB is a manifest, or a folder with a job.yaml.
 
-    You can use the same manifest and client as for `umbel run`. The settings of the simulation are in the file
-    simulation.yaml beside the manifest. Options override them. The same seed gives the same files, with any number of
-    workers.
+    The clients are the manifest's silos, or a population of up to millions. They run the same code as for `umbel run`.
+    The settings of the simulation are in the file simulation.yaml beside the manifest. Options override them. The same
+    seed gives the same files, with any number of workers.
 
     The run's directory gets the final model.safetensors, report.html and the history. Ctrl-C stops the simulation, and
     keeps the model and the report of the rounds so far. `--resume` continues from the last checkpoint.
@@ -92,7 +103,9 @@ def simulate_command(
     if resume is not None:
         if job is not None or out is not None or settings or table or names:
             raise click.UsageError("--resume DIR reads the job and its settings from DIR; omit JOB, --out and settings")
+        if rounds is not None or dry_run:
+            raise click.UsageError("--resume DIR continues a simulation as it began; omit --rounds and --dry-run")
         return resume_simulation(resume, quiet, chosen_machines(workers, engine))
     if job is None:
         raise click.UsageError("name a manifest (umbel simulate job.yaml), or a simulation to continue (--resume DIR)")
-    return run_simulation(job, settings, out, quiet, chosen_machines(workers, engine), (table, names))
+    return run_simulation(job, settings, out, quiet, chosen_machines(workers, engine), (table, names), rounds, dry_run)

@@ -11,15 +11,18 @@ from typing import Any
 import click
 from rich.console import Console
 
+from umbel.cli.dry_run import annotate, comment, render_plan
 from umbel.cli.programs import print_result
 from umbel.client.notices import NEW_PROCESS
 from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import load, resolve
+from umbel.manifest.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import in_rounds, in_seconds, short
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
+from umbel.runner.planning.preflight import for_rounds
 from umbel.runner.progress import PlainPresenter, Presenter, QuietPresenter, TerminalPresenter, measured
 from umbel.runner.simulated.program_simulation import simulate_program, table_paths
 from umbel.runner.simulated.simulation import SimulationResult, simulate
@@ -38,22 +41,30 @@ def run_simulation(
     quiet: bool,
     machines: Machines = ALONE,
     table_options: tuple[Sequence[str], Sequence[str]] = ((), ()),
+    rounds: int | None = None,
+    dry_run: bool = False,
 ) -> int:
     """Returns the exit code. Raises JobError or CliError."""
-    loaded = load(job)
+    loaded, text = for_rounds(load(job), job, rounds)
     settings = tables.from_options(loaded, *table_options)
     warn_of_changes(job)
     if loaded.spec.app.program:
         loaded = resolve(loaded)
         paths = table_paths(loaded, read(job.resolve().parent), given, machines)
+        if dry_run:
+            click.echo(render_plan(job, loaded))
+            return exit_codes.DONE
         stop_as_at_ctrl_c()
         run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, paths, tables=settings)
         simulate_program(run, loaded, quiet=quiet)
         return print_result(run, loaded)
     plan = prepare(loaded, tables.for_simulation(read(job.resolve().parent), settings), given)
     check_plan(plan, local=not machines.dask)
+    if dry_run:
+        click.echo(_settings(plan, {**read(job.resolve().parent), **given}))
+        return exit_codes.DONE
     stop_as_at_ctrl_c()
-    run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, {})
+    run = RunDirectory.create(out or fresh_path(loaded.metadata.name), job, {}, text=text)
     ended = simulate_visibly(run, plan, loaded.metadata.name, quiet, machines)
     _print_result(run, ended)
     return EXIT_CODES[ended.outcome]
@@ -98,6 +109,13 @@ def stop_as_at_ctrl_c() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
+
+
+def _settings(plan: SimulationPlan, given: Mapping[str, Any]) -> str:
+    """Returns a simulation.yaml with all defaults. The size of the simulation and the warnings are comments in it."""
+    settings = annotate(plan.settings.model_dump(mode="json", by_alias=True), given)
+    warnings = (f"warning: {risk}" for risk in ineffective(plan.job))
+    return "\n".join([f"# {plan.job.metadata.name}: {_extent(plan)}", *settings, *comment(warnings)])
 
 
 def _extent(plan: SimulationPlan) -> str:

@@ -10,6 +10,7 @@ import click
 import pydantic
 import yaml
 
+from umbel.cli.options import Manifest
 from umbel.errors import CliError
 from umbel.manifest.notation import Loader
 from umbel.manifest.read import load
@@ -24,7 +25,9 @@ FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
 @click.command("table")
 @click.argument("path", type=click.Path(path_type=Path), metavar="TABLE")
-@click.option("--job", type=FILE, help="Read the columns that this manifest declares, exactly as the job would.")
+@click.option(
+    "--job", type=Manifest(exists=True), help="Read the columns that this manifest declares, exactly as the job would."
+)
 @click.option(
     "--settings", type=FILE, help="A YAML file with the settings that a site file has under a dataset's `table`."
 )

@@ -8,11 +8,13 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import yaml
 from pydantic import ValidationError
 
 from umbel.manifest.document import read
 from umbel.manifest.errors import Fault, JobError, kind, path_of, shown
 from umbel.manifest.fields.whole import FederatedJob
+from umbel.manifest.notation import Dumper
 from umbel.manifest.stored import codes_with_leading_zeros
 from umbel.manifest.translate import faults_of
 
@@ -91,6 +93,13 @@ def mapping(path: Path) -> dict[str, Any]:
 def document(path: Path) -> Any:
     """Read a manifest without a check of its content. Raises JobError."""
     return read(path, "name the manifest of a FederatedJob")
+
+
+def with_rounds(path: Path, total: int) -> tuple[FederatedJob, bytes]:
+    """Returns the valid manifest at ``path`` with another number of rounds, and its text. Raises JobError."""
+    manifest = document(path)
+    manifest["spec"]["rounds"] = {**(manifest["spec"].get("rounds") or {}), "total": total}
+    return parse(manifest), yaml.dump(manifest, Dumper=Dumper, sort_keys=False, allow_unicode=True).encode()
 
 
 def _plain(value: Any, location: tuple[str | int, ...], faults: list[Fault], seen: dict[int, Any]) -> Any:

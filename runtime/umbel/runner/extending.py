@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import yaml
-
 from umbel.common import files
 from umbel.errors import CliError
-from umbel.job import FederatedJob, parse, resolve
-from umbel.manifest.notation import Dumper
-from umbel.manifest.read import document
+from umbel.job import FederatedJob, resolve
+from umbel.manifest.read import with_rounds
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
@@ -18,9 +15,8 @@ from umbel.server.storage.lock import StateLock, StateLocked
 
 def extend(run: RunDirectory, total: int) -> None:
     """Let the run go on until round ``total``. It can be repeated after a crash. Raises CliError or JobError."""
-    manifest = document(run.job)
-    manifest["spec"]["rounds"] = {**(manifest["spec"].get("rounds") or {}), "total": total}
-    job = resolve(parse(manifest))
+    job, text = with_rounds(run.job, total)
+    job = resolve(job)
     if job.spec.privacy.differential_privacy is not None:
         fault = "spec.privacy.differentialPrivacy has divided its budget among the rounds that the run began with"
         raise CliError(f"--rounds {total}: {fault}; start a new run, which spends a budget of its own")
@@ -34,7 +30,7 @@ def extend(run: RunDirectory, total: int) -> None:
             lock.release()
     except (StateLocked, CheckpointError) as error:
         raise CliError(str(error)) from error
-    files.replace(run.job, yaml.dump(manifest, Dumper=Dumper, sort_keys=False, allow_unicode=True).encode())
+    files.replace(run.job, text)
 
 
 def _reopen(store: CheckpointStore, job: FederatedJob) -> None:

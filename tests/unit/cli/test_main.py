@@ -61,7 +61,8 @@ def test_an_unknown_command_is_one_error_with_exit_code_2(capsys: pytest.Capture
 def test_other_packages_add_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert main.run(["--help"]) == 0
     text = capsys.readouterr().out
-    assert "Another package's command." in text
+    assert "Another package's command." in text.partition("Other commands:")[2]
+    assert "Run the hub:" not in text, "a role without commands has no section"
     assert "command 'broken' cannot be loaded" in text
     assert main.run(["boom"]) == 0
 

@@ -13,6 +13,7 @@ from typing import TypeVar
 import click
 
 from umbel.analytics.report.export import export
+from umbel.cli.options import OUT, add_alias
 from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
@@ -57,7 +58,7 @@ def model() -> None:
     """The models of the hub's jobs, also of jobs that were deleted."""
 
 
-@model.command("ls")
+@model.command("list")
 @click.option("-A", "--all-namespaces", is_flag=True, help="List the volumes of all namespaces.")
 @NAMESPACE
 @KUBECONFIG
@@ -76,7 +77,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
 
 @model.command("report")
 @click.argument("job")
-@click.option("--out", type=click.Path(path_type=Path), help="File to write; <job>.html by default.")
+@click.option(*OUT, type=click.Path(path_type=Path), help="File to write; <job>.html by default.")
 @click.option(
     "--export",
     "folder",
@@ -149,8 +150,8 @@ def _or_dash(value: object) -> object:
 @model.command("get")
 @click.argument("job")
 @click.option(
-    "-o",
-    "--output",
+    *OUT,
+    "output",
     type=click.Path(path_type=Path),
     help="File to write; <job>.safetensors or <job>-best.safetensors by default. For results it is a "
     "folder; <job> by default.",
@@ -259,7 +260,7 @@ def _conditions(job: Object | None) -> list[Object]:
     return ((job or {}).get("status") or {}).get("conditions") or []
 
 
-@model.command("rm")
+@model.command("remove")
 @click.argument("job")
 @UID
 @NAMESPACE
@@ -327,7 +328,7 @@ async def volume_of(kube: Kube, namespace: str, job: str, uid: str | None) -> vo
     if not found and every:
         raise CliError(f"{job}: no volume has the uid {uid}; there are {_listed(every)}")
     if not found:
-        raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model ls -A` lists all")
+        raise CliError(f"{job}: no model volume in namespace {namespace}; `umbel model list -A` lists all")
     if len(found) > 1:
         raise CliError(f"{job}: several jobs had that name: {_listed(found)}; name one with --uid")
     return found[0]
@@ -338,3 +339,7 @@ def _listed(found: list[volumes.ModelVolume]) -> str:
         return "Failed" if volume.failure else "Complete" if volume.has_final_model else "not ended"
 
     return ", ".join(f"{volume.uid[:8]} (created {volume.created}, {outcome(volume)})" for volume in found)
+
+
+add_alias(model, "ls", "list")
+add_alias(model, "rm", "remove")

@@ -11,15 +11,24 @@ from pathlib import Path
 from umbel.client.eligibility.read import read_rules
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
+from umbel.manifest.read import with_rounds
 
 
 def read_job(path: Path) -> FederatedJob:
     """Returns the job with all default values. Raises JobError, or CliError if it cannot run on a single machine."""
-    if path.is_dir():
-        raise CliError(f"{path}: is a folder; name the manifest in it, like {path / 'job.yaml'}")
     if not path.is_file():
         raise CliError(f"{path}: no such file; name the manifest of a FederatedJob")
     return with_defaults(load(path))
+
+
+def for_rounds(job: FederatedJob, path: Path, rounds: int | None) -> tuple[FederatedJob, bytes | None]:
+    """Returns the job as ``--rounds`` changes it, and the text of its manifest if that differs from the file at
+    ``path``. Raises CliError or JobError."""
+    if rounds is None:
+        return job, None
+    if job.spec.app.program or job.spec.analysis:
+        raise CliError(f"--rounds: {path} is an analysis or a program, which has no rounds; omit the option")
+    return with_rounds(path, rounds)
 
 
 def with_defaults(job: FederatedJob) -> FederatedJob:
