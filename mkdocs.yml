@@ -15,7 +15,33 @@ theme:
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal}
   features: [navigation.tabs, navigation.footer, content.code.copy]
 
+plugins:
+  - search
+  - mkdocstrings:
+      enable_inventory: false
+      handlers:
+        python:
+          paths: [runtime]
+          options:
+            allow_inspection: false  # reads the sources only, so the build needs no framework
+            extensions: [hack/mkdocs_examples.py]
+            docstring_options: {warn_missing_types: false}
+            docstring_section_style: list
+            filters: ["!^_"]
+            heading_level: 3
+            line_length: 100
+            members_order: source
+            merge_init_into_class: true
+            separate_signature: true
+            show_overloads: false
+            show_root_heading: true
+            show_root_members_full_path: true
+            show_signature_annotations: true
+            show_source: false
+
 markdown_extensions:
+  - attr_list
+  - mkdocs-click
   - pymdownx.highlight
   - pymdownx.superfences:
       custom_fences:

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import doctest
 import re
-import runpy
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 
+import docstrings
 import numpy as np
 import pytest
 
 import umbel
 
-pythondoc = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[1] / "hack/pythondoc.py")))
-
-DEFINITIONS = {f"{module}.{name}": pythondoc.definition(module, name) for module, name in pythondoc.public_names()}
-EXAMPLES = {name: pythondoc.sections(node).get("Example", "") for name, node in DEFINITIONS.items()}
+DEFINITIONS = {f"{module}.{name}": docstrings.definition(module, name) for module, name in docstrings.public_names()}
+EXAMPLES = {name: docstrings.sections(node).get("Example", "") for name, node in DEFINITIONS.items()}
 # A file that an example shows: its name is in a comment on its first line. Other examples may use it too.
 FILES = re.findall(r"^```python\n# (\w+)\.py\n(.*?)^```$", "\n".join(EXAMPLES.values()), re.MULTILINE | re.DOTALL)
 

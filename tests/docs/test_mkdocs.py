@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from python_examples import DEFINITIONS
 
 from .copy import shell
 from .text import ROOT, links
@@ -22,6 +23,10 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
     assert f'href="{FORGE}/runtime/umbel/core/coordinator.py"' in html["architecture.html"]
     assert 'href="hub-chart.html"' in html["install.html"]
     assert re.search(r"<ul>\s*<li>Default: ", html["reference/job.html"]), "a field's default is a nested item"
+    assert 'id="umbel-model-get"' in html["reference/cli.html"], "the commands of other packages"
+    python = html["reference/python.html"]
+    assert [name for name in DEFINITIONS if f'id="{name}"' not in python] == []
+    assert "<blockquote>" not in python, "an example's >>> was read as a quotation"
     with_diagram = {name for name, text in html.items() if '<pre class="mermaid">' in text}
     assert "architecture.html" in with_diagram
     for name, text in html.items():

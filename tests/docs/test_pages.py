@@ -20,6 +20,8 @@ from umbel_operator.agent.backends.slurm.scheduler.options import CLASHES, SITE_
 from .text import ROOT, Block, anchors, blocks, items, links, pages, tracked
 
 WIDTH = 120
+# MkDocs writes the headings of these pages, and its strict build checks the links to them.
+FILLED_IN = {ROOT / "docs/reference/cli.md", ROOT / "docs/reference/python.md"}
 SERVER = (ROOT / "docs/reference/server.md").read_text("utf-8")
 # In pieces, so that this file may be searched too.
 REGISTRIES = tuple(
@@ -49,7 +51,7 @@ def test_links_lead_somewhere(page: Path) -> None:
         target = (page.parent / path).resolve() if path else page
         assert target.exists(), link
         assert target.is_relative_to(ROOT), link
-        if anchor:
+        if anchor and target not in FILLED_IN:
             assert anchor in anchors(target), link
 
 
@@ -74,8 +76,6 @@ def test_python_compiles(block: Block) -> None:
     [
         ("docs/reference/job.md", "hack/jobdoc.py"),
         ("docs/reference/algorithms.md", "hack/algorithmdoc.py"),
-        ("docs/reference/cli.md", "hack/clidoc.py"),
-        ("docs/reference/python.md", "hack/pythondoc.py"),
         ("crds/federatedjobs.yaml", "hack/crdgen.py"),
         ("docs/reference/site.md", "hack/sitedoc.py"),
         ("docs/protocol/vectors/version-1.json", "hack/vectors.py"),
@@ -88,7 +88,7 @@ def test_fields_are_documented_from_the_models(page: str, script: str) -> None:
 
 
 def test_the_python_reference_has_every_public_name() -> None:
-    told = re.findall(r"^#+ `umbel\.(\w+)`$", (ROOT / "docs/reference/python.md").read_text("utf-8"), re.MULTILINE)
+    told = re.findall(r"^::: umbel\.(\w+)$", (ROOT / "docs/reference/python.md").read_text("utf-8"), re.MULTILINE)
     assert sorted(told) == dir(umbel)
 
 

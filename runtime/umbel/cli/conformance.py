@@ -38,16 +38,16 @@ def conformance_command(
     COMMAND starts the client. It is called once for each check, and ended afterwards. These words are replaced in it:
 
     \b
-    {url}     the server's address, like grpcs://127.0.0.1:40123
-    {name}    the name that the server's certificate has to have
-    {tls}     a folder with the client's tls.crt, tls.key and ca.crt
-    {silo}    the silo's name
-    {folder}  an empty folder of its own
+        {url}     the server's address, like grpcs://127.0.0.1:40123
+        {name}    the name that the server's certificate has to have
+        {tls}     a folder with the client's tls.crt, tls.key and ca.crt
+        {silo}    the silo's name
+        {folder}  an empty folder of its own
 
     For example:
 
     \b
-    umbel conformance job.yaml -- ./my-client --server {url} --server-name {name} --tls {tls}
+        umbel conformance job.yaml -- ./my-client --server {url} --server-name {name} --tls {tls}
 
     Exit codes: 0 all is right, 1 something is wrong, 2 an error in the manifest or the command.
     """

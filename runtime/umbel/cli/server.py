@@ -76,7 +76,7 @@ def server_command(
 ) -> None:
     """Run the rounds of one FederatedJob until it is Complete or Failed.
 
-    The certificate in --tls must have the DNS name <job>.<namespace>.umbel.internal.
+    The certificate in --tls must have the DNS name `<job>.<namespace>.umbel.internal`.
 
     Exit codes: 0 Complete, 1 Failed, 2 an error in the configuration, 75 stopped by a signal. After 75, start the
     server again with the same --state and --uid, and it continues after the last closed round.

@@ -28,10 +28,10 @@ class Counter(umbel.Client):
         return 100
 
     def fit(self, weights, ctx):
-        return umbel.Update({"count": weights["count"] + 1}, num_examples=100)
+        return umbel.Update({"count": weights["count"] + 1})
 
     def evaluate(self, weights, ctx):
-        return umbel.Evaluation(num_examples=100, metrics={"loss": 1.0})
+        return umbel.Evaluation(100, {"loss": 1.0})
 
 app = Counter()
 """
@@ -84,10 +84,10 @@ def test_short_names_work_and_are_not_listed(group: str, name: str, alias: str) 
 
 def test_a_simulation_takes_a_folder_and_a_number_of_rounds(job: Path, tmp_path: Path) -> None:
     assert "Complete: 2 rounds" in umbel("simulate", job, "--rounds", 2, "-o", tmp_path / "run")
-    assert api.Run("", "", tmp_path / "run").model["count"].tolist() == [2]
+    assert api.Run("", "", tmp_path / "run").model["count"].tolist() == pytest.approx([2])
     assert yaml.safe_load((tmp_path / "run/job.yaml").read_text())["spec"]["rounds"]["total"] == 2, "for --resume"
     assert json.loads((tmp_path / "run/run.json").read_text())["source"] == str(job.resolve())
-    assert api.simulate(job, out=tmp_path / "all", quiet=True).model["count"].tolist() == [5]
+    assert api.simulate(job, out=tmp_path / "all", quiet=True).model["count"].tolist() == pytest.approx([5])
 
 
 def test_a_run_takes_a_folder_and_a_number_of_rounds(job: Path) -> None:

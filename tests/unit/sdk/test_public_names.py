@@ -7,8 +7,9 @@ import os
 from pathlib import Path
 from typing import Any
 
+import docstrings
 import pytest
-from python_examples import DEFINITIONS, EXAMPLES, FILES, pythondoc, run_example
+from python_examples import DEFINITIONS, EXAMPLES, FILES, run_example
 
 os.environ.setdefault("KERAS_BACKEND", "jax")
 
@@ -20,12 +21,12 @@ WITH_FRAMEWORK = (pytest.mark.frameworks, pytest.mark.filterwarnings("ignore"))
 @pytest.mark.parametrize("name", DEFINITIONS)
 def test_a_public_name_has_a_description_its_parameters_and_an_example(name: str) -> None:
     node = DEFINITIONS[name]
-    for part in (node, *pythondoc.members(node)):
-        sections = pythondoc.sections(part)
+    for part in (node, *docstrings.members(node)):
+        sections = docstrings.sections(part)
         assert sections[""], f"{part.name} has no description"
-        arguments, attributes = (dict(pythondoc.items(sections.get(title, ""))) for title in ("Args", "Attributes"))
-        assert pythondoc.parameters(part) - {*arguments, *attributes} == set(), f"{part.name} does not describe these"
-        assert arguments.keys() - pythondoc.parameters(part) == set(), f"{part.name} does not have these parameters"
+        arguments, attributes = (dict(docstrings.items(sections.get(title, ""))) for title in ("Args", "Attributes"))
+        assert docstrings.parameters(part) - {*arguments, *attributes} == set(), f"{part.name} does not describe these"
+        assert arguments.keys() - docstrings.parameters(part) == set(), f"{part.name} does not have these parameters"
     assert any(step.want for step in doctest.DocTestParser().get_examples(EXAMPLES[name])), "no example shows a result"
 
 
