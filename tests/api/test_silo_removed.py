@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import urllib.error
 import urllib.request
 
 import pytest
@@ -77,9 +78,13 @@ def test_an_agent_in_a_pod_waits_for_a_new_bundle(hub: Hub, silo: str, agent: Ag
     bundle = hub.invite(silo)
     said = "the agent is idle: the silo is not a member of a hub"
 
-    def well() -> bool:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/healthz", timeout=60) as answer:
-            return bool(answer.status == 200)
+    def well(probe: str = "healthz") -> bool:
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/{probe}", timeout=60) as answer:
+                return bool(answer.status == 200)
+        except urllib.error.HTTPError as error:
+            error.close()
+            return False
 
     def start() -> None:
         agent.start_as_in_a_pod(cluster, bundle, "--http", f"127.0.0.1:{port}")
@@ -93,9 +98,10 @@ def test_an_agent_in_a_pod_waits_for_a_new_bundle(hub: Hub, silo: str, agent: Ag
     agent.stop()
     start()
     until(lambda: agent.log().count(said) == 2, "told by the next one too", told=agent.log)
-    assert well()
+    assert (well(), well("readyz")) == (True, False), "or `helm install --wait` would succeed with a used bundle"
     hub.invite(silo)
     until(lambda: hub.condition(silo, "Ready").get("status") == "True", "alive again", told=agent.log)
+    until(lambda: well("readyz"), "ready", told=agent.log)
     assert agent.log().count(said) == 2, "at every look"
 
 

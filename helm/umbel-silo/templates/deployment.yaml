@@ -37,8 +37,9 @@ spec:
             - --chart-version={{ .Chart.AppVersion }}
           ports:
             - {name: metrics, containerPort: 8080}
+          # Fails until the silo has joined its hub.
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           # Fails when starting again would help, never because the hub or the API server is away.

@@ -44,7 +44,8 @@ async def serve(
 
 
 class HealthEndpoint:
-    """The agent's /healthz and /metrics. An agent that waits to join, or whose silo was removed, is healthy."""
+    """The agent's /healthz, /readyz and /metrics. An agent that waits to join, or whose silo was removed, is healthy,
+    because a restart would not help. It is not ready, so `helm install --wait` succeeds only once it has joined."""
 
     def __init__(self, metrics: AgentMetrics) -> None:
         self.metrics = metrics
@@ -52,6 +53,9 @@ class HealthEndpoint:
 
     def healthy(self) -> bool:
         return self.agent is None or self.agent.healthy()
+
+    def ready(self) -> bool:
+        return self.agent is not None and self.agent.healthy()
 
     def text(self) -> bytes:
         if self.agent is not None:
@@ -98,6 +102,6 @@ async def _until_stopped(work: Coroutine[Any, Any, None]) -> None:
 
 async def _listen(endpoint: HealthEndpoint, address: tuple[str, int]) -> web.AppRunner:
     try:
-        return await health.serve(*address, endpoint.healthy, endpoint.text)
+        return await health.serve(*address, endpoint.healthy, endpoint.text, endpoint.ready)
     except OSError as error:
         raise CliError(f"--http {address[0]}:{address[1]}: {error.strerror}; choose another address") from error
