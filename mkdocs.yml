@@ -100,6 +100,7 @@ nav:
   - Run a silo:
       - silo/configure-a-silo.md
       - silo/data-protection.md
+      - silo/series.md
       - silo/audit.md
       - silo/hpc.md
   - Privacy:

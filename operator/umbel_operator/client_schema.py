@@ -25,6 +25,7 @@ from umbel.manifest.fields.scalars import (
     LABEL_KEY,
     DnsLabel,
     DnsName,
+    Flag,
     Integer,
     LabelKey,
     LabelValue,
@@ -41,6 +42,7 @@ Desired = Literal["Running", "Suspended", "Finished"]
 NAME_CHARACTERS = 63  # as in DnsLabel, because the client's name is a label of everything that is made for it
 TERMS_CHARACTERS = 262_144
 SUBMITTER_CHARACTERS = 512
+PURPOSE_CHARACTERS, CONTACT_CHARACTERS = 1000, 200
 REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
 SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"
 
@@ -135,6 +137,9 @@ class PrivacyModel(HubModel):
     min_examples: Integer = Field(
         ge=1, le=1_000_000_000_000, description="Minimum number of examples behind a released value."
     )
+    allow_individual_release: Flag = Field(
+        default=False, description="Whether the job's strategy may look at single updates, and publish one."
+    )
 
 
 class ServerModel(HubModel):
@@ -177,6 +182,18 @@ class SpecModel(HubModel):
         strict=True,
         max_length=SUBMITTER_CHARACTERS,
         description="The user who submitted the job. Set only if an admission policy of the hub verifies it.",
+    )
+    purpose: str = Field(
+        default="",
+        strict=True,
+        max_length=PURPOSE_CHARACTERS,
+        description="The purpose of the study, from the job's annotation umbel.dev/purpose.",
+    )
+    contact: str = Field(
+        default="",
+        strict=True,
+        max_length=CONTACT_CHARACTERS,
+        description="Whom to ask about the study, from the job's annotation umbel.dev/contact.",
     )
     continues: EarlierJobModel | None = Field(
         default=None, description="An earlier job in the same namespace. The client starts with that job's state."

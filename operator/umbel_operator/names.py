@@ -13,6 +13,7 @@ JOB, JOB_NAMESPACE, JOB_UID = f"{PREFIX}/job", f"{PREFIX}/job-namespace", f"{PRE
 SILO, COMPONENT = f"{PREFIX}/silo", f"{PREFIX}/component"
 DIGEST = f"{PREFIX}/digest"  # annotation: the digest of the object as it was applied
 SUBMITTER = f"{PREFIX}/submitter"  # annotation of a job: the user who has created it, or last changed its spec
+PURPOSE, CONTACT = f"{PREFIX}/purpose", f"{PREFIX}/contact"  # annotations of a job, for the owners of the data
 MODEL, IMAGE, FINISHED = f"{PREFIX}/model", f"{PREFIX}/image", f"{PREFIX}/finished"  # annotations of a model volume
 TOTAL, FAILURE = f"{PREFIX}/total", f"{PREFIX}/failure"  # two more, which outlive its job
 READER = f"{PREFIX}/reader"  # annotation of a model volume: pull secrets and placement for a pod that reads it

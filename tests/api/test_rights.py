@@ -106,8 +106,9 @@ def test_an_agent_needs_exactly_its_permissions(api: Api, operator: Operator, tm
         deployment = f"{DEPLOYMENTS}/{name}"
         left = lambda: [item for kind in CLIENT_RESOURCES for item in api.client.listed(kind, "umbel.dev/job=agents")]  # noqa: E731
         assert not left()
-        umbel("agent", "approve", name, *where)
+        umbel("agent", "approve", "agents", "--jobs=2", *where)
         until(lambda: api.client.find(deployment), "its Deployment")
+        assert "1 of 2" in umbel("agent", "series", *where)
         umbel("agent", "deny", name, *where)
         until(lambda: not api.client.find(deployment), "its Deployment gone")
         umbel("agent", "approve", name, *where)

@@ -164,6 +164,8 @@ def test_the_silos_hook_uses_every_right_that_it_has_beyond_the_agents(api: _api
         ("ConfigMap", "umbel-answers-ward", asks, {}),
         ("ConfigMap", "umbel-requests-ward.ward-agent-hub-renewed", asks, {}),
         ("ConfigMap", "umbel-answers-ward.ward-agent-hub-renewed", asks, {}),
+        ("ConfigMap", "umbel-series-ward", asks, {}),
+        ("ConfigMap", "umbel-series-ward.ward-agent-hub-renewed", asks, {}),
         ("Secret", "ward-agent-hub-renewed", {}, {}),
         ("Secret", "digits", of_client, {}),
         ("NetworkPolicy", "digits", of_client, {"spec": {"podSelector": {}}}),

@@ -1,6 +1,6 @@
 {{- if .Values.uninstall.enabled }}
 {{- $name := printf "%s-uninstall" (include "umbel-silo.name" .) }}
-# The hook may delete the requests for approval and their answers, which the agent itself may not.
+# The hook may delete the requests for approval, their answers and the series, which the agent itself may not.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -15,6 +15,8 @@ rules:
       - umbel-answers-{{ include "umbel-silo.silo" . }}
       - umbel-requests-{{ $own }}
       - umbel-answers-{{ $own }}
+      - umbel-series-{{ include "umbel-silo.silo" . }}
+      - umbel-series-{{ $own }}
     verbs: [delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -65,6 +65,9 @@ class FederatedClient:
     terms: str = ""  # the text of the job's `JobTerms`, if it has any
     continues: JobReference | None = None
     submitter: str = ""  # who has submitted the job, if the hub checks that
+    purpose: str = ""
+    contact: str = ""
+    individual_release: bool = False  # the job's spec.privacy.allowIndividualRelease
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)
@@ -113,4 +116,7 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         terms=spec.terms,
         continues=JobReference(earlier.name, spec.job.namespace, earlier.uid) if earlier is not None else None,
         submitter=spec.submitter,
+        purpose=spec.purpose,
+        contact=spec.contact,
+        individual_release=spec.privacy.allow_individual_release,
     )

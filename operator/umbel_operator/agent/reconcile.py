@@ -15,6 +15,7 @@ It promises:
 - The key never leaves the silo.
 - A client that the policy refuses is stopped, even if it was allowed before. Its state stays.
 - The client of a job with terms, such as those of secure aggregation, runs only with the approved terms.
+- The decision that the hub has at a job's end stays.
 - The status is written only when it has changed.
 """
 
@@ -49,6 +50,9 @@ def reconcile(
     ``decision``: the policy's verdict on it. ``managed``: what its backend has observed. ``privacy``: its
     `PrivacyFile`, without which the client of a job with terms does not run.
     """
+    accepted = client.condition(ACCEPTED).get("status")
+    if client.desired == "Finished" and accepted and (accepted != "True" or not decision.allowed):
+        return _plan_after_the_end(client, managed, clocks)
     if not decision.allowed:
         return _plan_refusal(client, decision, managed, clocks)
     draft = Draft()
@@ -133,6 +137,15 @@ def _plan_refusal(client: FederatedClient, decision: Decision, managed: ManagedC
     )
     status = _status(client, conditions, "", final, clocks.now)
     return ClientPlan(tuple(draft.actions), status, GOING_SECONDS if managed.has_remains else decision.again)
+
+
+def _plan_after_the_end(client: FederatedClient, managed: ManagedClient, clocks: Clocks) -> ClientPlan:
+    """Stops the client of a job that has ended, and that was or is refused. The hub keeps the decision that it had at
+    the end, also if the approvals or the site file have changed since."""
+    accepted, ready = client.condition(ACCEPTED), Condition(READY, "False", FINISHED, "the job has ended")
+    if accepted["status"] != "True":
+        ready = Condition(READY, "False", accepted["reason"], accepted.get("message", ""))
+    return replace(plan_stop(managed), status=plan_error_report(client, ready, clocks.now).status)
 
 
 def _install_certificate(

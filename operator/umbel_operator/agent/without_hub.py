@@ -12,6 +12,7 @@ import contextlib
 import time
 
 from umbel_operator import logs
+from umbel_operator.agent.approvals.counting import answers_for
 from umbel_operator.agent.approvals.request import ApprovalRequest, client_of
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.policy import decide
@@ -45,7 +46,7 @@ async def _check(context: AgentContext, request: ApprovalRequest) -> None:
     site = context.site
     client = client_of(request, site.silo)
     managed = await context.backend.observe(request.name, client, site)
-    decision = decide(client, site, context.approvals.answers)
+    decision = decide(client, site, await answers_for(request, context.approvals, site, context.record))
     decision = within_time_limit(client, decision, site.policy, managed.first_started, time.time())
     if decision.allowed:
         return

@@ -17,27 +17,24 @@ from umbel_operator import client_schema, kube, logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent import federatedclient, identity
 from umbel_operator.agent.approvals.queue import ApprovalQueue
-from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.backends.base import Backend, BackendError
+from umbel_operator.agent.decider import Decider
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.metrics import AgentMetrics, OpenJob, client_state
 from umbel_operator.agent.plan import ClientPlan, Clocks
-from umbel_operator.agent.policy import INVALID, Decision, decide
-from umbel_operator.agent.privacy.granting import grant
+from umbel_operator.agent.policy import INVALID
 from umbel_operator.agent.privacy.store import PrivacyStore
 from umbel_operator.agent.reconcile import ACCEPTED, READY, plan_error_report, plan_removal, plan_stop, reconcile
 from umbel_operator.agent.record import entries
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.time_limit import within_time_limit
 from umbel_operator.conditions import Condition, find, merge
 from umbel_operator.names import AGENT_MANAGER
 
 RESYNC_SECONDS = 300.0
 SETTLE_SECONDS = 0.1  # one change in a cluster usually causes several events
 LONGEST_PAUSE = 20.0
-RECORD_UNUSABLE = "AuditRecordUnusable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,39 +171,15 @@ class Worker:
             self._pending_seen = None  # time that was not observed does not count as pending
             raise
         await context.approvals.wait_for_answers()
-        clocks, site = self._clocks(client, managed), context.site
-        decision = decide(client, site, context.approvals.answers)
-        decision = within_time_limit(client, decision, site.policy, managed.first_started, clocks.now)
-        decision, privacy = await self._grant_and_record(client, decision, managed)
+        clocks = self._clocks(client, managed)
+        decider = Decider(context.site, context.approvals, context.privacy, context.record)
+        decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
         self.open_job = None if client.desired == "Finished" else OpenJob(decision.reason, expiry)
         plan = reconcile(client, decision, managed, clocks, privacy)
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
-
-    async def _grant_and_record(
-        self, client: FederatedClient, decision: Decision, managed: ManagedClient
-    ) -> tuple[Decision, str]:
-        """Returns what `grant` does. A client starts only after its approval and its debit are in the audit record.
-        Nothing else waits for the record, and in particular a client can always be stopped."""
-        context, record = self._context, self._context.record
-        starts = client.desired == "Running" and not managed.runs
-        if record is not None and decision.allowed and starts and not await record.saved():
-            context.approvals.decided(client, decision)
-            raise _record_error()
-        decision, privacy = await grant(context.privacy, client, context.site, decision, managed, record)
-        context.approvals.decided(client, decision)
-        if record is not None:
-            request = request_of(client)
-            answer = context.approvals.answers.get(client.name)
-            record.note(entries.decided(request, decision, answer, context.site.policy.privacy))
-            record.note(*entries.stopped(self.name, managed.rounds_until_stopped))
-            if managed.final_round is not None or managed.rounds_sent is not None:
-                record.note(entries.ended(request, managed.final_round, managed.rounds_sent))
-            if not await record.saved() and decision.allowed and starts:
-                raise _record_error()
-        return decision, privacy
 
     async def _note(self, *noted: dict[str, Any]) -> None:
         if (record := self._context.record) is not None and noted:
@@ -287,11 +260,6 @@ class Worker:
         if now - self._trouble_since < trouble.patience:
             return ClientPlan()
         return plan_error_report(client, Condition(READY, "Unknown", trouble.reason, str(trouble)), time.time())
-
-
-def _record_error() -> BackendError:
-    words = "the silo's audit record is full, damaged or out of reach, so no new client starts; see the agent's log"
-    return BackendError(RECORD_UNUSABLE, words, temporary=True)
 
 
 def _unreadable_status(obj: kube.Object) -> kube.Object:

@@ -175,6 +175,9 @@ spec:
                     minimum: 1
                     maximum: 1000000000000
                     format: int64
+                  allowIndividualRelease:
+                    description: Whether the job's strategy may look at single updates, and publish one.
+                    type: boolean
               terms:
                 description: The settings of secure aggregation, differential privacy or an analysis that
                   the silo approves, in JSON. The client follows them, whatever the server says.
@@ -185,6 +188,14 @@ spec:
                   verifies it.
                 type: string
                 maxLength: 512
+              purpose:
+                description: The purpose of the study, from the job's annotation umbel.dev/purpose.
+                type: string
+                maxLength: 1000
+              contact:
+                description: Whom to ask about the study, from the job's annotation umbel.dev/contact.
+                type: string
+                maxLength: 200
               continues:
                 description: An earlier job in the same namespace. The client starts with that job's state.
                 type: object

@@ -26,6 +26,13 @@ class ApprovalAnswer:
     note: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class SeriesAnswer(ApprovalAnswer):
+    """The approval that a job has from the series of this name. It is not stored among the answers."""
+
+    series: str = ""
+
+
 Answers = Mapping[str, ApprovalAnswer]
 
 

@@ -19,6 +19,14 @@ REVEALING = (
     "The hub gets sums over this silo's rows. Sums can still reveal single rows to it, with or without secure "
     "aggregation."
 )
+INDIVIDUAL_RELEASE = (
+    "spec.privacy.allowIndividualRelease: the hub may keep this silo's update by itself, and publish it unchanged as "
+    "the model; the minimum number of silos then does not protect it"
+)
+ONE_SILO = (
+    "the job may publish this silo's own values: its minCohort is 1, or its strategy picks single updates "
+    "(spec.privacy.allowIndividualRelease)"
+)
 FOR_MEMBERS = (
     "spec.privacy.differentialPrivacy.unit: Member protects little among a few silos: the hub's server gets this "
     "silo's update without noise, and the silo cannot check that noise is added; Example protects against the hub too"
@@ -30,10 +38,14 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
     escaped: it cannot control the terminal."""
     if request.submitter:
         yield f"The hub says that {json.dumps(request.submitter)} has submitted it."
+    for what, text in (("purpose", request.purpose), ("contact", request.contact)):
+        if text:
+            yield f"Its author gives as its {what}: {json.dumps(text)}"
     if request.continues:
         earlier = f"{request.namespace}/{request.continues} ({request.continues_uid[:8]})"
         yield f"It continues {earlier}, and reads the state that that job has left in this silo."
         yield _earlier_data(request, known)
+    yield from (f"WARNING: {warning}" for warning in warnings(request))
     if not request.terms:
         return
     try:
@@ -43,13 +55,19 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
         return
     if terms.program:
         yield REVEALING
-    yield from (f"WARNING: {warning}" for warning in warnings(request.terms))
     said = {to_camel(name): value for name, value in asdict(terms).items() if value not in (None, "", [], {})}
     yield from yaml.safe_dump({"terms": said}, sort_keys=False, default_flow_style=None, width=118).splitlines()
 
 
-def warnings(text: str) -> list[str]:
-    """Returns a warning for each setting in a job's terms that protects little."""
+def warnings(request: ApprovalRequest) -> list[str]:
+    """Returns a warning for each setting of a job that protects little. A hub of an earlier release shows
+    allowIndividualRelease only as a minCohort of 1."""
+    if request.individual_release:
+        return [INDIVIDUAL_RELEASE, *_weak_terms(request.terms)]
+    return [ONE_SILO] * (request.privacy.get("minCohort") == 1) + _weak_terms(request.terms)
+
+
+def _weak_terms(text: str) -> list[str]:
     try:
         terms = job_terms.read(text)
     except ValueError:

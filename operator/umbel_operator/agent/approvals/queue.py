@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
+from dataclasses import replace
 
 from umbel.common.backoff import Backoff
 from umbel_operator import logs
 from umbel_operator.access import AccessError
-from umbel_operator.agent.approvals.answers import Answers, read_answers
+from umbel_operator.agent.approvals.answers import Answers, ApprovalAnswer, SeriesAnswer, read_answers
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests, request_of, requests_text
+from umbel_operator.agent.approvals.series import Series, read_series
 from umbel_operator.agent.approvals.store import ApprovalStore, Documents
 from umbel_operator.agent.audit import Audit
 from umbel_operator.agent.backends.base import BackendError
@@ -33,6 +35,7 @@ class ApprovalQueue:
 
     def __init__(self, store: ApprovalStore | None, audit: Audit) -> None:
         self.answers: Answers = {}
+        self.series: list[Series] = []
         self._store = store
         self._fault = ""  # why the answers were not read
         self._read = store is None  # whether the answers were read once
@@ -56,10 +59,11 @@ class ApprovalQueue:
         """Returns the last known request of a client. It may be that of an earlier agent."""
         return self._requests.get(name)
 
-    def decided(self, client: FederatedClient, decision: Decision) -> None:
-        """Records the decision about a client, and keeps its request up to date."""
-        request = request_of(client)
-        self._audit.decided(request, decision, self.answers.get(client.name))
+    def decided(self, client: FederatedClient, decision: Decision, answer: ApprovalAnswer | None = None) -> None:
+        """Logs the decision about a client whose job has not ended, and keeps its request up to date."""
+        request = replace(request_of(client), series=answer.series if isinstance(answer, SeriesAnswer) else "")
+        if client.desired != "Finished":
+            self._audit.decided(request, decision, answer)
         asked = decision.reason in TO_BE_ASKED and client.desired != "Finished"
         if not asked and client.name not in self.answers:
             self._withdraw(client.name)
@@ -114,6 +118,11 @@ class ApprovalQueue:
         except ValueError as error:
             logs.error("the answers of the administrator cannot be read: nothing is approved", error=str(error))
             self.answers = {}
+        try:
+            self.series = read_series(found.series)
+        except ValueError as error:
+            logs.error("the series of the administrator cannot be read, and approve nothing", error=str(error))
+            self.series = []
         self._fault, self._read = "", True
         self._tried.set()
 

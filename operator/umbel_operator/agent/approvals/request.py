@@ -10,6 +10,10 @@ from typing import Any
 
 from umbel_operator.agent.federatedclient import FederatedClient, JobReference
 
+# What the hub says about a job. It does not decide what runs, and agents of earlier releases do not read all of it. So
+# it is no part of an approval, which would otherwise end with an upgrade.
+CLAIMS = ("submitter", "purpose", "contact", "individual_release")
+
 
 @dataclass(frozen=True, slots=True)
 class ApprovalRequest:
@@ -34,11 +38,24 @@ class ApprovalRequest:
     terms: str = ""
     continues: str = ""  # the name of an earlier job
     continues_uid: str = ""
-    submitter: str = ""  # the hub's claim
+    submitter: str = ""
+    purpose: str = ""
+    contact: str = ""
+    individual_release: bool = False
+    series: str = ""  # the agent's note for the administrator: the series that has approved the job
 
     def stored(self) -> dict[str, Any]:
-        """Leaves out empty text, so that a request without a newer field is what earlier versions have stored."""
-        return {name: value for name, value in asdict(self).items() if value != ""}
+        """Leaves out what is not set, so that a request without a newer field is what earlier versions have stored."""
+        return {name: value for name, value in asdict(self).items() if value != "" and value is not False}
+
+    def bound(self) -> dict[str, Any]:
+        """Returns the fields that an approval covers."""
+        return {name: value for name, value in self.stored().items() if name not in (*CLAIMS, "series")}
+
+    @property
+    def job_names(self) -> tuple[str, str]:
+        """The names by which the administrator may refer to the job, besides the request's own."""
+        return self.job, f"{self.namespace}/{self.job}"
 
     @property
     def code(self) -> str:
@@ -47,10 +64,8 @@ class ApprovalRequest:
 
     @property
     def fingerprint(self) -> str:
-        """The SHA-256 of the whole request, so that an approval counts for no other request. The submitter is
-        left out, because it does not decide what runs."""
-        bound = {name: value for name, value in self.stored().items() if name != "submitter"}
-        return hashlib.sha256(json.dumps(bound, sort_keys=True).encode()).hexdigest()
+        """The SHA-256 of all that an approval covers, so that it counts for no other request."""
+        return hashlib.sha256(json.dumps(self.bound(), sort_keys=True).encode()).hexdigest()
 
     def amounts(self) -> str:
         """Describes the requested resources for people."""
@@ -78,6 +93,9 @@ def request_of(client: FederatedClient) -> ApprovalRequest:
         continues=client.continues.name if client.continues else "",
         continues_uid=client.continues.uid if client.continues else "",
         submitter=client.submitter,
+        purpose=client.purpose,
+        contact=client.contact,
+        individual_release=client.individual_release,
     )
 
 

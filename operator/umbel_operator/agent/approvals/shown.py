@@ -10,7 +10,7 @@ from pathlib import Path
 from umbel.common.files import write_private
 from umbel_operator.agent.approvals.request import ApprovalRequest
 
-MOST = 10_000  # the number of requests that are remembered
+MOST = 10_000  # the number of names that are remembered
 
 
 class ShownRequests:
@@ -25,13 +25,16 @@ class ShownRequests:
     def show(self, requests: Iterable[ApprovalRequest]) -> None:
         """Raises OSError."""
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        fingerprints = {**self._fingerprints(), **{request.name: request.fingerprint for request in requests}}
+        shown = {name: request.fingerprint for request in requests for name in (request.name, *request.job_names)}
+        fingerprints = {**self._fingerprints(), **shown}
         newest = dict(list(fingerprints.items())[-MOST:])
         write_private(self._path, json.dumps(newest, indent=1).encode())
 
-    def changed(self, request: ApprovalRequest) -> bool:
-        """Whether the request has changed since it was shown. A request that was never shown has not."""
-        return self._fingerprints().get(request.name, request.fingerprint) != request.fingerprint
+    def changed(self, request: ApprovalRequest, name: str) -> bool:
+        """Whether another request was shown under its own name or, failing that, under the ``name`` that the
+        administrator calls it. A request that was never shown has not changed."""
+        shown = self._fingerprints()
+        return shown.get(request.name, shown.get(name, request.fingerprint)) != request.fingerprint
 
     def _fingerprints(self) -> Mapping[str, object]:
         try:

@@ -1,4 +1,5 @@
-"""Stores requests and answers in two documents. The agent writes one, and only the administrator writes the other."""
+"""Stores requests, answers and series in three documents. The agent writes the first, and only the administrator writes
+the others. Series are apart from the answers, because earlier releases would not read answers that had one."""
 
 from __future__ import annotations
 
@@ -16,17 +17,18 @@ from umbel_operator import kube, names
 from umbel_operator.agent.federatedclient import SILO
 from umbel_operator.names import AGENT_MANAGER
 
-DOCUMENTS = REQUESTS, ANSWERS = "requests.json", "answers.json"
+DOCUMENTS = REQUESTS, ANSWERS, SERIES = "requests.json", "answers.json", "series.json"
 LOOK_SECONDS = 1.0
 ADMINISTRATOR = "umbel-administrator"
 
 
 @dataclass(frozen=True, slots=True)
 class Documents:
-    """The two stored documents, requests and answers, as text. A document that does not exist is ""."""
+    """The stored documents as text. A document that does not exist is ""."""
 
     requests: str = ""
     answers: str = ""
+    series: str = ""
 
 
 class ApprovalStore(Protocol):
@@ -34,12 +36,12 @@ class ApprovalStore(Protocol):
 
     async def read(self) -> Documents: ...
     async def write_requests(self, text: str) -> None: ...
-    async def write_answers(self, text: str, before: str) -> bool:
-        """Returns False if the answers have changed since ``before`` was read."""
+    async def write_answers(self, text: str, before: str, document: str = ANSWERS) -> bool:
+        """Returns False if the document has changed since ``before`` was read. ``document``: ANSWERS or SERIES."""
         ...
 
     def changes(self) -> AsyncIterator[None]:
-        """Yields forever, whenever the answers may have changed, and once at the start."""
+        """Yields forever, whenever answers or series may have changed, and once at the start."""
         ...
 
 
@@ -55,17 +57,17 @@ class FolderStore:
     async def write_requests(self, text: str) -> None:
         self._write(REQUESTS, text)
 
-    async def write_answers(self, text: str, before: str) -> bool:
+    async def write_answers(self, text: str, before: str, document: str = ANSWERS) -> bool:
         with self._locked():
-            if self._text(ANSWERS) != before:
+            if self._text(document) != before:
                 return False
-            self._write(ANSWERS, text)
+            self._write(document, text)
         return True
 
     async def changes(self) -> AsyncIterator[None]:
         seen: object = ()  # differs from every stamp, so that the first look yields although no file exists
         while True:
-            if (fresh := stamp(self._folder / ANSWERS)) != seen:
+            if (fresh := [stamp(self._folder / name) for name in (ANSWERS, SERIES)]) != seen:
                 seen = fresh
                 yield
             await asyncio.sleep(LOOK_SECONDS)
@@ -114,7 +116,7 @@ def as_owner(folder: Path) -> Iterator[None]:
 
 
 class ConfigMapStore:
-    """An `ApprovalStore` in two ConfigMaps of the agent's namespace.
+    """An `ApprovalStore` in ConfigMaps of the agent's namespace.
 
     ``agent`` is the name of the Secret with the agent's access to its hub. It is part of the ConfigMaps' names, because
     silos with the same name but different hubs may share a namespace.
@@ -130,8 +132,11 @@ class ConfigMapStore:
         self._agent = agent
 
     async def read(self) -> Documents:
+        return Documents(*(await self._documents()).values())
+
+    async def _documents(self) -> dict[str, str]:
         found = await _texts(self._api, self._namespace, self._silo)
-        return Documents(*(found.get(self._name(name), found.get(self._shared(name), "")) for name in DOCUMENTS))
+        return {name: found.get(self._name(name), found.get(self._shared(name), "")) for name in DOCUMENTS}
 
     async def write_requests(self, text: str) -> None:
         try:
@@ -142,11 +147,11 @@ class ConfigMapStore:
             await ConfigMapStore(self._api, self._namespace, self._silo).write_requests(text)
             self._agent = ""
 
-    async def write_answers(self, text: str, before: str) -> bool:
-        live = await self._api.get(kube.CONFIG_MAP, self._name(ANSWERS), self._namespace)
-        if (await self.read()).answers != before:
+    async def write_answers(self, text: str, before: str, document: str = ANSWERS) -> bool:
+        live = await self._api.get(kube.CONFIG_MAP, self._name(document), self._namespace)
+        if (await self._documents())[document] != before:
             return False
-        wanted = self._config_map(ANSWERS, text)
+        wanted = self._config_map(document, text)
         if live is not None:  # if two administrators write at once, one of them has to read again
             wanted["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"]
         try:

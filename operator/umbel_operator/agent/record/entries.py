@@ -9,16 +9,18 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
+from typing import Any
 
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.approvals.series import Series, job_key
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
-from umbel_operator.agent.privacy.settings import PrivacyMinimum
 from umbel_operator.agent.record.chain import Entry
+from umbel_operator.agent.settings.site import SiteFile
 
 ALLOWED, REFUSED, GONE, ENDED, OPENED, DEBITED = "allowed", "refused", "gone", "ended", "opened", "debited"
-STOPPED = "stopped"
+STOPPED, COUNTED = "stopped", "counted"
 UNKNOWN = "unknown"
 LONGEST_TERMS = 64_000  # characters; longer terms are recorded by their digest alone, so that an entry fits a Secret
 
@@ -28,14 +30,14 @@ Subject = tuple[object, ...]
 def subject_of(entry: Entry) -> Subject:
     if entry["audit"] in (ALLOWED, REFUSED, GONE):
         return "client", entry.get("name")
-    return entry["audit"], *(entry.get(name) for name in ("name", "uid", "ledger", "key"))
+    return entry["audit"], *(entry.get(name) for name in ("name", "uid", "ledger", "series", "key"))
 
 
 def decided(
-    request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, privacy: PrivacyMinimum | None = None
+    request: ApprovalRequest, decision: Decision, answer: ApprovalAnswer | None, site: SiteFile | None = None
 ) -> Entry:
-    """The submitter is the hub's claim, which the silo cannot check. ``privacy``: the site's policy, two settings of
-    which the client follows beside the job's terms."""
+    """The submitter is the hub's claim, which the silo cannot check. ``site``: it may run other code than the
+    image's, and has two settings that the client follows beside the job's terms."""
     event = ALLOWED if decision.allowed else REFUSED
     entry: Entry = {"audit": event, "reason": decision.reason, "detail": decision.detail}
     asked = {name: value for name, value in request.stored().items() if name not in ("submitter", "terms")}
@@ -43,16 +45,46 @@ def decided(
     if request.terms:
         entry["terms_digest"] = hashlib.sha256(request.terms.encode()).hexdigest()
         entry |= {"terms": request.terms} if len(request.terms) <= LONGEST_TERMS else {}
-        if privacy is not None:
+        if site is not None:
+            privacy = site.policy.privacy
             entry |= {"declared_loss": privacy.declared_loss, "allow_old_encoding": privacy.allow_old_encoding}
+    if site is not None and site.local_code:
+        entry["local_code"] = list(site.local_code)
     return entry if answer is None else {**entry, "answer": asdict(answer)}
 
 
-def ended(request: ApprovalRequest, final_round: int | None, rounds_sent: str | None) -> Entry:
-    """``rounds_sent``: see `ManagedClient.rounds_sent`."""
-    job = {name: getattr(request, name) for name in ("name", "namespace", "job", "uid", "dataset")}
+def counted(request: ApprovalRequest, series: Series) -> Entry:
+    """Gives a job one of the places in a series. It keeps that place also after the series' last day."""
+    place = {"series": series.name, "key": job_key(request), "limits": series.limits}
+    return {"audit": COUNTED, **_job(request.stored()), **place}
+
+
+def counted_jobs(entries: Iterable[Entry], series: Series) -> set[str]:
+    """Returns the `job_key` of each job that has a place in the series."""
+    return {entry["key"] for entry in entries if entry["audit"] == COUNTED and entry["series"] == series.name}
+
+
+def ended(job: Mapping[str, Any], final_round: int | None = None, rounds_sent: str | None = None) -> Entry:
+    """``job``: a stored request, or an entry about it. ``rounds_sent``: see `ManagedClient.rounds_sent`."""
     rounds = UNKNOWN if rounds_sent is None else rounds_sent or "none"
-    return {"audit": ENDED, **job, "final_round": final_round, "rounds_sent": rounds}
+    return {"audit": ENDED, **_job(job), "final_round": final_round, "rounds_sent": rounds}
+
+
+def without_end(entries: Iterable[Entry], name: str) -> list[Entry]:
+    """Returns the last ``allowed`` entry of each job under a FederatedClient's name that is neither ended nor gone."""
+    allowed, over = {}, set()
+    for entry in (entry for entry in entries if entry.get("name") == name):
+        if entry["audit"] == ALLOWED:
+            allowed[entry.get("uid")] = entry
+        elif entry["audit"] == ENDED:
+            over.add(entry["uid"])
+        elif entry["audit"] == GONE:
+            allowed.clear()
+    return [entry for uid, entry in allowed.items() if uid not in over]
+
+
+def _job(fields: Mapping[str, Any]) -> Entry:
+    return {name: fields.get(name, "") for name in ("name", "namespace", "job", "uid", "dataset")}
 
 
 def stopped(name: str, rounds_by_job: Mapping[str, str]) -> Iterator[Entry]:

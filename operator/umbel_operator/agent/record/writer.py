@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from umbel_operator import kube, logs
 from umbel_operator.access import AccessError
+from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.privacy.ledger import Grants
 from umbel_operator.agent.privacy.store import DamagedRecord
 from umbel_operator.agent.record import chain, entries
 from umbel_operator.agent.record.chain import Chain, Entry
 from umbel_operator.agent.record.store import RecordStore
 
+UNUSABLE = "AuditRecordUnusable"
 PART_CHARACTERS = 64_000  # a part is written whole for each entry, so the next part begins after so many
 RETRY_SECONDS = 10.0
 TRIES = 20  # when other writers are faster
@@ -39,6 +41,11 @@ class AuditRecord:
                 self._noted[subject] = content
                 self._waiting.append((_now(), content))
 
+    def known(self) -> Iterator[Entry]:
+        """Yields the entries that the record had when it was last read or written, and then those that wait."""
+        yield from self._chain.entries
+        yield from (content for _, content in self._waiting)
+
     def completed(self, grants: Grants) -> Grants:
         """Returns the ledgers with all debits that the record had when it was last read or written."""
         return entries.completed(grants, self._chain.entries)
@@ -55,9 +62,13 @@ class AuditRecord:
                     del self._waiting[0]
             raise OSError("somebody else keeps writing to it")
 
-    async def saved(self) -> bool:
-        """Like `save`, but returns whether it has worked, and logs each fault once."""
+    async def saved(self, *, read_again: bool = False) -> bool:
+        """Like `save`, but returns whether it has worked, and logs each fault once. ``read_again``: also if no entry
+        waits, because another agent may have written some."""
         try:
+            if read_again:
+                async with self._saving:
+                    await self._read()
             await self.save()
         except (DamagedRecord, OSError, kube.ApiError, AccessError) as error:
             if self._fault != str(error):
@@ -117,6 +128,11 @@ class AuditRecord:
         parts[part], self._stored[subject] = text, content
         self._chain.entries.append(entry)
         return True
+
+
+def unusable() -> BackendError:
+    words = "the silo's audit record is full, damaged or out of reach, so no new client starts; see the agent's log"
+    return BackendError(UNUSABLE, words, temporary=True)
 
 
 def _same(one: Entry, other: Entry) -> bool:

@@ -203,6 +203,12 @@ class SiteFile(Part):
         default=None, description="Settings of the slurm backend. Required with that backend."
     )
 
+    @property
+    def local_code(self) -> tuple[str, ...]:
+        """The Python and the folders from which clients run in place of the job's image; empty if the image runs."""
+        settings = self.process or self.slurm
+        return (settings.python, *settings.app_path) if settings is not None and settings.python else ()
+
 
 EVERYWHERE = {"defaults", "ceilings"}  # sections of `pods` that apply to all backends
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from umbel.analytics.thresholds import counts_small_silos, silo_minimum
 from umbel.privacy.terms import JobTerms, NoiseTerms
+from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.summary.parts import Statement
 
@@ -24,14 +25,14 @@ UNITS = {
 }
 
 
-def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int]) -> Iterator[Statement]:
+def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) -> Iterator[Statement]:
     masks, noise = terms.secure_aggregation if terms else "", terms.noise if terms else None
     seen = "The hub's server sees this silo's own values."
     if noise is not None and noise.in_silos:
         seen = "The hub's server sees this silo's own values, with that noise."
     if terms is not None and masks:
         seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
-    floor = f"at least {thresholds['minCohort']} silos and {thresholds['minExamples']} rows"
+    floor = f"at least {request.privacy['minCohort']} silos and {request.privacy['minExamples']} rows"
     if terms is not None and terms.program:
         yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {seen}")
         promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."
@@ -48,10 +49,13 @@ def leaving(terms: JobTerms | None, site: SiteFile, thresholds: Mapping[str, int
             fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
             seen += f" If other silos do not report a metric, it can be {fewest}."
         yield _metrics(terms, f"{noised}{seen}")
+        promise = f"The hub promises to publish only what comes from {floor}."
+        if request.individual_release or request.privacy["minCohort"] == 1:
+            promise = "That model can be this silo's update alone, unchanged."
         yield Statement(
             "The model",
             "All silos of the job get the combined model in each round, and so does whoever can read the job at the "
-            f"hub. The hub promises to publish only what comes from {floor}.",
+            f"hub. {promise}",
         )
     counted = "The hub's server and the other silos learn" if masks else "The hub's server learns"
     yield Statement("Size", f"{counted} how many rows, or persons, this silo has.")
@@ -126,7 +130,7 @@ def limits(terms: JobTerms | None, site: SiteFile) -> Iterator[Statement]:
     masks, noise = terms.secure_aggregation if terms else "", terms.noise if terms else None
     yield Statement(
         "The code",
-        "Everything on this page assumes that the image is honest. Its code reads the data and contains Umbel's "
+        "Everything on this page assumes that the job's code is honest. It reads the data and contains Umbel's "
         "client, so code that is meant to leak data can do so. Have it reviewed.",
     )
     if terms is not None and terms.program:

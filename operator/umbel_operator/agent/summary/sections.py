@@ -15,7 +15,7 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.settings.site import SiteFile
-from umbel_operator.agent.summary import protection
+from umbel_operator.agent.summary import overview, protection
 from umbel_operator.agent.summary.parts import Section, Statement
 
 
@@ -34,35 +34,49 @@ class JobAtSilo:
 
 
 def sections(job: JobAtSilo) -> list[Section]:
-    thresholds = job.request.privacy
-    return [
+    described = [
+        Section("In short", [*overview.in_short(job.request, job.terms, job.status)]),
         Section("The job", [*_job(job)]),
         Section("Which data is read", [*_data(job)]),
-        Section("What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, thresholds)]),
+        Section("What leaves this silo, and who sees it", [*protection.leaving(job.terms, job.site, job.request)]),
         Section("Differential privacy", [*protection.guarantee(job.terms, job.spending)]),
         Section("What is kept, and for how long", [*_kept(job)]),
         Section("What is not protected", [*protection.limits(job.terms, job.site)]),
         Section("What an approval binds", [*_binding(job)]),
     ]
+    return [*described, Section("Words on this page", [*overview.explained(described)])]
 
 
 def _job(job: JobAtSilo) -> Iterator[Statement]:
     request, terms = job.request, job.terms
-    yield Statement("Status", job.status)
     if request.submitter:
         yield Statement("Submitted by", "The hub says so; this silo cannot check it.", request.submitter)
     elif job.exists:
         yield Statement("Submitted by", "Unknown. The hub does not say who has submitted it.")
     if terms is not None and terms.analysis is not None:
         steps = "\n".join(json.dumps(step, ensure_ascii=False) for step in terms.analysis["steps"])
-        yield Statement("Purpose", "It computes statistics over the tables of several silos, in these steps:", steps)
+        yield Statement("Method", "It computes statistics over the tables of several silos, in these steps:", steps)
     elif terms is not None and terms.program:
-        yield Statement("Purpose", "It computes results from sums over several silos, by this program:", terms.program)
+        yield Statement("Method", "It computes results from sums over several silos, by this program:", terms.program)
     else:
-        yield Statement("Purpose", "It trains or evaluates a model together with other silos.")
-    image = request.image or "(the hub chooses the image)"
-    yield Statement("Code", "This code runs in the silo, with access to the data.", f"{request.code}\n{image}")
+        yield Statement("Method", "It trains or evaluates a model together with other silos.")
+    yield _code(job)
     yield Statement("Duration", f"It asks for at most {_duration(request.deadline)} of activity.")
+
+
+def _code(job: JobAtSilo) -> Statement:
+    """The page of an analysis has only the digest that a decision quotes, which covers that of the image."""
+    request, words = job.request, "This code runs in the silo, with access to the data."
+    if job.site.local_code:
+        words += (
+            " It comes from the Python and the folders below, and not from the job's image. No digest covers them: "
+            "whoever can write to them decides what runs."
+        )
+        return Statement("Code", words, "\n".join([request.code, *job.site.local_code]))
+    image = request.image or "(the hub chooses the image)"
+    if job.exists and _is_analysis(job):
+        image = image.partition("@")[0]
+    return Statement("Code", words, f"{request.code}\n{image}")
 
 
 def _columns(columns: Mapping[str, Mapping[str, Any]]) -> Iterator[Statement]:
@@ -145,20 +159,23 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
 def _binding(job: JobAtSilo) -> Iterator[Statement]:
     request, terms = job.request, job.terms
     if job.exists:
+        code = "the name of its code (not the code itself)" if job.site.local_code else "exact image, code"
         words = (
-            "This digest covers the job's identity, image, code, dataset, resources, duration, thresholds and terms. "
-            "If any of them changes, the client stops until the job is approved again."
+            f"Quote this digest in your decision. It covers the job's identity, {code}, dataset, resources, duration, "
+            "thresholds and terms. If any of them changes, the client stops until the job is approved again."
         )
         if job.site.policy.approval == "Auto":
             words = "The site file approves jobs by itself, so nobody is asked. The audit record has this digest."
         yield Statement("Request", words, request.fingerprint)
     else:
         words = "The digest of the request includes the job's identity, so it is known only once the job exists."
-        yield Statement("Request", f"{words} Compare the image, the dataset and the terms with that job's page.")
+        yield Statement("Request", f"{words} Compare the code, the dataset and the terms with that job's page.")
     if terms is None:
         yield Statement("Terms", "The job has no terms. The hub chooses its settings, such as the number of rounds.")
         return
-    if request.image:
+    if _is_analysis(job):
+        yield Statement("Terms", "The client computes only the steps on this page, whatever the hub asks for later.")
+    elif request.image:
         words = "The client follows the terms with this digest. They are the same in every silo of the job."
         yield Statement("Terms", words, terms.digest.hex())
     else:
@@ -173,6 +190,10 @@ def _binding(job: JobAtSilo) -> Iterator[Statement]:
 def _asks(job: JobAtSilo) -> bool:
     """Whether the job asks questions, in place of training a model."""
     return job.terms is not None and bool(job.terms.program)
+
+
+def _is_analysis(job: JobAtSilo) -> bool:
+    return job.terms is not None and job.terms.analysis is not None
 
 
 def _duration(seconds: int) -> str:

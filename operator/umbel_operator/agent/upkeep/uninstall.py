@@ -11,10 +11,14 @@ from umbel_operator.agent import reconcile
 from umbel_operator.agent.approvals.store import ConfigMapStore
 from umbel_operator.agent.backends.kubernetes.backend import KubernetesBackend
 from umbel_operator.agent.federatedclient import CLIENT, SILO
+from umbel_operator.agent.record import entries
+from umbel_operator.agent.record.store import RecordSecrets
+from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.scaling import scale_down
 
 LOOK_SECONDS = 1.0
+UNINSTALLED = "the agent was uninstalled"
 
 
 async def stop_agent(silo: kube.Kube, namespace: str, deployment: str, pods: str, end: float) -> None:
@@ -27,7 +31,7 @@ async def stop_agent(silo: kube.Kube, namespace: str, deployment: str, pods: str
 
 
 async def forget(silo: kube.Kube, namespace: str, site: SiteFile, hub_secret: str) -> None:
-    """Deletes the requests for approval, their answers, and the renewed access to the hub."""
+    """Deletes the requests for approval, their answers, the series, and the renewed access to the hub."""
     await ConfigMapStore(silo, namespace, site.silo, hub_secret).delete()
     if hub_secret:
         await silo.delete(kube.SECRET, hub_secret, namespace)
@@ -36,18 +40,29 @@ async def forget(silo: kube.Kube, namespace: str, site: SiteFile, hub_secret: st
 async def remove_clients(
     silo: kube.Kube, namespace: str, site: SiteFile, hub_secret: str, end: float, say: Callable[[str], None]
 ) -> None:
-    """Removes the clients until only retained state is left, or the time is up. Those of another hub's agent stay.
-    Raises BackendError."""
+    """Removes the clients until only retained state is left, or the time is up, and writes their end into the audit
+    record. Those of another hub's agent stay. Raises BackendError."""
     backend = KubernetesBackend(silo, namespace, site.silo, hub_secret)
+    record = AuditRecord(RecordSecrets(silo, namespace, site.silo))
     first = await backend.known()
-    while left := await _remaining_clients(silo, namespace, site, backend):
-        for name in left:  # repeated, because a client's NetworkPolicy can go only after its pod
-            await backend.execute(reconcile.plan_removal(await backend.observe(name, None, site)))
-        if time.monotonic() > end:
-            say(f"gave up waiting for {len(left)} of {len(first)} clients: {', '.join(sorted(left))}")
-            return
-        await asyncio.sleep(LOOK_SECONDS)
-    say(f"{len(first)} clients removed")
+    watching = asyncio.create_task(backend.watch(lambda _: None))  # a deleted pod shows its rounds only to a watch
+    try:
+        while left := await _remaining_clients(silo, namespace, site, backend):
+            for name in left:  # repeated, because a client's NetworkPolicy can go only after its pod
+                managed = await backend.observe(name, None, site)
+                record.note(*entries.stopped(name, managed.rounds_until_stopped))
+                await backend.execute(reconcile.plan_removal(managed))
+            if time.monotonic() > end:
+                break
+            await asyncio.sleep(LOOK_SECONDS)
+    finally:
+        watching.cancel()
+        await asyncio.gather(watching, return_exceptions=True)
+        record.note(*({"audit": entries.GONE, "name": name, "detail": UNINSTALLED} for name in sorted(first)))
+        if not await record.saved():  # which must not keep a silo from leaving
+            say("the end of the clients is not in the audit record, which is full, damaged or out of reach")
+    gave_up = f"gave up waiting for {len(left)} of {len(first)} clients: {', '.join(sorted(left))}"
+    say(gave_up if left else f"{len(first)} clients removed")
 
 
 async def _remaining_clients(silo: kube.Kube, namespace: str, site: SiteFile, backend: KubernetesBackend) -> set[str]:

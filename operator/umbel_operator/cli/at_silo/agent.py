@@ -23,6 +23,7 @@ from umbel_operator.cli.at_silo import (
     agent_join,
     agent_privacy,
     agent_results,
+    agent_series,
     agent_service,
     agent_show,
     agent_upkeep,
@@ -38,7 +39,7 @@ def agent() -> None:
 
 
 for command in (
-    *(agent_approvals.pending, agent_approvals.approve, agent_approvals.deny),
+    *(agent_approvals.pending, agent_approvals.approve, agent_approvals.deny, agent_series.series_command),
     *(agent_join.join_command, agent_upkeep.check_command, agent_upkeep.uninstall_command),
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
     *(agent_audit.audit_command, agent_show.show_command),
@@ -83,7 +84,9 @@ for command in (
     type=click.Path(path_type=Path),
     help="File for the log of decisions and their reasons, as JSON lines. Default: standard error.",
 )
-@click.option("--http", default="", metavar="HOST:PORT", help="Address at which to serve /healthz and /metrics.")
+@click.option(
+    "--http", default="", metavar="HOST:PORT", help="Address at which to serve /healthz, /readyz and /metrics."
+)
 @CHART_VERSION
 def run(
     site_file: Path,

@@ -4,33 +4,34 @@ requests."""
 from __future__ import annotations
 
 import datetime
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from pathlib import Path
-from typing import Any, TypeVar
+from collections.abc import Sequence
+from typing import Any
 
 import click
 
 from umbel.errors import CliError
-from umbel_operator.agent.approvals.answers import (
-    Answers,
-    Verdict,
-    answered,
-    answers_text,
-    approval_state,
-    read_answers,
-)
+from umbel_operator.agent.approvals.answers import Verdict, answered, answers_text, approval_state
 from umbel_operator.agent.approvals.details import details
-from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.approvals.series import VARIABLE
 from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.approvals.spending import spending
-from umbel_operator.agent.approvals.store import ApprovalStore, FolderStore, stores_of
+from umbel_operator.agent.approvals.store import ApprovalStore
 from umbel_operator.cli.at_silo.agent_audit import refuse_if_damaged, user_name
 from umbel_operator.cli.at_silo.agent_privacy import read_grants
-from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.at_silo.agent_series import SeriesOptions, approve_series, series_lines
+from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.stored_approvals import (
+    BUSY,
+    TRIES,
+    StoredApprovals,
+    chosen,
+    found_in,
+    now,
+    stored_requests,
+    with_stores,
+)
 from umbel_operator.cli.table import show
-
-TRIES = 5
-Result = TypeVar("Result")
 
 
 @click.command("pending")
@@ -42,18 +43,25 @@ def pending(everything: bool, **where: Any) -> None:
     state = AgentState.of(**where)
     known = stored_requests(state)
     shown = [
-        (request, answers)
-        for request, answers in known
-        if everything or approval_state(request, answers) in ("Waiting", "Changed")
+        (request, stored, status)
+        for request, stored in known
+        if (status := approval_state(request, stored.answers_for(request, state.site))) in ("Waiting", "Changed")
+        or everything
     ]
     head = ["NAME", "NAMESPACE", "JOB", "IMAGE", "CLIENT", "DATASET", "RESOURCES", "SECONDS", "MINCOHORT"]
-    show([[*head, "MINEXAMPLES", "STATUS"], *(_row(request, answers) for request, answers in shown)])
-    for request, _ in shown:
-        of_site = [*spending_lines(request, state), *_mapping_lines(request, state)]
+    show([[*head, "MINEXAMPLES", "STATUS"], *([*_row(request), status] for request, _, status in shown)])
+    if shown and state.site.local_code:
+        click.echo(f"\nThis silo does not run IMAGE, but the code in: {', '.join(state.site.local_code)}")
+    for request, stored, _ in shown:
+        of_site = [
+            *series_lines(request, stored, state),
+            *spending_lines(request, state),
+            *_mapping_lines(request, state),
+        ]
         if lines := [*of_site, *details(request, [other for other, _ in known])]:
             click.echo("\n  ".join([f"\n{request.name}:", *lines]))
     try:
-        ShownRequests(state.folder).show(request for request, _ in shown)
+        ShownRequests(state.folder).show(request for request, _, _ in shown)
     except OSError as error:
         words = f"what was shown cannot be recorded ({error.strerror}): `approve` will not notice when it is changed"
         click.echo(f"umbel: {words}", err=True)
@@ -62,13 +70,39 @@ def pending(everything: bool, **where: Any) -> None:
 @click.command("approve")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("--digest", metavar="SHA256", help="Approve only the request with this digest, which `show` prints.")
+@click.option("--jobs", type=click.IntRange(min=1), metavar="N", help="Approve a series of N jobs, this one included.")
+@click.option(
+    "--until",
+    type=click.DateTime(["%Y-%m-%d"]),
+    metavar="YYYY-MM-DD",
+    help="Approve a series that jobs can join until the end of this day, in UTC.",
+)
+@click.option(
+    "--vary", multiple=True, metavar="VALUE", help=f"A value that may differ in the series: {VARIABLE}. Repeatable."
+)
 @silo_options
-def approve(names: tuple[str, ...], digest: str | None, **where: Any) -> None:
-    """Approve requests as `pending` has shown them to you. A request that changes later has to be approved again."""
+def approve(
+    names: tuple[str, ...],
+    digest: str | None,
+    jobs: int | None,
+    until: datetime.datetime | None,
+    vary: tuple[str, ...],
+    **where: Any,
+) -> None:
+    """Approve requests as `pending` has shown them to you. A request that changes later has to be approved again.
+
+    NAME is the name that `pending` shows, the job's name, or NAMESPACE/JOB. With --jobs or --until, you also approve
+    other training jobs of its namespace that differ from it only in their names and in the values of --vary.
+    """
     state = AgentState.of(**where)
     if state.site.policy.approval == "Manual":
         state.run(refuse_if_damaged)
-    _answer(names, "Approved", "", state, digest)
+    if jobs is None and until is None and not vary:
+        _answer(names, "Approved", "", state, digest)
+    elif len(names) > 1:
+        raise CliError("a series is made from one job; name only its first")
+    else:
+        approve_series(names[0], digest, SeriesOptions(jobs, until.date() if until else None, vary), state)
 
 
 @click.command("deny")
@@ -78,16 +112,6 @@ def approve(names: tuple[str, ...], digest: str | None, **where: Any) -> None:
 def deny(names: tuple[str, ...], note: str, **where: Any) -> None:
     """Refuse requests, or withdraw approvals. Running clients are stopped."""
     _answer(names, "Denied", note, AgentState.of(**where))
-
-
-def stored_requests(state: AgentState) -> list[tuple[ApprovalRequest, Answers]]:
-    """Returns each request with the answers of its store. Raises CliError."""
-
-    async def work(stores: Sequence[ApprovalStore]) -> list[tuple[ApprovalRequest, Answers]]:
-        documents = [await store.read() for store in stores]
-        return [(one, _answers(found.answers)) for found in documents for one in _requests(found.requests).values()]
-
-    return _with_approvals(work, state)
 
 
 def spending_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
@@ -109,86 +133,33 @@ def _mapping_lines(request: ApprovalRequest, state: AgentState) -> list[str]:
 
 
 def _answer(names: tuple[str, ...], verdict: Verdict, note: str, state: AgentState, digest: str | None = None) -> None:
-    moment = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    by, seen = user_name(), ShownRequests(state.folder)
+    by, moment = user_name(), now()
 
-    async def answer(store: ApprovalStore, asked: Collection[str]) -> dict[str, ApprovalRequest]:
+    async def work(stores: Sequence[ApprovalStore]) -> list[ApprovalRequest]:
+        """Writes nothing unless all names are found."""
         for _ in range(TRIES):
-            found = await store.read()
-            requests, answers = _requests(found.requests), _answers(found.answers)
-            for name in asked:
-                if name not in requests:
-                    raise CliError(f"{name}: no such request; `umbel agent pending --all` lists them")
-                if digest is not None and requests[name].fingerprint != digest:
-                    raise CliError(f"{name}: has another digest; `umbel agent show` says what it asks for now")
-                if verdict == "Approved" and digest is None and seen.changed(requests[name]):
-                    words = "was changed after `umbel agent pending` had shown it; look again, and approve what you see"
-                    raise CliError(f"{name}: {words}")
-                answers = answered(answers, requests, name, verdict, by, moment, note)
-            if await store.write_answers(answers_text(answers), found.answers):
-                return requests
-        raise CliError("somebody else is answering at the same time; look again, and repeat the command")
+            known = [await StoredApprovals.read(store) for store in stores]
+            meant = [
+                chosen(name, known, state, digest) if verdict == "Approved" else found_in(name, known) for name in names
+            ]
+            if all([await write(stored, [one for own, one in meant if own is stored]) for stored in known]):
+                return [request for _, request in meant]
+        raise CliError(BUSY)
 
-    async def work(stores: Sequence[ApprovalStore]) -> dict[str, ApprovalRequest]:
-        """Each hub's agent has its own store. A name that is in none of them goes to the first, which refuses it."""
-        where_found = dict.fromkeys(names, stores[0])
-        for store in stores[1:]:
-            known = _requests((await store.read()).requests)
-            where_found.update({name: store for name in names if name in known})
-        requests: dict[str, ApprovalRequest] = {}
-        for store in stores:
-            if asked := [name for name in names if where_found[name] is store]:
-                requests |= await answer(store, asked)
-        return requests
+    async def write(stored: StoredApprovals, requests: Sequence[ApprovalRequest]) -> bool:
+        if not requests:
+            return True
+        answers, known = stored.answers, stored.requests
+        for request in requests:
+            answers = answered(answers, known, request.name, verdict, by, moment, note)
+        return await stored.store.write_answers(answers_text(answers), stored.documents.answers)
 
-    requests = _with_approvals(work, state)
-    for name in names:
-        request = requests[name]
+    for request in with_stores(work, state):
         what = f"{request.namespace}/{request.job}, {request.image}, {request.code}, {request.amounts()}"
-        click.echo(f"{verdict.lower()} {name}: {what}")
+        click.echo(f"{verdict.lower()} {request.name}: {what}")
 
 
-def _with_approvals(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], state: AgentState) -> Result:
-    if state.site.policy.approval == "Auto":
-        raise CliError("policy.approval: is Auto, so that nobody is asked; write Manual to be asked")
-
-    async def run(silo: str, place: Path | SiloNamespace) -> Result:
-        if isinstance(place, Path):
-            return await work([FolderStore(_agents_folder(place))])
-        stores = await stores_of(*place, silo)
-        if not (await stores[0].read()).requests:
-            remedy = "if its agent runs elsewhere, give --namespace or --backend"
-            click.echo(f"umbel: silo {silo} has stored no requests in namespace {place.name}; {remedy}", err=True)
-        return await work(stores)
-
-    return state.run(run)
-
-
-def _agents_folder(folder: Path) -> Path:
-    """Raises CliError if no agent has used the folder."""
-    folder = folder.expanduser()
-    if not any((folder / name).exists() for name in ("agent.lock", "approvals")):
-        words = "no agent has run there; start the silo's agent, or name its state directory"
-        raise CliError(f"--state-dir {folder}: {words}")
-    return folder
-
-
-def _row(request: ApprovalRequest, answers: Answers) -> list[Any]:
+def _row(request: ApprovalRequest) -> list[Any]:
     thresholds = [request.privacy.get(name, "") for name in ("minCohort", "minExamples")]
     own = [request.name, request.namespace, request.job, request.image, request.code, request.dataset]
-    return [*own, request.amounts(), request.deadline, *thresholds, approval_state(request, answers)]
-
-
-def _requests(text: str) -> dict[str, ApprovalRequest]:
-    try:
-        return read_requests(text)
-    except ValueError as error:
-        raise CliError(f"the agent's requests cannot be read: {error}; is the agent of another version?") from None
-
-
-def _answers(text: str) -> Answers:
-    try:
-        return read_answers(text)
-    except ValueError as error:
-        place = "approvals/answers.json in the state directory, or all of the silo's ConfigMaps umbel-answers-…"
-        raise CliError(f"the answers given so far cannot be read: {error}; remove {place}, and answer again") from None
+    return [*own, request.amounts(), request.deadline, *thresholds]

@@ -99,7 +99,7 @@ def _list(found: Chain, job: str, site: SiteFile) -> None:
         if not job or job in (about, about.rpartition("/")[2]):
             rows.append([entry["number"], entry["time"], entry["audit"], about, _words(entry, spent)])
     if rows:
-        show([["ENTRY", "TIME", "EVENT", "JOB", "DETAILS"], *([_printable(cell) for cell in row] for row in rows)])
+        show([["ENTRY", "TIME", "EVENT", "JOB", "DETAILS"], *([printable(cell) for cell in row] for row in rows)])
 
 
 def _spent_after(found: Chain, site: SiteFile) -> dict[tuple[str, str], str]:
@@ -116,7 +116,11 @@ def _words(entry: Entry, spent: Mapping[tuple[str, str], str]) -> str:
     match entry["audit"]:
         case entries.ALLOWED | entries.REFUSED:
             return "; ".join(_decision(entry))
-        case entries.ENDED:
+        case entries.COUNTED:
+            return f"in {entry['series']}: {entry['limits']}"
+        case entries.GONE:
+            return str(entry.get("detail", ""))
+        case entries.ENDED if entry["rounds_sent"] != entries.UNKNOWN:
             return f"updates sent in rounds: {entry['rounds_sent']}"
         case entries.STOPPED:
             return f"updates sent so far in rounds: {entry['rounds_sent']}"
@@ -134,6 +138,7 @@ def _decision(entry: Entry) -> list[str]:
     words = [entry["reason"]]
     if (answer := entry.get("answer")) and answer["fingerprint"] == entry["fingerprint"]:
         words.append(f"{answer['verdict'].lower()} by {answer['by']} at {answer['at']}")
+        words += [f"in {answer.get('series')}"] * ("series" in answer)
     if "job" not in entry:
         return words
     submitter = entry["submitter_claimed_by_hub"]
@@ -144,10 +149,10 @@ def _decision(entry: Entry) -> list[str]:
             words.append(f"epsilon {noise.epsilon:g} at delta {noise.delta:g}")
             words += ["declared loss demanded"] * bool(entry.get("declared_loss"))
         words += ["old mask encoding allowed"] * bool(entry.get("allow_old_encoding"))
-        words.append(entry["image"])
+        words.append(f"the code in {', '.join(entry['local_code'])}" if "local_code" in entry else entry["image"])
     return words
 
 
-def _printable(value: object) -> str:
+def printable(value: object) -> str:
     """Names come from the hub, and must not control the terminal."""
     return "".join(character if character.isprintable() else "?" for character in str(value))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import datetime
 import itertools
-from collections.abc import Sequence
 from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,7 @@ from umbel.errors import CliError
 from umbel.job import FederatedJob, Resources, Silo, load, resolve
 from umbel.privacy.terms import JobTerms, needs_terms
 from umbel_operator.agent import federatedclient
-from umbel_operator.agent.approvals.answers import Answers
+from umbel_operator.agent.approvals.answers import Answers, SeriesAnswer
 from umbel_operator.agent.approvals.details import warnings
 from umbel_operator.agent.approvals.request import ApprovalRequest, client_of, request_of
 from umbel_operator.agent.approvals.shown import ShownRequests
@@ -26,9 +25,10 @@ from umbel_operator.agent.record import chain, entries
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.summary.parts import JobSummary
 from umbel_operator.agent.summary.sections import JobAtSilo, sections
-from umbel_operator.cli.at_silo.agent_approvals import spending_lines, stored_requests
+from umbel_operator.cli.at_silo.agent_approvals import spending_lines
 from umbel_operator.cli.at_silo.agent_audit import record_store
 from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
+from umbel_operator.cli.at_silo.stored_approvals import named, stored_requests
 
 NO_IMAGE = "none"  # stands in while a manifest without an image is read as a request
 
@@ -61,7 +61,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     )
     title = f"Job {request.namespace}/{request.job} in silo {state.site.silo}"
     today = datetime.datetime.now(datetime.UTC).date().isoformat()
-    summary = JobSummary(title, today, warnings(request.terms), sections(described))
+    summary = JobSummary(title, today, warnings(request), sections(described))
     click.echo(summary.html() if html else summary.text(), nl=False)
 
 
@@ -69,33 +69,21 @@ def _existing(name: str, state: AgentState) -> tuple[ApprovalRequest, str]:
     """Returns the request and its status. A job that needed no approval, or that is gone, is looked up in the audit
     record."""
     stored = stored_requests(state) if state.site.policy.approval == "Manual" else []
-    if (request := _named(name, [request for request, _ in stored])) is not None:
+    if (request := named(name, [request for request, _ in stored])) is not None:
         with contextlib.suppress(OSError):  # the page has the digest, which `approve --digest` checks as well
             ShownRequests(state.folder).show([request])
-        return request, _status(
-            request, state.site, next(answers for candidate, answers in stored if candidate is request)
-        )
+        own = next(approvals for candidate, approvals in stored if candidate is request)
+        return request, _status(request, state.site, own.answers_for(request, state.site))
     recorded = chain.read(state.run(lambda *place: record_store(*place).parts())).entries
     last = {entry["name"]: entry for entry in recorded if "fingerprint" in entry}
-    if (request := _named(name, [_recorded_request(entry) for entry in last.values()])) is None:
+    if (request := named(name, [_recorded_request(entry) for entry in last.values()])) is None:
         raise CliError(f"{name}: this silo knows no such job; `umbel agent audit` lists those that it has seen")
     entry = last[request.name]
     if request.fingerprint != entry["fingerprint"]:
         raise CliError(f"{name}: its terms were too long for the audit record; use --manifest")
-    return request, f"The audit record last has it as {entry['audit']} ({entry['reason']}), at {entry['time']}."
-
-
-def _named(name: str, requests: Sequence[ApprovalRequest]) -> ApprovalRequest | None:
-    found = [
-        candidate
-        for candidate in requests
-        if name in (candidate.name, candidate.job, f"{candidate.namespace}/{candidate.job}")
-    ]
-    if len(found) > 1:
-        raise CliError(
-            f"{name}: several jobs have this name; write one of {', '.join(candidate.name for candidate in found)}"
-        )
-    return found[0] if found else None
+    status = f"The audit record last has it as {entry['audit']} ({entry['reason']}), at {entry['time']}."
+    ends = (one for one in recorded if one["audit"] == entries.ENDED and one["uid"] == request.uid)
+    return request, status + next((f" It has ended, as recorded at {end['time']}." for end in ends), "")
 
 
 def _recorded_request(entry: chain.Entry) -> ApprovalRequest:
@@ -113,7 +101,8 @@ def _status(request: ApprovalRequest, site: SiteFile, answers: Answers | None) -
         return "This job does not exist yet. The site file would allow it."
     if decision.reason in (ALLOWED, DENIED):
         answer = answers[request.name]
-        return f"{answer.verdict} by {answer.by} at {answer.at}."
+        series = f", as a job of {answer.series}" if isinstance(answer, SeriesAnswer) else ""
+        return f"{answer.verdict} by {answer.by} at {answer.at}{series}."
     return f"It waits: {decision.message}."
 
 
@@ -139,6 +128,7 @@ def _from_manifest(path: Path, site: SiteFile) -> ApprovalRequest:
         certificate=None,
         terms=JobTerms.of(job).for_silo(site.silo).text if needs_terms(job) else "",
         continues={"name": job.spec.continue_from, "uid": "unknown"} if job.spec.continue_from else None,
+        annotations=job.metadata.annotations,
     )
     try:
         request = request_of(federatedclient.read(obj, site.policy.algorithms))

@@ -11,6 +11,8 @@ from umbel.manifest.rules import SINGLE_UPDATES
 from umbel.wire.pki import server_name
 from umbel_operator import names
 from umbel_operator.client_schema import (
+    CONTACT_CHARACTERS,
+    PURPOSE_CHARACTERS,
     SUBMITTER_CHARACTERS,
     AppModel,
     EarlierJobModel,
@@ -36,8 +38,10 @@ def federated_client(
     certificate: str | None,
     terms: str = "",
     continues: Mapping[str, str] | None = None,
-    submitter: str = "",
+    annotations: Mapping[str, str] | None = None,
 ) -> Object:
+    """``annotations``: the job's."""
+    said = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
     app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
     algorithm = strategy if ":" in strategy else ""
@@ -55,13 +59,16 @@ def federated_client(
             # These strategies may publish the update of one silo, which a silo's policy can refuse.
             min_cohort=1 if strategy in SINGLE_UPDATES else privacy.min_cohort,
             min_examples=privacy.min_examples,
+            **_given(allow_individual_release=privacy.allow_individual_release),
         ),
         active_deadline_seconds=manifest.spec.active_deadline_seconds,
         authorities=bundle,
         **_given(
             terms=terms,
             continues=earlier,
-            submitter=submitter[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
+            submitter=said.get(names.SUBMITTER, "")[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
+            purpose=_shortened(said.get(names.PURPOSE, ""), PURPOSE_CHARACTERS),
+            contact=_shortened(said.get(names.CONTACT, ""), CONTACT_CHARACTERS),
             server=server,
             certificate=certificate,
         ),
@@ -76,6 +83,12 @@ def federated_client(
         },
         "spec": spec.model_dump(mode="json", by_alias=True, exclude_unset=True),
     }
+
+
+def _shortened(text: str, characters: int) -> str:
+    """Returns one line, which ends in an ellipsis if it was cut."""
+    line = " ".join(text.split())
+    return line if len(line) <= characters else line[: characters - 1] + "…"
 
 
 def _given(**fields: Any) -> dict[str, Any]:

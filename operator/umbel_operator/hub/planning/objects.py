@@ -144,7 +144,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             certificate=view.observed.certificates.get(name),
             terms=terms.for_silo(silo.participant.name).text if terms else "",
             continues=earlier_job.recorded(view.obj),
-            submitter=(view.obj["metadata"].get("annotations") or {}).get(names.SUBMITTER, ""),
+            annotations=view.obj["metadata"].get("annotations"),
         )
 
 

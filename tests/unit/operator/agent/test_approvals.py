@@ -227,6 +227,23 @@ def test_the_data_of_inherited_state_is_shown(
     assert words in asked("pending").output.splitlines()[-1]
 
 
+def test_a_job_is_approved_by_its_name_only_if_that_is_the_one_that_was_shown(
+    asked: Callable[..., Result], tmp_path: Path
+) -> None:
+    store, shown = FolderStore(tmp_path / "state"), request_of(client())
+    other = replace(shown, name="digits-other", namespace="other")
+    asyncio.run(store.write_requests(requests_text({NAME: shown})))
+    asked("pending")
+    asyncio.run(store.write_requests(requests_text({other.name: other})))
+    assert "was changed after" in str(asked("approve", "digits").exception)
+    asyncio.run(store.write_requests(requests_text({NAME: shown, other.name: other})))
+    assert f"several jobs have this name; write one of {NAME}, digits-other" in str(
+        asked("approve", "digits").exception
+    )
+    assert asked("approve", "default/digits").output.startswith(f"approved {NAME}: ")
+    assert asked("deny", "other/digits").output.startswith("denied digits-other: ")
+
+
 def test_nobody_is_asked_about_a_job_that_has_ended() -> None:
     approvals = ApprovalQueue(None, Audit(lambda _: None))
     for desired in ("Running", "Finished"):

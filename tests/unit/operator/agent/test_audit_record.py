@@ -45,7 +45,7 @@ from umbel_operator.agent.record.writer import AuditRecord
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(worker, "SETTLE_SECONDS", 0.0)
     monkeypatch.setattr(worker, "LONGEST_PAUSE", 0.01)
-    monkeypatch.setattr(worker, "BackendError", _Impatient)
+    monkeypatch.setattr(writer, "BackendError", _Impatient)
     monkeypatch.setattr(writer, "PART_CHARACTERS", 400)
 
 

@@ -54,7 +54,7 @@ def test_the_approval_says_that_the_silo_trusts_the_hub() -> None:
     [({"minSiloRows": 2}, "fewer than 11 usable rows. It then still"), ({"rulesApplyTo": "Sum"}, "a single row")],
 )
 def test_the_summary_names_the_smallest_part(settings: dict[str, Any], words: str) -> None:
-    assert words in str(list(leaving(analysis(**settings), site_file(), {"minCohort": 3, "minExamples": 11})))
+    assert words in str(list(leaving(analysis(**settings), site_file(), request_of(client()))))
 
 
 def test_a_client_without_an_agent_insists_on_secure_aggregation() -> None:

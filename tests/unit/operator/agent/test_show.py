@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from unit.operator.agent.silo import IMAGE, NAME, client
+from click.testing import CliRunner
+from unit.operator.agent.silo import IMAGE, NAME, client, site_file
 from unit.operator.agent.test_privacy import BUDGET, MASKED, Silo, noisy
 
 from umbel.errors import CliError
@@ -20,6 +21,9 @@ from umbel_operator.agent.approvals.request import ApprovalRequest, request_of, 
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.record import entries, writer
 from umbel_operator.agent.record.store import RecordFolder
+from umbel_operator.agent.summary.parts import JobSummary
+from umbel_operator.agent.summary.sections import JobAtSilo, sections
+from umbel_operator.cli.at_silo.agent import agent
 
 HOSTILE = '</code><script>alert(1)</script><img src="//elsewhere">\u202e\x1b[2J'
 NOISE = {**BUDGET, "epsilon": 1, "clip": 1}
@@ -87,6 +91,16 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
             ["Warning", "if the hub really adds", "right almost always", "own values"],
             ["noise before they leave"],
         ),
+        *(
+            (
+                {"strategy": {"name": strategy}, "privacy": {"allowIndividualRelease": True}},
+                ["Warning. spec.privacy.allowIndividualRelease", "this silo's update alone"],
+                ["promises to publish only"],
+            )
+            for strategy in ("Median", "own:Strategy")
+        ),
+        ({}, ["In short", "The hub sees what this silo sends", "computers that coordinate"], ["has pinned"]),
+        ({"privacy": {"secureAggregation": "Everyone"}}, ["cancel out in the sum", "A silo has pinned the keys"], []),
         ({}, ["each row's score and label", "a column's mean"], []),
         (
             {"privacy": {"secureAggregation": "Everyone", "minCohort": 1, "allowSmallCohort": True}},
@@ -127,7 +141,7 @@ def asked(silo: Silo, **spec: Any) -> ApprovalRequest:
             ["age, young", *OF_MODELS],
         ),
         ({"analysis": PREDICTING, "app": {}}, OF_MODELS, []),
-        ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "hub chooses"], ["Model updates"]),
+        ({"analysis": ANALYSIS, "app": {}}, ["Alter", "<b>Ages</b>", "single rows", "/bin/false"], ["Model updates"]),
     ],
 )
 def test_a_manifest_is_described_by_its_terms(
@@ -151,8 +165,8 @@ def test_the_manifest_and_its_job_show_the_same_terms(tmp_path: Path) -> None:
     terms = JobTerms.of(resolve(parse(json.loads(path.read_text()))))
     request = asked(silo, terms=terms.text)
     before, after = silo.command("show", f"--manifest={path}"), silo.command("show", "default/digits")
-    assert re.findall("[0-9a-f]{64}", before) == ["0" * 64, terms.digest.hex()]
-    assert re.findall("[0-9a-f]{64}", after) == ["0" * 64, request.fingerprint, terms.digest.hex()]
+    assert re.findall("[0-9a-f]{64}", before) == [terms.digest.hex()]
+    assert re.findall("[0-9a-f]{64}", after) == [request.fingerprint, terms.digest.hex()]
 
 
 def test_a_job_with_a_selector_has_the_terms_that_it_gets_with_any_silos(tmp_path: Path) -> None:
@@ -178,12 +192,12 @@ def test_only_the_request_with_the_digest_of_the_page_is_approved(tmp_path: Path
 def test_text_from_the_hub_stays_text(tmp_path: Path) -> None:
     silo = Silo(tmp_path)
     terms = {**json.loads(MASKED.text), "config": {HOSTILE: HOSTILE}, "metrics": {HOSTILE: [0, 1]}}
-    asked(silo, terms=json.dumps(terms), submitter=HOSTILE)
+    asked(silo, terms=json.dumps(terms), submitter=HOSTILE, purpose=HOSTILE, contact=HOSTILE)
     source = silo.command("show", "digits", "--html")
     page = Page(source)
     assert not page.tags & {"script", "img", "src", "href"}
     assert "</code><script>alert(1)</script>" in page.text
-    assert not set("\u202e\x1b") & set(page.text + silo.command("show", "digits"))
+    assert not set("\u202e\x1b") & set(page.text + silo.command("show", "digits") + silo.command("pending"))
 
 
 def test_a_job_that_nobody_was_asked_about_comes_from_the_audit_record(tmp_path: Path) -> None:
@@ -193,6 +207,59 @@ def test_a_job_that_nobody_was_asked_about_comes_from_the_audit_record(tmp_path:
     asyncio.run(writer.append(RecordFolder(silo.state), [entries.decided(request, Decision("PolicyAllows"), None)]))
     shown = silo.command("show", "digits")
     assert [it in shown for it in (request.fingerprint, "| ada", "last has it as allowed")] == [True] * 3
+
+
+@pytest.mark.parametrize(
+    ("backend", "section", "runs"),
+    [
+        ("process", {"python": "/srv/python", "appPath": ["/srv/study"]}, ["/srv/python", "/srv/study"]),
+        ("slurm", {"python": "/srv/python", "appPath": ["/srv/study"]}, ["/srv/python", "/srv/study"]),
+        ("slurm", {"container": {}}, [IMAGE]),
+        ("kubernetes", None, [IMAGE]),
+    ],
+)
+def test_the_page_names_the_code_that_runs(tmp_path: Path, backend: str, section: Any, runs: list[str]) -> None:
+    site = {"silo": "hospital-a", "datasets": {"named": {}}, **({backend: section} if section else {})}
+    (tmp_path / "site.yaml").write_text(json.dumps(site))
+    where = [f"--site={tmp_path / 'site.yaml'}", f"--backend={backend}", f"--manifest={manifest(tmp_path)}"]
+    text = CliRunner().invoke(agent, ["show", *where], catch_exceptions=False).output
+    assert [it for it in ("/srv/python", "/srv/study", IMAGE) if it in text] == runs
+    assert ("No digest covers them" in " ".join(text.split())) == (IMAGE not in runs)
+
+
+def test_the_page_of_an_analysis_has_one_digest(tmp_path: Path) -> None:
+    path = manifest(tmp_path, analysis=ANALYSIS, app={"image": IMAGE})
+    terms = JobTerms.of(resolve(parse(json.loads(path.read_text()))))
+    request = request_of(client(terms=terms.text, app={"image": IMAGE, "client": terms.client}))
+    page = JobSummary("", "", [], sections(JobAtSilo(request, terms, site_file(), ""))).text()
+    assert re.findall("[0-9a-f]{64}", page) == [request.fingerprint]
+
+
+def test_purpose_and_contact_come_from_the_manifest_as_bounded_text(tmp_path: Path) -> None:
+    silo, path = Silo(tmp_path), manifest(tmp_path)
+    assert "Purpose: Not stated" in silo.command("show", f"--manifest={path}")
+    job = json.loads(path.read_text())
+    job["metadata"]["annotations"] = {
+        "umbel.dev/purpose": "Detect\nsepsis. " * 500,
+        "umbel.dev/contact": "Study office",
+    }
+    path.write_text(json.dumps(job))
+    purpose, contact = re.findall(r"\| (.*)", silo.command("show", f"--manifest={path}"))[:2]
+    assert (purpose[:22], purpose[-1], len(purpose), contact) == ("Detect sepsis. Detect ", "…", 1000, "Study office")
+
+
+def test_what_the_hub_says_about_a_job_changes_no_digest() -> None:
+    """An agent that is upgraded begins to read these fields, and its approvals have to hold."""
+    privacy = {"minCohort": 3, "minExamples": 11, "allowIndividualRelease": True}
+    described = request_of(client(purpose="Detect sepsis", contact="Study office", privacy=privacy))
+    assert described.fingerprint == request_of(client()).fingerprint
+
+
+def test_a_hub_of_an_earlier_release_also_gets_a_warning_for_single_updates(tmp_path: Path) -> None:
+    silo = Silo(tmp_path)
+    asked(silo, privacy={"minCohort": 1, "minExamples": 11})
+    for command in (["show", "digits"], ["pending"]):
+        assert "WARNING: the job may publish this silo's own values" in silo.command(*command)
 
 
 def test_bad_input_gets_one_message(tmp_path: Path) -> None:

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+
 import pytest
-from unit.operator.agent.silo import site_file
+from unit.operator.agent.silo import UID, ended, pod, site_file
 from unit.operator.api_fake import Api
 
+from umbel_operator import kube
 from umbel_operator.agent.federatedclient import CLIENT, HUB, SILO
+from umbel_operator.agent.record import chain, writer
+from umbel_operator.agent.record.store import RecordSecrets
 from umbel_operator.agent.upkeep import uninstall
 
 HERE = "clients"
@@ -28,11 +35,22 @@ class Cluster(Api):
             for kind in ("Deployment", "Secret", "NetworkPolicy", "PersistentVolumeClaim"):
                 self.put(kind, name, HERE, labels=labels)
             self.put("Pod", f"{name}-pod", HERE, labels=labels)
-            for document in ("requests", "answers"):
+            for document in ("requests", "answers", "series"):
                 mine = {SILO: silo, "umbel.dev/component": "approvals"}
                 self.put("ConfigMap", f"umbel-{document}-{silo}", HERE, labels=mine)
         self.put("Secret", "umbel-hub", HERE)
         self.clock.meanwhile = self.controllers
+
+    async def create(self, obj: kube.Object) -> None:
+        meta = obj["metadata"]
+        self.put(obj["kind"], meta["name"], meta["namespace"], labels=meta["labels"], data=obj["data"])
+
+    async def watch(self, kind: kube.Kind, *_: object, **__: object) -> AsyncIterator[tuple[str, kube.Object]]:
+        """Shows the last message of a deleted pod, which no list has."""
+        if kind == kube.POD:
+            last = pod(state={"terminated": ended(143, '{"sentSoFar": "1-4"}')})
+            last["metadata"]["labels"][CLIENT] = "digits-1"
+            yield "DELETED", last
 
     def controllers(self) -> None:
         if self.pods_stop:
@@ -58,8 +76,8 @@ class Cluster(Api):
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     made = Cluster()
-    for module in ("asyncio", "time"):
-        monkeypatch.setattr(uninstall, module, made.clock)
+    monkeypatch.setattr(uninstall, "time", made.clock)
+    monkeypatch.setattr(uninstall, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": made.clock.sleep}))
     return made
 
 
@@ -81,6 +99,25 @@ async def test_only_retained_state_is_left(cluster: Cluster) -> None:
     assert cluster.one("PersistentVolumeClaim", "digits-1")["metadata"]["labels"][RETAINED] == "true"
     assert len(cluster.of_client("digits-2")) == 5, "another silo's in the same namespace"
     assert cluster.said == ["1 clients removed"]
+
+
+async def test_the_audit_record_gets_the_end_of_each_client(cluster: Cluster) -> None:
+    store = RecordSecrets(cluster, HERE, "hospital-a")  # type: ignore[arg-type]
+    await writer.append(store, [{"audit": "allowed", "name": "digits-1", "uid": UID}])
+    await cluster.remove()
+    found = chain.read(await store.parts())
+    assert not found.faults
+    assert [(it["audit"], it.get("rounds_sent") or it.get("detail")) for it in found.entries[1:]] == [
+        ("stopped", "1-4"),
+        ("gone", "the agent was uninstalled"),
+    ]
+
+
+async def test_a_damaged_audit_record_does_not_stop_the_removal(cluster: Cluster) -> None:
+    await RecordSecrets(cluster, HERE, "hospital-a").replace(1, "", "damaged")  # type: ignore[arg-type]
+    await cluster.remove()
+    assert cluster.of_client("digits-1") == ["PersistentVolumeClaim"]
+    assert "is not in the audit record" in cluster.said[0]
 
 
 async def test_clients_of_another_hub_stay(cluster: Cluster) -> None:
@@ -132,5 +169,5 @@ async def test_the_removal_may_be_repeated(cluster: Cluster) -> None:
 @pytest.mark.parametrize("secret", ["umbel-hub", ""])
 async def test_approvals_and_the_access_to_the_hub_are_deleted(cluster: Cluster, secret: str) -> None:
     await uninstall.forget(cluster, HERE, site_file(), secret)  # type: ignore[arg-type]
-    assert set(cluster.names("ConfigMap")) == {"umbel-requests-hospital-b", "umbel-answers-hospital-b"}
+    assert set(cluster.names("ConfigMap")) == {f"umbel-{it}-hospital-b" for it in ("requests", "answers", "series")}
     assert ("umbel-hub" in cluster.names("Secret")) == (not secret)

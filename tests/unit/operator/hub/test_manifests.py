@@ -324,16 +324,19 @@ def test_a_silo_is_told_that_one_update_may_be_published() -> None:
     assert client_of(job())["spec"]["privacy"]["minCohort"] == 3
     median = job(strategy={"name": "Median"}, privacy={"allowIndividualRelease": True})
     assert client_of(median)["spec"]["privacy"]["minCohort"] == 1
+    assert client_of(median)["spec"]["privacy"]["allowIndividualRelease"] is True
 
 
 def test_the_agent_reads_every_field_that_the_hub_writes() -> None:
     manifest, earlier = job(), {"name": "earlier", "uid": "1-2"}
-    optional = {"certificate": "pem", "terms": "{}", "continues": earlier, "submitter": "ada"}
+    optional = {"certificate": "pem", "terms": "{}", "continues": earlier}
+    said = {"submitter": "ada", "purpose": "Detect sepsis", "contact": "Study office"}
+    given = {**optional, "annotations": {f"umbel.dev/{name}": text for name, text in said.items()}}
     settings = replace(SETTINGS, submitters_checked=True)
     found = client.federated_client(
-        JOB, manifest, manifest.spec.silos[0], settings, desired="Running", url="grpcs://a:1", bundle="", **optional
+        JOB, manifest, manifest.spec.silos[0], settings, desired="Running", url="grpcs://a:1", bundle="", **given
     )
-    assert {name: found["spec"][name] for name in optional} == optional
+    assert {name: found["spec"][name] for name in optional | said} == optional | said
     assert found["spec"]["authorities"] == ""
     assert client_schema.checked(found).spec.model_dump(mode="json", by_alias=True, exclude_unset=True) == found["spec"]
 

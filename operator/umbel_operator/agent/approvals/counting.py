@@ -1,0 +1,72 @@
+"""Gives jobs their places in a series, and finds the answer that holds for a job.
+
+The audit record is the only count. A job takes its place by an entry there, which outlives the job and the agent, and
+no client starts before its entries are stored. The administrator's answer to the job itself goes before any series.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable, Sequence
+
+from umbel_operator.agent.approvals.answers import Answers, approval_state
+from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.approvals.series import Series, job_key
+from umbel_operator.agent.record import entries
+from umbel_operator.agent.record.chain import Entry
+from umbel_operator.agent.record.writer import AuditRecord, unusable
+from umbel_operator.agent.settings.site import SiteFile
+
+
+def covering(request: ApprovalRequest, answers: Answers, known: Iterable[Series], site: SiteFile) -> list[Series]:
+    """Returns the series that can decide about a request."""
+    if approval_state(request, answers) in ("Approved", "Denied"):
+        return []
+    return [series for series in known if series.covers(request, site)]
+
+
+def series_answer(request: ApprovalRequest, candidates: Iterable[Series], recorded: Sequence[Entry]) -> Answers:
+    """Returns the answer of the series in which the job has a place, if there is one."""
+    for series in candidates:
+        if job_key(request) in entries.counted_jobs(recorded, series):
+            return {request.name: series.answer(request)}
+    return {}
+
+
+async def answers_for(
+    request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord | None
+) -> Answers:
+    """Raises BackendError if the job may have a place that the record cannot show, so that its client goes on."""
+    if record is None or not covering(request, queue.answers, queue.series, site):
+        return queue.answers
+    usable = await record.saved()
+    candidates = covering(request, queue.answers, queue.series, site)  # the administrator may have answered meanwhile
+    answer = series_answer(request, candidates, list(record.known()))
+    if candidates and not answer and not usable:
+        raise unusable()
+    return answer or queue.answers
+
+
+async def take_place(
+    request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord | None
+) -> bool:
+    """Counts a job in the oldest series that covers it and has room. Returns whether there is one."""
+    if record is None or _with_room(request, queue, site, record) is None:
+        return False
+    if not await record.saved(read_again=True):
+        raise unusable()
+    if (series := _with_room(request, queue, site, record)) is not None:
+        record.note(entries.counted(request, series))  # with no await since the count, so no other job comes between
+    return series is not None
+
+
+def _with_room(request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord) -> Series | None:
+    for series in covering(request, queue.answers, queue.series, site):
+        if not series.closed(entries.counted_jobs(record.known(), series), today(), job_key(request)):
+            return series
+    return None
+
+
+def today() -> datetime.date:
+    return datetime.datetime.now(datetime.UTC).date()

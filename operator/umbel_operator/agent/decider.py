@@ -1,0 +1,79 @@
+"""Reaches the silo's decision about one client, and writes it into the audit record.
+
+The policy, the administrator's answer or series, the time limit and the ledger each have a say. It promises:
+
+- A client starts only after its approval and its debit are in the audit record. Nothing else waits for the record, and
+  in particular a client can always be stopped.
+- A job that would be refused anyway takes no place in a series.
+- Each job that was allowed gets an entry for its end, and no decision is recorded after the end.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from umbel_operator.agent.approvals import counting
+from umbel_operator.agent.approvals.answers import ApprovalAnswer
+from umbel_operator.agent.approvals.queue import ApprovalQueue
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.federatedclient import FederatedClient
+from umbel_operator.agent.managed_client import ManagedClient
+from umbel_operator.agent.policy import APPROVAL_OUTDATED, APPROVAL_PENDING, Decision, decide
+from umbel_operator.agent.privacy.granting import grant
+from umbel_operator.agent.privacy.store import PrivacyStore
+from umbel_operator.agent.record import entries
+from umbel_operator.agent.record.writer import AuditRecord, unusable
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.time_limit import within_time_limit
+
+
+@dataclass(frozen=True, slots=True)
+class Decider:
+    """All that has a say about a client in this silo."""
+
+    site: SiteFile
+    approvals: ApprovalQueue
+    privacy: PrivacyStore
+    record: AuditRecord | None
+
+    async def decide(self, client: FederatedClient, managed: ManagedClient, now: float) -> tuple[Decision, str]:
+        """Returns what `grant` does. Raises BackendError."""
+        decision, privacy, answer = await self._decide(client, managed, now)
+        waits = decision.reason in (APPROVAL_PENDING, APPROVAL_OUTDATED) and client.desired != "Finished"
+        if waits and await counting.take_place(request_of(client), self.approvals, self.site, self.record):
+            decision, privacy, answer = await self._decide(client, managed, now)
+        self.approvals.decided(client, decision, answer)
+        if (record := self.record) is not None:
+            await _note_ends(client, managed, record)
+            if client.desired != "Finished":
+                record.note(entries.decided(request_of(client), decision, answer, self.site))
+            if not await record.saved() and _starts(client, decision, managed):
+                raise unusable()
+        return decision, privacy
+
+    async def _decide(
+        self, client: FederatedClient, managed: ManagedClient, now: float
+    ) -> tuple[Decision, str, ApprovalAnswer | None]:
+        site, record = self.site, self.record
+        answers = await counting.answers_for(request_of(client), self.approvals, site, record)
+        decision = within_time_limit(client, decide(client, site, answers), site.policy, managed.first_started, now)
+        if record is not None and _starts(client, decision, managed) and not await record.saved():
+            self.approvals.decided(client, decision, answers.get(client.name))
+            raise unusable()
+        return *await grant(self.privacy, client, site, decision, managed, record), answers.get(client.name)
+
+
+def _starts(client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:
+    return decision.allowed and client.desired == "Running" and not managed.runs
+
+
+async def _note_ends(client: FederatedClient, managed: ManagedClient, record: AuditRecord) -> None:
+    """Notes what the client has reported, and then the ends that no client will report: that of an analysis, of a job
+    whose client was not running, and of a job that another of its name has replaced."""
+    record.note(*entries.stopped(client.name, managed.rounds_until_stopped))
+    if managed.final_round is not None or managed.rounds_sent is not None:
+        record.note(entries.ended(request_of(client).stored(), managed.final_round, managed.rounds_sent))
+    if await record.saved():  # which also reads the record, the first time
+        over = client.desired == "Finished" and not managed.runs
+        allowed = entries.without_end(record.known(), client.name)
+        record.note(*(entries.ended(job) for job in allowed if over or job["uid"] != client.job.uid))

@@ -1,0 +1,153 @@
+"""``umbel agent series``, and the part of ``umbel agent approve`` that approves a series of jobs."""
+
+from __future__ import annotations
+
+import datetime
+import secrets
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from umbel.errors import CliError
+from umbel_operator import kube
+from umbel_operator.agent.approvals.answers import approval_state
+from umbel_operator.agent.approvals.counting import today
+from umbel_operator.agent.approvals.request import ApprovalRequest
+from umbel_operator.agent.approvals.series import Series, check_present, obstacle, series_text, variable_name
+from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
+from umbel_operator.agent.record import chain, entries
+from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace, silo_options
+from umbel_operator.cli.at_silo.stored_approvals import BUSY, TRIES, StoredApprovals, chosen, now, with_stores
+from umbel_operator.cli.table import show
+
+
+@dataclass(frozen=True, slots=True)
+class SeriesOptions:
+    """The options of ``umbel agent approve`` that ask for a series."""
+
+    jobs: int | None
+    until: datetime.date | None
+    vary: tuple[str, ...]
+
+    def series_of(self, request: ApprovalRequest) -> Series:
+        """Raises CliError."""
+        if self.jobs is None and self.until is None:
+            raise CliError("--vary: is for a series, which needs an end; add --jobs or --until")
+        if self.until is not None and self.until < today():
+            raise CliError(f"--until {self.until}: has passed; write the last day on which a job may join, in UTC")
+        for given in self.vary:
+            try:
+                check_present(variable_name(given), request)
+            except ValueError as error:
+                raise CliError(f"--vary {given}: {error}") from None
+        name, first = f"series-{secrets.token_hex(4)}", replace(request, series="")
+        return Series(
+            name=name, first=first, vary=self.vary, jobs=self.jobs, until=self.until, by=user_name(), at=now()
+        )
+
+
+def approve_series(name: str, digest: str | None, options: SeriesOptions, state: AgentState) -> None:
+    """Raises CliError."""
+
+    async def work(stores: Sequence[ApprovalStore]) -> Series:
+        stored, request = chosen(name, [await StoredApprovals.read(store) for store in stores], state, digest)
+        if fault := obstacle(request, state.site):
+            raise CliError(f"{name}: {fault}")
+        if approval_state(request, stored.answers) == "Denied":
+            raise CliError(f"{name}: was denied, which no series overrules; approve the job by itself first")
+        series = options.series_of(request)
+        await _change(stored.store, lambda known: _added(known, series))
+        return series
+
+    series = with_stores(work, state)
+    first = series.first
+    click.echo(printable(f"approved {series.name}: {first.namespace}/{first.job} and jobs like it; {series.limits}"))
+    if not first.terms:
+        click.echo("the job has no terms, so the hub also chooses each job's seed, config, strategy and rounds")
+
+
+@click.command("series")
+@click.option(
+    "--revoke",
+    default="",
+    metavar="SERIES",
+    help="Withdraw a series. Its running clients are stopped, and its jobs wait for your approval.",
+)
+@silo_options
+def series_command(revoke: str, **where: Any) -> None:
+    """List the series of jobs that you have approved with `approve --jobs` or `--until`, or revoke one."""
+    state = AgentState.of(**where)
+
+    async def work(stores: Sequence[ApprovalStore]) -> list[Series]:
+        found = [(store, series) for store in stores for series in (await StoredApprovals.read(store)).series]
+        for store, series in found:
+            if series.name == revoke:
+                await _change(store, lambda known: [other for other in known if other.name != revoke])
+        return [series for _, series in found]
+
+    known = with_stores(work, state)
+    if not revoke:
+        _list(known, state.run(_recorded) if known else [])
+    elif all(series.name != revoke for series in known):
+        raise CliError(f"--revoke {revoke}: no such series; `umbel agent series` lists them")
+    else:
+        click.echo(f"revoked {revoke}")
+
+
+def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: AgentState) -> Iterator[str]:
+    """Says which series has approved a job, or why those of its namespace have not."""
+    waits = approval_state(request, stored.answers_for(request, state.site)) in ("Waiting", "Changed")
+    for series in stored.series:
+        if not waits and series.name == request.series:
+            yield f"It is a job of {series.name}."
+        elif waits and series.first.namespace == request.namespace:
+            if fault := obstacle(request, state.site):
+                yield f"{series.name} does not cover it: {fault}."
+            elif names := series.differences(request):
+                yield printable(f"{series.name} does not cover it, because it differs in: {', '.join(names)}.")
+            else:
+                yield f"{series.name} would cover it, but has expired, is used up, or the agent has not read it."
+
+
+def _added(known: list[Series], series: Series) -> list[Series]:
+    """A command that is repeated must not double the number of jobs."""
+    for other in known:
+        if other.first.fingerprint == series.first.fingerprint:
+            remedy = f"to change it, first run `umbel agent series --revoke {other.name}`"
+            raise CliError(f"{series.first.name}: is the first job of {other.name} already; {remedy}")
+    return [*known, series]
+
+
+async def _change(store: ApprovalStore, change: Callable[[list[Series]], list[Series]]) -> None:
+    for _ in range(TRIES):
+        stored = await StoredApprovals.read(store)
+        if await store.write_answers(series_text(change(stored.series)), stored.documents.series, SERIES):
+            return
+    raise CliError(BUSY)
+
+
+async def _recorded(silo: str, place: Path | SiloNamespace) -> list[chain.Entry] | None:
+    """Returns None if this user may not read the audit record."""
+    try:
+        return chain.read(await record_store(silo, place).parts()).entries
+    except kube.ApiError as error:
+        if error.status != 403:
+            raise
+        return None
+
+
+def _list(known: Sequence[Series], recorded: Sequence[chain.Entry] | None) -> None:
+    rows = [["SERIES", "NAMESPACE", "FIRST JOB", "DATASET", "JOBS", "UNTIL", "VARY", "BY", "STATUS"]]
+    for series in known:
+        counted = entries.counted_jobs(recorded or (), series)
+        used = entries.UNKNOWN if recorded is None else len(series.members(counted))
+        status = series.closed(counted, today()) or (entries.UNKNOWN if recorded is None and series.jobs else "open")
+        first, jobs = series.first, f"{used} of {series.jobs}" if series.jobs else used
+        limits = [jobs, series.until or "-", ",".join(series.vary) or "-"]
+        row = [series.name, first.namespace, first.job, first.dataset, *limits, series.by, status]
+        rows.append([printable(cell) for cell in row])
+    show(rows)

@@ -1,0 +1,138 @@
+"""How the commands of a silo's administrator read requests, answers and series, and find the request that is meant."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import click
+
+from umbel.errors import CliError
+from umbel_operator.agent.approvals.answers import Answers, read_answers
+from umbel_operator.agent.approvals.counting import covering
+from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
+from umbel_operator.agent.approvals.series import Series, read_series
+from umbel_operator.agent.approvals.shown import ShownRequests
+from umbel_operator.agent.approvals.store import ApprovalStore, Documents, FolderStore, stores_of
+from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.cli.at_silo.agent_state import AgentState, SiloNamespace
+
+TRIES = 5
+BUSY = "somebody else is answering at the same time; look again, and repeat the command"
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True, slots=True)
+class StoredApprovals:
+    """What one store held when it was read. The agent of each hub has its own. The properties raise CliError."""
+
+    store: ApprovalStore
+    documents: Documents
+
+    @classmethod
+    async def read(cls, store: ApprovalStore) -> StoredApprovals:
+        return cls(store, await store.read())
+
+    @property
+    def requests(self) -> dict[str, ApprovalRequest]:
+        try:
+            return read_requests(self.documents.requests)
+        except ValueError as error:
+            raise CliError(f"the agent's requests cannot be read: {error}; is the agent of another version?") from None
+
+    @property
+    def answers(self) -> Answers:
+        return _given(read_answers, self.documents.answers, "answers")
+
+    @property
+    def series(self) -> list[Series]:
+        return _given(read_series, self.documents.series, "series")
+
+    def answers_for(self, request: ApprovalRequest, site: SiteFile) -> Answers:
+        """Includes the answer of the series in which the agent has counted the job."""
+        answers = self.answers
+        for series in covering(request, answers, self.series if request.series else (), site):
+            if series.name == request.series:
+                return {request.name: series.answer(request)}
+        return answers
+
+
+def stored_requests(state: AgentState) -> list[tuple[ApprovalRequest, StoredApprovals]]:
+    """Raises CliError."""
+
+    async def work(stores: Sequence[ApprovalStore]) -> list[StoredApprovals]:
+        return [await StoredApprovals.read(store) for store in stores]
+
+    return [(request, stored) for stored in with_stores(work, state) for request in stored.requests.values()]
+
+
+def named(name: str, requests: Iterable[ApprovalRequest]) -> ApprovalRequest | None:
+    """Finds a request by its own name, by its job's, or by NAMESPACE/JOB. Raises CliError if that is ambiguous."""
+    requests = list(requests)
+    if own := [request for request in requests if request.name == name]:
+        return own[0]
+    found = [request for request in requests if name in request.job_names]
+    if len(found) > 1:
+        raise CliError(f"{name}: several jobs have this name; write one of {', '.join(one.name for one in found)}")
+    return found[0] if found else None
+
+
+def found_in(name: str, known: Sequence[StoredApprovals]) -> tuple[StoredApprovals, ApprovalRequest]:
+    """Raises CliError."""
+    pairs = [(stored, request) for stored in known for request in stored.requests.values()]
+    if (meant := named(name, (request for _, request in pairs))) is None:
+        raise CliError(f"{name}: no such request; `umbel agent pending --all` lists them")
+    return next(pair for pair in pairs if pair[1] is meant)
+
+
+def chosen(
+    name: str, known: Sequence[StoredApprovals], state: AgentState, digest: str | None
+) -> tuple[StoredApprovals, ApprovalRequest]:
+    """Like `found_in`, for an approval: the request has to be the one that the administrator has seen."""
+    stored, request = found_in(name, known)
+    if digest is not None and request.fingerprint != digest:
+        raise CliError(f"{name}: has another digest; `umbel agent show` says what it asks for now")
+    if digest is None and ShownRequests(state.folder).changed(request, name):
+        words = "was changed after `umbel agent pending` had shown it; look again, and approve what you see"
+        raise CliError(f"{name}: {words}")
+    return stored, request
+
+
+def with_stores(work: Callable[[Sequence[ApprovalStore]], Awaitable[Result]], state: AgentState) -> Result:
+    if state.site.policy.approval == "Auto":
+        raise CliError("policy.approval: is Auto, so that nobody is asked; write Manual to be asked")
+
+    async def run(silo: str, place: Path | SiloNamespace) -> Result:
+        if isinstance(place, Path):
+            return await work([FolderStore(_agents_folder(place))])
+        stores = await stores_of(*place, silo)
+        if not (await stores[0].read()).requests:
+            remedy = "if its agent runs elsewhere, give --namespace or --backend"
+            click.echo(f"umbel: silo {silo} has stored no requests in namespace {place.name}; {remedy}", err=True)
+        return await work(stores)
+
+    return state.run(run)
+
+
+def now() -> str:
+    return datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _agents_folder(folder: Path) -> Path:
+    """Raises CliError if no agent has used the folder."""
+    folder = folder.expanduser()
+    if not any((folder / name).exists() for name in ("agent.lock", "approvals")):
+        words = "no agent has run there; start the silo's agent, or name its state directory"
+        raise CliError(f"--state-dir {folder}: {words}")
+    return folder
+
+
+def _given(read: Callable[[str], Result], text: str, what: str) -> Result:
+    try:
+        return read(text)
+    except ValueError as error:
+        place = f"approvals/{what}.json in the state directory, or all of the silo's ConfigMaps umbel-{what}-…"
+        raise CliError(f"the {what} given so far cannot be read: {error}; remove {place}, and answer again") from None
