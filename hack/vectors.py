@@ -39,6 +39,8 @@ def vectors() -> dict[str, Any]:
     tensor = pb.Tensor(name="w", dtype="float32", shape=[3, 4])
     welcome = pb.Welcome(protocol_version=1, job_uid="uid-1", epoch=2, model_layout=pb.Layout(tensors=[tensor]))
     task = pb.Task(phase=pb.TRAIN, round=3, attempt=1, epoch=2, model_version=2, seconds_left=60.0)
+    failure = pb.Failure(reason="Code", exception="KeyError in client.py, line 12")
+    failed = pb.Decline(round=3, attempt=1, phase=pb.TRAIN, reason=pb.DECLINE_ERROR, failure=failure)
     return {
         "messages": [
             _message(pb.ClientMessage(hello=pb.Hello(protocol_versions=[1], software="my-client/1"))),
@@ -49,6 +51,8 @@ def vectors() -> dict[str, Any]:
             _message(pb.ServerMessage(task=task)),
             _message(pb.UpdateFrame(header=HEADER)),
             _message(commit),
+            _message(pb.ClientMessage(decline=failed)),
+            _message(pb.ClientMessage(hello=pb.Hello(protocol_versions=[1], failure=pb.Failure(reason="Memory")))),
         ],
         "digests": [
             {"data": text.encode().hex(), "xxh3_128": _digest(text)}

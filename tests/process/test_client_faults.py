@@ -147,7 +147,7 @@ def test_too_few_silos_left_end_the_job(run: Run) -> None:
     run.control.order("fit.silo-3", "die")
     run.start(manifest(SILOS, rounds={"total": 12, "quorum": 3}), launcher=QUICK)
     assert run.wait() == 1
-    assert "silo-3 is Failed: it was killed by SIGKILL, after 5 restarts" in run.said()
+    assert "silo-3 is Failed: it was killed by SIGKILL; the machine may be out of memory, after 5 restarts" in run.said()
     assert "Failed: TooFewSilos: 2 of 3 silos are left and the quorum is 3" in run.said()
     assert not run.processes.family()
 

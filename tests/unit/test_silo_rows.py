@@ -78,8 +78,8 @@ def test_a_row_is_one_bounded_line_of_text() -> None:
 
 def test_a_status_gives_a_row_for_each_listed_silo() -> None:
     failed = {"name": "b", "state": "Ended", "failure": "Memory", "rounds": "None"}
-    status = {"silos": [failed, {"name": "unlisted"}], "otherSilos": {"state": "Ended", "rounds": "All"}}
-    assert from_status(status, "ab") == [SiloRow("a", "Ended", rounds="All"), SiloRow.read(failed)]
+    status = {"silos": [failed, {"name": "unlisted"}, 7]}
+    assert from_status(status, "ab") == [SiloRow("a", "Unknown"), SiloRow("b", "Ended", "Memory", rounds="None")]
     assert from_status({"silos": 3}, "a") == [SiloRow("a", "Unknown")]
 
 

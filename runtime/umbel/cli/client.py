@@ -18,13 +18,13 @@ from umbel.cli.addresses import Url
 from umbel.cli.client_run import ClientOptions, Connect, run_client
 from umbel.cli.folder_checks import IDENTITY, check_identity, check_state
 from umbel.cli.stopping import until_stopped
-from umbel.client import ending, privacy_file
+from umbel.client import ending, giving_up, privacy_file
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import variables
 from umbel.client.ranks.place import MAX_LOCAL_RANKS, Place, place
 from umbel.client.usercode.requests import ClientSetup
-from umbel.common import kept_log, table_variable
+from umbel.common import failure, kept_log, table_variable
 from umbel.errors import CliError
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
@@ -125,6 +125,13 @@ STOP_SECONDS = 10.0  # less than the grace period that a pod or `umbel run` give
     help="Allow secure aggregation with a server or silos of Umbel 0.2. Their encoding of metrics and "
     "answers reveals more than the sum. Never applies to a model with buffers.",
 )
+@click.option(
+    "--share-exceptions",
+    is_flag=True,
+    envvar=failure.SHARE_VARIABLE,
+    help="If your code raises, tell the job's author the exception's type, file and line, but not its message. Has no "
+    "effect under differential privacy.",
+)
 def client_command(
     server: str,
     server_name: str,
@@ -148,6 +155,7 @@ def client_command(
     algorithm: str,
     privacy: Path | None,
     allow_old_encoding: bool,
+    share_exceptions: bool,
 ) -> int:
     """Take part in a job as one silo.
 
@@ -161,11 +169,12 @@ def client_command(
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", level=logging.INFO)
     if in_pod:
         click.get_current_context().with_resource(kept_log.copied_to(state / kept_log.CLIENT))
-    data = _readable(data)
+    reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
+    giving_up.forget(state)
+    _check_readable(data, state, reports)
     check_state(state)
     if in_pod and ending.MARK.exists():
         return asyncio.run(until_stopped(ending.wait_to_be_stopped()))
-    reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
     where = _place(ranks)
     silo, credentials = _identity(silo, _credentials(tls))
     guard = _guard(eligibility)
@@ -174,6 +183,7 @@ def client_command(
     setup = ClientSetup(reference, silo, str(state), dataset, str(data.absolute()) if data else None, paths)
     setup = replace(setup, table=_table_settings(table))
     approved = None if privacy is None else privacy_file.read(privacy)
+    setup = replace(setup, shares_exceptions=share_exceptions and not (approved and approved.terms.noise))
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
@@ -220,10 +230,10 @@ def _table_settings(file: Path | None) -> dict[str, Any] | None:
     return tables.from_file(file)
 
 
-def _readable(data: Path | None) -> Path | None:
+def _check_readable(data: Path | None, state: Path, reports: list[Path]) -> None:
     if data is not None and not os.access(data, os.R_OK | (os.X_OK if data.is_dir() else 0)):
+        giving_up.note(failure.Failure(failure.DATA), state, reports)
         raise CliError(f"--data {data}: cannot be read; check that it exists, and its permissions")
-    return data
 
 
 def _credentials(tls: Path | None) -> Credentials | None:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import click
 
 from umbel.cli.stopping import ignore_term, until_stopped
-from umbel.client import already_ended, ending, fence
+from umbel.client import already_ended, ending, fence, giving_up
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.environment import workdir
@@ -22,12 +22,13 @@ from umbel.client.ranks.follower import follow
 from umbel.client.ranks.leader import RankLost, leading
 from umbel.client.ranks.local import local_ranks
 from umbel.client.ranks.place import Place
-from umbel.client.session import RefusedError
+from umbel.client.session import NotApproved, RefusedError
 from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, DiskFault, Process
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import ClientSetup
 from umbel.common import exit_codes
+from umbel.common.failure import MEMORY, POLICY, Failure
 from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
@@ -70,21 +71,39 @@ def run_client(
     try:
         with workdir.provided(scratch, alone=options.place.size == 1 and not options.token) as own:
             if approved is not None and approved.terms.program:
-                return asyncio.run(_answer(replace(setup, workdir=own), connect, credentials, approved, options))
-            run = _follow if options.place.rank else _take_part
-            return asyncio.run(run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options))
+                work = _answer(replace(setup, workdir=own), connect, credentials, approved, options)
+            else:
+                run = _follow if options.place.rank else _take_part
+                work = run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options)
+            return asyncio.run(_saying_why(work, setup, connect, options))
     except DiskFault as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.UNUSABLE_DISK
-    except SiloTooSmall as error:
-        if ending.MESSAGE in options.reports:
-            ending.say_too_small(error.advised)
-        raise CliError(str(error)) from error
-    except (RefusedError, CodeFault) as error:
+    except (RefusedError, CodeFault, SiloTooSmall) as error:
         raise CliError(str(error)) from error
     except RankLost as error:
         click.echo(f"umbel: {error}", err=True)
         return exit_codes.STOPPED
+
+
+async def _saying_why(work: Awaitable[int], setup: ClientSetup, connect: Connect, options: ClientOptions) -> int:
+    """Does the work. If the client has to give up, its agent and its server learn the reason."""
+    try:
+        return await work
+    except (CodeFault, NotApproved, SiloTooSmall) as error:
+        if isinstance(error, SiloTooSmall) and ending.MESSAGE in options.reports:
+            ending.say_too_small(error.advised)
+        if failure := _failure_of(error):
+            failure = failure.shared(setup.shares_exceptions)
+            giving_up.note(failure, Path(setup.state), options.reports)
+            await giving_up.tell_server(failure, connect)
+        raise
+
+
+def _failure_of(error: CodeFault | NotApproved | SiloTooSmall) -> Failure | None:
+    if isinstance(error, SiloTooSmall):
+        return Failure(MEMORY) if "memory" in error.advised else None
+    return Failure(POLICY) if isinstance(error, NotApproved) else error.why
 
 
 async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: ClientOptions) -> int:
@@ -118,7 +137,7 @@ async def _take_part(
             TrainingMember, guard=options.guard, rest=options.rest, protection=protection, weight=options.weight
         )
         if options.place.size == options.local_ranks == 1:
-            code = UserCode(Process(setup), state)
+            code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions)
             member = member_of(code, connect)
             outcome = await member.run()
         else:
@@ -128,7 +147,7 @@ async def _take_part(
             else:
                 ranks = leading(setup, options.place, shared, options.rank_host)
             async with ranks as leader:
-                code = UserCode(leader, state)
+                code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions)
                 member = member_of(code, connect)
                 outcome = await leader.guard(member.run())
         ending.say_ended(outcome, state, code.job_uid, options.reports)

@@ -1,7 +1,7 @@
 """The participant of a real silo: its context, its state on disk, and the reports of its faults.
 
 This runs in the user's process. If the user's code raises or returns something invalid, the traceback or the
-explanation goes to the silo's own log. The server is only told that the silo declined.
+explanation goes to the silo's own log. The server is told that the silo declined, and the `Failure`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from umbel.client.state import ClientFiles
 from umbel.client.usercode import breakpoints
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
+from umbel.common.failure import CODE, DATA, Failure
 from umbel.core.caller import Unfinished, UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
@@ -47,16 +48,25 @@ BIASES = ". The server's sums still hold it, which biases the model for good: st
 
 
 class AppError(UmbelError):
-    """The user's code cannot take part at all. The text is one line; the traceback is in the log."""
+    """The user's code cannot take part at all. The text is one line; the traceback is in the log.
+
+    ``failure`` is the reason, unless the error's cause has one.
+    """
+
+    def __init__(self, text: str, failure: str = CODE) -> None:
+        super().__init__(text)
+        self.failure = failure
 
 
 @dataclass(frozen=True, slots=True)
 class SiloInfo:
-    """The facts about this client's silo. ``state`` is a directory that survives a restart."""
+    """The facts about this client's silo. ``state`` is a directory that survives a restart. ``client`` is the job's
+    client as module:object."""
 
     silo: str
     dataset: Dataset
     state: Path
+    client: str = ""
 
 
 class CheckedClient(UserCodeCaller):
@@ -118,7 +128,9 @@ class CheckedClient(UserCodeCaller):
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", {})))
         if number == 0:
-            raise AppError("`num_examples` returned 0; correct this silo's dataset, or take the silo out of the job")
+            raise AppError(
+                "`num_examples` returned 0; correct this silo's dataset, or take the silo out of the job", DATA
+            )
         if (counted := reported_metrics.as_count(number) or 0) < 1:
             raise AppError(f"`num_examples` returned {number!r}; it must be an integer, 1 or more")
         if self.job.noise is not None and counted != self._checked_for:
@@ -163,7 +175,7 @@ class CheckedClient(UserCodeCaller):
         except Unsupported as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
-            return DeclinedReply(f"`{method}` is not supported", unsupported=True), state
+            return DeclinedReply(f"`{method}` is not supported", True, self._failure(error)), state
         except Unfinished as error:
             log.error("round %d: %s", task.round, error)
             if not dropped():
@@ -176,13 +188,16 @@ class CheckedClient(UserCodeCaller):
         except ReturnError as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, f"what the client's code returned cannot be sent: {error}")
-            why = "returned what cannot be sent"
+            why, failure = "returned what cannot be sent", self._failure(error)
         except BaseException as error:  # SystemExit and panics of Rust libraries are not derived from Exception
             log.exception("round %d: the client's `%s` raised; this silo declines", task.round, method)
             self._notices.tell(notices.CODE, *notices.raised(error))
-            why = f"raised {type(error).__name__}"
+            why, failure = f"raised {type(error).__name__}", self._failure(error)
         self._notices.code_failed(True)
-        return DeclinedReply(f"`{method}` {why}"), state
+        return DeclinedReply(f"`{method}` {why}", failure=failure), state
+
+    def _failure(self, error: BaseException) -> dict[str, str]:
+        return Failure.of(error, self._info.client).as_json()
 
     def finish(self, task: TaskRequest, state: State) -> Path:
         """Stores the final model together with the private parameters, and passes both to the user's client. Raises
@@ -258,7 +273,7 @@ def _or_app_error(method: str, call: Callable[[], Value]) -> Value:
     try:
         return call()
     except (Unsupported, initial.InitialError) as error:
-        raise AppError(str(error)) from None
+        raise AppError(str(error)) from error
     except BaseException as error:
         log.exception("the client's `%s` raised", method)
         raise AppError(f"`{method}` raised {type(error).__name__}: {error}") from error

@@ -19,6 +19,7 @@ MOST = 100  # from one process, so that code with a new error in each round does
 LONGEST = 400  # characters
 
 CODE = "code"  # the user's code raised, or returned what cannot be sent
+MEMORY = "memory"  # a rank was killed, which makes the other ranks raise
 METRIC = "metric"  # a metric does not count, or was clipped
 MODEL = "model"  # the training may not give the model that was meant
 ROUND = "round"  # the silo's work was lost, and a change of the manifest could prevent it

@@ -36,6 +36,10 @@ class RefusedError(UmbelError):
     """The server has refused this client, or the client the server's job. Reconnecting would not help."""
 
 
+class NotApproved(RefusedError):
+    """The server's job is not the one that the silo has approved."""
+
+
 class ComeBack(UmbelError):
     """The server does not need this device now, and tells it to stay away for ``seconds``."""
 

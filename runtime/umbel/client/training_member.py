@@ -14,7 +14,7 @@ from umbel.client.eligibility.rest import Rest
 from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, TRAINING_FEATURES, declare, layout, stored
 from umbel.client.protection import Protection
-from umbel.client.session import Member, RefusedError, Timing
+from umbel.client.session import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
 from umbel.tensors import allocator
@@ -82,7 +82,7 @@ class TrainingMember(Member):
 
     def _check_terms(self, welcome: pb.Welcome) -> None:
         if field := self._protection.disagreement(welcome):
-            raise RefusedError(f"the server's job has another {field} than this silo has approved; nothing is sent")
+            raise NotApproved(f"the server's job has another {field} than this silo has approved; nothing is sent")
 
     async def _declare(self, link: Link, welcome: pb.Welcome) -> None:
         if weight := self._site_weight(welcome):

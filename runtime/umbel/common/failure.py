@@ -10,7 +10,9 @@ in the class attribute ``failure``.
 from __future__ import annotations
 
 import errno
+import json
 import os
+import signal
 import sys
 import traceback
 from collections.abc import Iterator, Mapping
@@ -27,6 +29,11 @@ REASONS: Final = (CODE, MEMORY, DATA, POLICY)
 
 LONGEST: Final = 200  # characters of an exception's text
 MOST_CAUSES = 8
+FILE: Final = "failure.json"  # in a client's state, if the client has ended because it cannot take part
+SHARE_VARIABLE: Final = "UMBEL_SHARE_EXCEPTIONS"  # not an option, which the client of an older image would refuse
+
+# The kernel, Slurm and others end a process by SIGKILL when memory runs out, and leave it no word of why.
+KILLED: Final = "was killed by SIGKILL; the machine may be out of memory"
 
 # The frameworks' own types for a full device, by module. A module that was never imported has raised nothing.
 OUT_OF_MEMORY = {"torch.cuda": "OutOfMemoryError", "tensorflow.errors": "ResourceExhaustedError"}
@@ -51,6 +58,19 @@ class Failure:
             return None
         return cls(given["reason"], bounded(given.get("exception")))
 
+    @classmethod
+    def in_message(cls, message: str | bytes) -> Failure | None:
+        """Reads `FILE`, or a pod's last message. The user's code may have written anything there."""
+        try:
+            content = json.loads(message)
+        except (ValueError, RecursionError):
+            return None
+        return cls.read(content.get("failure")) if isinstance(content, dict) else None
+
+    def shared(self, with_exception: bool) -> Failure:
+        """Returns what may leave the silo."""
+        return self if with_exception else Failure(self.reason)
+
     def as_json(self) -> dict[str, str]:
         return {"reason": self.reason} | ({"exception": self.exception} if self.exception else {})
 
@@ -60,6 +80,15 @@ def bounded(text: object, longest: int = LONGEST) -> str:
     if not isinstance(text, str):
         return ""
     return " ".join("".join(c if c.isprintable() else " " for c in text[:longest]).split())
+
+
+def describe_end(code: int) -> str:
+    """Says how a process has ended. A negative code is the number of the signal that has killed it."""
+    if code >= 0:
+        return f"ended with exit status {code}"
+    if -code == signal.SIGKILL:
+        return KILLED
+    return f"was killed by {signal.Signals(-code).name if -code in set(signal.Signals) else f'signal {-code}'}"
 
 
 def reason_of(error: BaseException) -> str:
@@ -82,10 +111,13 @@ def exception_text(error: BaseException, client: str = "") -> str:
         if not isinstance(each, UmbelError):
             break
     package = _location(client)
+    lines = [(frame.filename, frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]
+    if isinstance(error, SyntaxError) and (error.filename or "").endswith(".py"):  # that file has never run
+        lines.append((error.filename or "", error.lineno))
     places = [
-        f" in {os.path.basename(frame.filename)}, line {frame.lineno}"
-        for frame in traceback.extract_tb(error.__traceback__)
-        if not is_library(frame.filename) or frame.filename.startswith(package)
+        f" in {os.path.basename(file)}, line {line}"
+        for file, line in lines
+        if not file.startswith("<") and (not is_library(file) or file.startswith(package))
     ]
     return bounded(type(error).__name__ + "".join(places[-1:]))
 

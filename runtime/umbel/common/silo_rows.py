@@ -6,8 +6,10 @@ what a silo did in a particular round. Rows come from other processes and machin
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from umbel.common.failure import CODE, DATA, MEMORY, POLICY, REASONS, bounded
@@ -26,6 +28,7 @@ SOME: Final = "Some"
 NONE: Final = "None"
 ROUNDS: Final = (ALL, SOME, NONE)
 
+FILE: Final = "silos.json"  # the final rows, in the server's state folder and in the folder of a local run
 LONGEST_NAME = 253
 MOST_NAMES = 5  # in one warning
 MOST_FAILURES = 5  # warnings about different exceptions
@@ -42,7 +45,7 @@ MISSED = {  # why a silo took no part, by its last state
     DENIED: "the job was denied there; ask the silo's administrator why, or remove the silo from spec.silos",
     WAITING_FOR_TURN: "it was busy with other jobs; run the job again when the silo is free",
 }
-NOT_IN_A_ROUND = "no round used its work, because it was absent, too late or never selected; " + ASK_FOR_LOG
+NOT_IN_A_ROUND = "no round used its work, because it was absent, too late, refused or never selected; " + ASK_FOR_LOG
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,15 +80,36 @@ class SiloRow:
 
 
 def from_status(status: Mapping[str, Any], listed: Iterable[str]) -> list[SiloRow]:
-    """Returns a row for each listed silo, from a server's status.
+    """Returns a row for each listed silo, from a server's status. A silo about which it says nothing is `UNKNOWN`, as
+    all are with a server older than 0.4."""
+    rows = {row.name: row for row in read_all(status)}
+    return [rows.get(name) or SiloRow(name, UNKNOWN) for name in listed]
 
-    ``silos`` has the rows, and ``otherSilos`` may have one row without a name that holds for all the others. A silo
-    about which the status says nothing is `UNKNOWN`, as all are with a server older than 0.4.
-    """
-    given = status.get("silos")
-    rows = {row.name: row for row in map(SiloRow.read, given if isinstance(given, list) else ())}
-    others = SiloRow.read(status.get("otherSilos")).as_json()
-    return [rows.get(name) or SiloRow.read(others | {"name": name}) for name in listed]
+
+def read_all(status: object) -> list[SiloRow]:
+    """Reads the ``silos`` of a server's or a job's status."""
+    given = status.get("silos") if isinstance(status, Mapping) else None
+    return [row for row in map(SiloRow.read, given if isinstance(given, list) else ()) if row.name]
+
+
+def as_text(rows: Iterable[SiloRow]) -> str:
+    """Returns the content of `FILE`."""
+    return json.dumps({"silos": [row.as_json() for row in rows]})
+
+
+def from_text(text: str | bytes) -> list[SiloRow]:
+    try:
+        return read_all(json.loads(text))
+    except (ValueError, RecursionError):
+        return []
+
+
+def read_file(path: Path) -> list[SiloRow]:
+    """Returns no rows if the file is missing, as it is before the job's end and in runs older than 0.4."""
+    try:
+        return from_text(path.read_bytes())
+    except OSError:
+        return []
 
 
 def warnings(rows: Iterable[SiloRow]) -> list[str]:

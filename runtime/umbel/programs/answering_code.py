@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import hashlib
 import json
 import logging
@@ -16,6 +15,7 @@ from typing import Any
 from umbel.client import notices
 from umbel.client.usercode.process import CodeFault, Died, DiskFault, Process
 from umbel.client.usercode.requests import ClientSetup
+from umbel.common.failure import CODE, Failure
 from umbel.core.questions.answering import MAX_QUESTIONS, Answer
 from umbel.sdk.questions import Refusal
 
@@ -23,6 +23,14 @@ log = logging.getLogger("umbel.client")
 
 LOG = "questions.jsonl"
 TRIES = 2
+
+
+class FailedQuestion(Refusal):
+    """A refusal that the user's code has not chosen: it has raised, or its process has died."""
+
+    def __init__(self, why: Failure, reason: str, detail: str, text: str = "") -> None:
+        super().__init__(reason, detail, text)
+        self.why = why
 
 
 class QuestionLog:
@@ -59,6 +67,7 @@ class AnsweringCode:
     def __init__(self, setup: ClientSetup) -> None:
         self.context: Mapping[str, Any] = {}
         self._state = Path(setup.state)
+        self._shares_exceptions = setup.shares_exceptions
         self._log = QuestionLog(self._state)
         self._turn = asyncio.Lock()
         self._process = Process(replace(setup, answers_questions=True))
@@ -69,7 +78,7 @@ class AnsweringCode:
         try:
             await self._process.ask({"ask": "begin"}, keep=True)
         except Died as error:
-            raise CodeFault(f"spec.app.client: the process that imported it {error}") from None
+            raise CodeFault(f"spec.app.client: the process that imported it {error}", error.why) from None
 
     async def answer(self, job: str, name: str, payload: bytes) -> Answer | Refusal:
         """Raises CodeFault."""
@@ -86,9 +95,11 @@ class AnsweringCode:
     async def _answer(self, name: str, payload: bytes) -> Answer:
         try:
             for _ in range(TRIES):
-                with contextlib.suppress(Died):
+                try:
                     return await self._ask(name, payload)
-            raise Refusal("ProcessDied", f"{TRIES} times in a row; the silo may be out of memory")
+                except Died as error:
+                    why = error.why or Failure(CODE)
+            raise FailedQuestion(why, "ProcessDied", f"{TRIES} times in a row; the silo may be out of memory")
         finally:
             self._process.finished_one()  # also after a refusal, which the program may catch
 
@@ -97,9 +108,12 @@ class AnsweringCode:
             await self._process.ask({"ask": "join", "context": context}, keep=True)
             self._sent_context = context
         answer = await self._process.ask({"ask": "answer", "name": name}, payload)
-        if not isinstance(answer, bytes):
+        if isinstance(answer, bytes):
+            return Answer.from_bytes(answer)
+        if (why := Failure.read(answer.pop())) is None:
             raise Refusal(*answer)
-        return Answer.from_bytes(answer)
+        only_type = Failure(why.reason, why.exception.partition(" ")[0])  # the refusal's detail names it anyway
+        raise FailedQuestion(why if self._shares_exceptions else only_type, *answer)
 
     async def close(self) -> None:
         await self._process.close()

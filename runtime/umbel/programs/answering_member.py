@@ -12,7 +12,7 @@ from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.link import Link
 from umbel.client.messages import PROTOCOL_VERSIONS, declare
 from umbel.client.protection import Protection
-from umbel.client.session import Member, RefusedError
+from umbel.client.session import Member, NotApproved, RefusedError
 from umbel.core.questions.answering import QUESTIONS
 from umbel.privacy.terms import SECURE_AGGREGATION, PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
@@ -47,7 +47,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
         "spec.privacy.differentialPrivacy": terms.noise is None,
     }
     if differing := [field for field, same in agrees.items() if not same]:
-        raise RefusedError(f"{', '.join(differing)}: the server's job is not what this silo has approved in --privacy")
+        raise NotApproved(f"{', '.join(differing)}: the server's job is not what this silo has approved in --privacy")
     if (terms.analysis or {}).get("rulesApplyTo") == "Sum" and not masked:
         raise RefusedError("spec.analysis.rulesApplyTo: Sum needs secure aggregation; give --privacy a job that has it")
     return {

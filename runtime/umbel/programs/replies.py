@@ -13,8 +13,9 @@ from umbel.client.aggregation import PlainAggregation, SiloAggregation
 from umbel.client.link import Link
 from umbel.common.backoff import Backoff
 from umbel.core.questions.answering import MAX_PAYLOAD, Answer
-from umbel.programs.answering_code import AnsweringCode
+from umbel.programs.answering_code import AnsweringCode, FailedQuestion
 from umbel.sdk.questions import QUESTION_NAME, Refusal
+from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Bytes, TransportError
 
@@ -68,6 +69,8 @@ class Replies:
             if (sealed := await self._aggregation.answer(link, question, self._subject, answer)) is None:
                 return True
             answer = sealed
+        if isinstance(answer, FailedQuestion):
+            message.failure.CopyFrom(failures.to_message(answer.why))
         if isinstance(answer, Refusal):
             message.reason, message.detail = answer.reason, answer.detail
         elif len(body := answer.to_bytes()) > INLINE_ANSWER:

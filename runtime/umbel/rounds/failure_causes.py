@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from umbel.common.failure import DATA, MEMORY
 from umbel.job import FederatedJob
 from umbel.rounds.actions import RoundOutcomes
 from umbel.rounds.attempt import Attempt, MemberProgress
 
 DECLINED = {  # by the protocol's names of the reasons
+    MEMORY: "the client ran out of memory: use smaller batches, or give it more memory",
+    DATA: "the data does not fit the job: see the client's log",
     "DECLINE_ERROR": "the client's code raised, or returned what cannot be sent: see the client's log",
     "DECLINE_UNSUPPORTED": "the client cannot do what the job asks for: see its log",
     "DECLINE_NOT_ELIGIBLE": "the silo's eligibility rules do not allow it now",

@@ -43,7 +43,7 @@ class SiloNotices:
         """Yields a line for each new notice, with the first silo that has it."""
         for name, (state, log) in self._silos.items():
             found, self._read[name] = notices.read(state, self._read[name])
-            for notice in found:
+            for notice in sorted(found, key=lambda notice: notice.kind != notices.MEMORY):  # the cause comes first
                 if (notice.kind, notice.about) not in self._told:
                     self._told.add((notice.kind, notice.about))
                     yield f"{name}: {notice.text}{see(log) if notice.kind == notices.CODE else ''}"

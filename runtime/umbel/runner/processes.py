@@ -63,6 +63,7 @@ class CommandLines:
             *(("--data", data) if data else ()),
             *(("--table", str(directory / TABLE_FILE)) if dataset in facts.tables else ()),
             *(("--eligibility", rules) if rules else ()),
+            "--share-exceptions",  # one user owns all silos of a local run
             *(("--stop-seconds", "0") if name == self.debugged else ()),  # Ctrl-C must not wait for the debugger
             *("--path", self.run.facts.source),
         ]

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from umbel.common import exit_codes
+from umbel.common.failure import describe_end
 
 PAUSES = (1.0, 2.0, 4.0, 8.0, 16.0)  # seconds before each new start
 STEADY_SECONDS = 60.0  # after this time alive, the number of starts begins again at 0
@@ -67,10 +67,7 @@ def describe(code: int) -> str:
         return f"ended with exit code {code}: its disk is full, unavailable or in use"
     if code >= 0:
         return f"ended with exit code {code}"
-    try:
-        return f"was killed by {signal.Signals(-code).name}"
-    except ValueError:
-        return f"was killed by signal {-code}"
+    return describe_end(code)
 
 
 def without_silos(reason: str) -> str:

@@ -26,6 +26,7 @@ from umbel.server.served_model import ServedModel
 from umbel.server.storage.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import TERMINAL, Publication
+from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.worker import SMALL_BYTES, WorkerThread, to_the_end
 from umbel.wire import umbel_pb2 as pb
 
@@ -174,6 +175,10 @@ class EngineDriver:
         match action:
             case do.Fold():
                 self._counted()
+                self._sessions.silos.took_part([action.silo])
+                self._sessions.silos.succeeded(action.silo, TRAINING)
+            case do.CountEvaluation():
+                self._sessions.silos.succeeded(action.silo, EVALUATION)
             case do.SendTask():
                 self._sessions.send(action.session, self._task(action))
             case do.SendWrapUp():
@@ -186,6 +191,7 @@ class EngineDriver:
             case do.OpenRound():
                 self._prepared = self._submitted
                 self._publication.training_opened()
+                self._sessions.silos.open_attempt()
             case do.OpenEvaluation():
                 self._publication.evaluation_opened()
             case do.Commit() | do.Abandon() | do.Unmask():

@@ -23,6 +23,7 @@ from safetensors import SafetensorError, safe_open
 from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
 from umbel.common import exit_codes
+from umbel.common.failure import describe_end
 from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import rules
@@ -247,7 +248,8 @@ def _fault_of_app(stderr: str, status: int | None) -> str:
     if written := (before if found else fault).strip("\n"):
         print(written, file=sys.stderr)
     if not found:
-        return f"spec.app.client: the process that ran `initial` ended with status {status}"
+        how = describe_end(status) if status and status < 0 else f"ended with status {status}"
+        return f"spec.app.client: the process that ran `initial` {how}"
     line = " ".join(fault.split())
     return line if line.startswith("spec.") else f"spec.app.client: {line}"
 

@@ -44,6 +44,7 @@ from umbel.server.telemetry import tracing
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel.server.telemetry.publication import Publication
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
 from umbel.server.worker import WorkerThread
 from umbel.tensors import allocator, codecs
@@ -71,6 +72,7 @@ class JobServer:
         self._checks = ThreadPoolExecutor(1, thread_name_prefix="checks")
         self._traffic = Traffic()
         self._traces = tracing.traces(job.metadata.namespace, job.metadata.name, version("umbel"), log)
+        silos = SiloTable(job, state.get("silos", None if state and start.round else {}))
         self._publication = Publication(
             job,
             options.uid,
@@ -83,18 +85,20 @@ class JobServer:
             log=log,
             saved=released,
             traces=self._traces,
+            silos=silos,
         )
         history = options.state / "history.jsonl"
         self._trackers = Trackers(job, options.uid, history, lambda text: log("tracking_failed", reason=text))
         self._publication.tracking = self._trackers.active
         if start.info is not None:
             self._publication.checkpointed(start.info)
-        self._sessions = Sessions()
+        self._sessions = Sessions(silos)
         if start.info is not None:
             self._sessions.handover.expect(silo.name for silo in job.spec.silos)
         self._model, self._uploads = self._served_model(model), self._new_uploads(model)
         self._driver = self._engine_driver(model, best, epoch)
         self._ended_before = self._driver.engine.view(time.monotonic()).phase in ("Complete", "Failed")
+        silos.restore_final(options.state, ended=self._ended_before)
         self._settings = job.spec.settings()
         self._service = partial(
             FederationService,
@@ -207,6 +211,7 @@ class JobServer:
         await self._driver.run()
         if not self._driver.finished.is_set():
             return
+        self._sessions.silos.store_final(self._options.state, self._driver.view().phase)
         await self._export()
         if self._trackers.active:
             await asyncio.to_thread(self._trackers.finish, self._driver.view().phase, self._publication.model_path)

@@ -25,6 +25,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from umbel.common.failure import describe_end
 from umbel.wire import orphans
 from umbel.wire.spawn import Command, spawn
 
@@ -68,7 +69,7 @@ async def start_process(command: Command, fork_server: socket.socket | None = No
         code = await process.wait()
         _started.discard(process.pid)
         orphans.end(others | _started)
-        return _describe_end(code)
+        return describe_end(code)
 
     def kill() -> None:
         if process.returncode is None:  # not `process.kill`, which may collect the exit code before asyncio does
@@ -76,15 +77,6 @@ async def start_process(command: Command, fork_server: socket.socket | None = No
                 os.kill(process.pid, signal.SIGKILL)
 
     return StartedProcess(asyncio.ensure_future(ended()), kill)
-
-
-def _describe_end(code: int) -> str:
-    """Describes how a process with this exit code ended."""
-    if code >= 0:
-        return f"ended with exit status {code}"
-    name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
-    hint = "; the machine may be out of memory" if -code == signal.SIGKILL else ""
-    return f"was killed by {name}{hint}"
 
 
 class Child:

@@ -133,14 +133,24 @@ class ServerMessage(_message.Message):
     def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., task: _Optional[_Union[Task, _Mapping]] = ..., wrap_up: _Optional[_Union[WrapUp, _Mapping]] = ..., cancel: _Optional[_Union[Cancel, _Mapping]] = ..., finished: _Optional[_Union[Finished, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., sum: _Optional[_Union[SumStep, _Mapping]] = ..., question: _Optional[_Union[Question, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_versions", "features", "software")
+    __slots__ = ("protocol_versions", "features", "software", "failure")
     PROTOCOL_VERSIONS_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     SOFTWARE_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
     protocol_versions: _containers.RepeatedScalarFieldContainer[int]
     features: _containers.RepeatedScalarFieldContainer[str]
     software: str
-    def __init__(self, protocol_versions: _Optional[_Iterable[int]] = ..., features: _Optional[_Iterable[str]] = ..., software: _Optional[str] = ...) -> None: ...
+    failure: Failure
+    def __init__(self, protocol_versions: _Optional[_Iterable[int]] = ..., features: _Optional[_Iterable[str]] = ..., software: _Optional[str] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
+
+class Failure(_message.Message):
+    __slots__ = ("reason", "exception")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    EXCEPTION_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    exception: str
+    def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program")
@@ -257,16 +267,18 @@ class Heartbeat(_message.Message):
     def __init__(self) -> None: ...
 
 class Decline(_message.Message):
-    __slots__ = ("round", "attempt", "phase", "reason")
+    __slots__ = ("round", "attempt", "phase", "reason", "failure")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
     round: int
     attempt: int
     phase: Phase
     reason: DeclineReason
-    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ...) -> None: ...
+    failure: Failure
+    def __init__(self, round: _Optional[int] = ..., attempt: _Optional[int] = ..., phase: _Optional[_Union[Phase, str]] = ..., reason: _Optional[_Union[DeclineReason, str]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class Stored(_message.Message):
     __slots__ = ()
@@ -400,20 +412,22 @@ class Question(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., number: _Optional[int] = ..., attempt: _Optional[int] = ..., name: _Optional[str] = ..., length: _Optional[int] = ..., payload: _Optional[bytes] = ...) -> None: ...
 
 class Answer(_message.Message):
-    __slots__ = ("epoch", "number", "attempt", "body", "reason", "detail")
+    __slots__ = ("epoch", "number", "attempt", "body", "reason", "detail", "failure")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     number: int
     attempt: int
     body: bytes
     reason: str
     detail: str
-    def __init__(self, epoch: _Optional[int] = ..., number: _Optional[int] = ..., attempt: _Optional[int] = ..., body: _Optional[bytes] = ..., reason: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
+    failure: Failure
+    def __init__(self, epoch: _Optional[int] = ..., number: _Optional[int] = ..., attempt: _Optional[int] = ..., body: _Optional[bytes] = ..., reason: _Optional[str] = ..., detail: _Optional[str] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class GetModelRequest(_message.Message):
     __slots__ = ("job_uid", "model_version", "offset", "codec", "frame_bytes")

@@ -26,7 +26,9 @@ def test_a_minute_of_uptime_resets_the_restart_count() -> None:
     for _ in range(20):
         restarts.started(now)
         now += 60.0
-        assert restarts.ended(-9, now) == RestartLater(now + 1.0, "was killed by SIGKILL")
+        assert restarts.ended(-9, now) == RestartLater(
+            now + 1.0, "was killed by SIGKILL; the machine may be out of memory"
+        )
 
 
 def test_less_than_a_minute_of_uptime_does_not_reset_the_restart_count() -> None:

@@ -318,7 +318,8 @@ async def test_an_exception_declines_the_task_and_its_text_stays_in_the_silo(ser
         session = await server.joined()
         session.say(server.task(1, attempt=2))
         decline = (await session.heard()).decline
-    assert decline == pb.Decline(round=1, attempt=2, phase=pb.TRAIN, reason=pb.DECLINE_ERROR)
+    failure = pb.Failure(reason="Code")
+    assert decline == pb.Decline(round=1, attempt=2, phase=pb.TRAIN, reason=pb.DECLINE_ERROR, failure=failure)
     assert CANARY.encode() not in bytes(server.sent)
     assert "Traceback" in caplog.text
     assert CANARY in caplog.text

@@ -182,7 +182,7 @@ def test_what_rounding_has_changed_is_released_like_other_sums(stage: Stage) -> 
 # ---- who may be named
 
 
-def test_no_silo_is_named_anywhere(stage: Stage) -> None:
+def test_no_silo_is_named_outside_the_table_of_silos(stage: Stage) -> None:
     made, moved = record(), traffic()
     stage.publication.add(made, moved)
     stage.publication.publish(made, moved, 0)

@@ -16,6 +16,7 @@ from umbel.client.usercode import memory
 from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
 from umbel.client.usercode.requests import ClientSetup
 from umbel.common import exit_codes
+from umbel.common.failure import Failure
 from umbel.wire import address
 from umbel.wire.credentials import Credentials
 
@@ -57,19 +58,19 @@ class Follower:
         return memory.view(descriptor, size)
 
     async def _ask(self, request: Message, keep: bool) -> None:
-        fault = ""
+        fault, failure = "", None
         try:
             answer = await self._process.ask(request, keep=keep)
             if request["ask"] == "perform":
                 self._process.finished_one()
-                fault = answer.get("reason", "")
+                fault, failure = answer.get("reason", ""), Failure.read(answer.get("failure"))
         except CodeFault as error:
             log.error("%s", error)
-            fault = f"`{request['ask']}` failed; its log says why"
+            fault, failure = f"`{request['ask']}` failed; its log says why", error.why
         except Died as error:
-            fault = f"the process of the client's code {error}"
+            fault, failure = f"the process of the client's code {error}", error.why
         with contextlib.suppress(ChannelError):  # `serve` notices the lost channel
-            await self._send({"kind": "done", "error": fault})
+            await self._send({"kind": "done", "error": fault, "failure": failure.as_json() if failure else None})
 
     async def _send(self, message: Message) -> None:
         async with self._sending:

@@ -25,8 +25,9 @@ from umbel.client.ranks.place import Place
 from umbel.client.ranks.points import Points
 from umbel.client.usercode import memory
 from umbel.client.usercode.memory import Shared
-from umbel.client.usercode.process import CodeFault, Died, Process, Start, start
+from umbel.client.usercode.process import CodeFault, Died, Process, ProcessError, Start, start
 from umbel.client.usercode.requests import ClientSetup, DeclinedReply, Message, to_message
+from umbel.common.failure import MEMORY, Failure
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
 from umbel.wire import address
@@ -60,6 +61,7 @@ class Leader:
         self._stopped = 0  # the last call that has to stop
         self._background: set[asyncio.Task[None]] = set()
         self._giving_up: asyncio.TimerHandle | None = None
+        self._failures: list[Failure] = []  # of the current request, as they became known
 
     # ---- the ranks
 
@@ -136,33 +138,48 @@ class Leader:
 
     async def _ask(self, request: Message, keep: bool) -> Any:
         async with self._turn:
-            if request["ask"] == "join":
-                self._model_bytes = JoinedJob.from_message(request["job"]).query.broadcast.nbytes
-            request, buffers = await self._with_parameters(request)
-            self._points.reset()
+            self._failures = []
             try:
-                await asyncio.gather(*(peer.ask(request, keep, buffers) for peer in self._peers.values()))
-                self._running = request.get("call", 0)
-                if self._running and self._stopped >= self._running:
-                    self._start(self._stop_all_ranks())
-                answer = await self._ask_own_process(request, keep)
-                if request["ask"] == "begin":
-                    self._is_led = bool(answer)
-                elif request["ask"] == "perform" and answer.pop("out_of_step", False):
-                    await self._end_processes()
-                    return answer
-                if (faults := await self._faults()) and self._is_led:
-                    await self._end_processes()
-            except ChannelError as error:
-                raise Died(f"was given up: {error}") from None
-            finally:
-                self._running = 0
-                self._cancel_giving_up()
-            if faults and request["ask"] == "perform":
-                return to_message(DeclinedReply(faults))
-            if faults:
-                raise CodeFault(faults)
+                answer = await self._ask_all(request, keep)
+            except ProcessError as error:
+                error.why = self._cause() or error.why
+                raise
+            if request["ask"] == "perform" and answer["kind"] == "declined" and (cause := self._cause()):
+                answer["failure"] = cause.as_json()
             return answer
+
+    def _cause(self) -> Failure | None:
+        """Returns the failure from which the others follow: ranks raise when one of them is gone."""
+        return min(self._failures, key=lambda failure: failure.reason != MEMORY, default=None)
+
+    async def _ask_all(self, request: Message, keep: bool) -> Any:
+        if request["ask"] == "join":
+            self._model_bytes = JoinedJob.from_message(request["job"]).query.broadcast.nbytes
+        request, buffers = await self._with_parameters(request)
+        self._points.reset()
+        try:
+            await asyncio.gather(*(peer.ask(request, keep, buffers) for peer in self._peers.values()))
+            self._running = request.get("call", 0)
+            if self._running and self._stopped >= self._running:
+                self._start(self._stop_all_ranks())
+            answer = await self._ask_own_process(request, keep)
+            if request["ask"] == "begin":
+                self._is_led = bool(answer)
+            elif request["ask"] == "perform" and answer.pop("out_of_step", False):
+                await self._end_processes()
+                return answer
+            if (faults := await self._faults()) and self._is_led:
+                await self._end_processes()
+        except ChannelError as error:
+            raise Died(f"was given up: {error}") from None
+        finally:
+            self._running = 0
+            self._cancel_giving_up()
+        if faults and request["ask"] == "perform":
+            return to_message(DeclinedReply(faults))
+        if faults:
+            raise CodeFault(faults)
+        return answer
 
     async def _with_parameters(self, request: Message) -> tuple[Message, dict[str, Flat]]:
         """Returns the request and the buffers that the other ranks need for it."""
@@ -180,16 +197,17 @@ class Leader:
         it."""
         try:
             answer = await self._process.ask(request, keep=keep)
-        except Died:
+        except Died as error:
+            self._failures += filter(None, [error.why])
             await self._kill_others()
             await self._faults()
             raise
-        except CodeFault:
-            self._failed("rank 0 failed")
+        except CodeFault as error:
+            self._failed("rank 0 failed", error.why)
             await (self._end_processes() if self._is_led else self._faults())
             raise
         if request["ask"] == "perform" and answer["kind"] == "declined":
-            self._failed("rank 0 failed")
+            self._failed("rank 0 failed", Failure.read(answer.get("failure")))
         return answer
 
     async def _end_processes(self) -> None:
@@ -216,8 +234,9 @@ class Leader:
         finally:
             self._points.go_on(limit)
 
-    def _failed(self, reason: str) -> None:
+    def _failed(self, reason: str, failure: Failure | None) -> None:
         """Called when a rank has failed. Tells the others to stop, and ends them if they do not within the patience."""
+        self._failures += filter(None, [failure])
         if self._giving_up is not None:
             return
         log.error("%s; the others are told to stop", reason)

@@ -8,6 +8,7 @@ from typing import Any
 
 from umbel.client.ranks import meeting
 from umbel.client.ranks.messages import ChannelError, Flat, Message, receive, send
+from umbel.common.failure import Failure
 
 
 class Peer:
@@ -21,7 +22,7 @@ class Peer:
         rank: int,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        failed: Callable[[str], None],
+        failed: Callable[[str, Failure | None], None],
         lost: Callable[[str], None],
     ) -> None:
         self.rank = rank
@@ -72,14 +73,14 @@ class Peer:
             for promise in (self._done, self._passed):
                 if not promise.done():
                     promise.set_exception(error)
-            self._lost(f"rank {self.rank}: {error}")
+            self._lost(f"rank {self.rank}: {error}; it may have been killed for its memory, see its log")
 
     def _handle(self, message: Message) -> None:
         if message["kind"] == "done" and not self._done.done():
             error = str(message.get("error") or "")
             self._done.set_result(error)
             if error:
-                self._failed(f"rank {self.rank}: {error}")
+                self._failed(f"rank {self.rank}: {error}", Failure.read(message.get("failure")))
         elif message["kind"] == "passed" and not self._passed.done():
             self._passed.set_result(message.get("points"))
 

@@ -36,7 +36,7 @@ class LedRank:
         try:
             self._app.follow(self._context)
         except (Unsupported, ReturnError) as error:
-            raise AppError(f"rank {self._context.rank}: {error}") from None
+            raise AppError(f"rank {self._context.rank}: {error}") from error
         except BaseException as error:
             log.exception("the client's code raised at rank %d", self._context.rank)
             raise AppError(f"rank {self._context.rank} raised {type(error).__name__}") from error

@@ -16,11 +16,14 @@ import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
+from umbel.client import notices
 from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message
+from umbel.common.failure import CODE, KILLED, MEMORY, Failure
 from umbel.errors import UmbelError
 from umbel.wire import forks
 from umbel.wire.child import FIXED_HASHES, Child, StartedProcess, start_process
@@ -32,7 +35,15 @@ MAX_DEATHS = 5  # in a row
 END_SECONDS = 3.0  # for exit handlers of the user's code
 
 
-class CodeFault(UmbelError):
+class ProcessError(UmbelError):
+    """A request that has no answer. ``why`` is None if neither the user's code nor its memory is the cause."""
+
+    def __init__(self, text: str, why: Failure | None = None) -> None:
+        super().__init__(text)
+        self.why = why
+
+
+class CodeFault(ProcessError):
     """The user's code cannot do what it was asked for. The text is one line."""
 
 
@@ -40,7 +51,7 @@ class DiskFault(CodeFault):
     """The silo's state cannot be stored or read. Another start may succeed."""
 
 
-class Died(UmbelError):
+class Died(ProcessError):
     """The user's process ended before it answered. The text says how it ended."""
 
 
@@ -137,22 +148,27 @@ class Process:
             raise Died("was ended with the client")
         child.send(request, body)
         if (message := await child.receive()) is None:
-            raise Died(await self._count_death(child))
+            raise await self._count_death(child)
         answer = message.fields
         if "fault" in answer:
-            raise (DiskFault if "disk" in answer else CodeFault)(answer["fault"])
+            raise (DiskFault if "disk" in answer else CodeFault)(answer["fault"], Failure.read(answer.get("failure")))
         return answer.get("answer", message.body)
 
-    async def _count_death(self, child: Child) -> str:
-        """Returns how the process ended. Raises CodeFault if too many have died in a row."""
+    async def _count_death(self, child: Child) -> Died | CodeFault:
+        """Returns the error that says how the process ended: CodeFault if too many have died in a row."""
         on_purpose, how = child.killed, await child.end(END_SECONDS)
         if on_purpose and self._setup.place:
             how = "was ended together with the other ranks"
         if self._closed:
-            return "was ended with the client"
+            return Died("was ended with the client")
+        why = None if on_purpose else Failure(MEMORY if how == KILLED else CODE)
+        if why == Failure(MEMORY) and self._setup.place:
+            text = f"the process of rank {self._setup.place[0]} {how}"
+            notices.Notices(Path(self._setup.state)).tell(notices.MEMORY, text)
         self._child = None
         self._deaths += 1
         log.error("the process of the client's code %s", how)
         if self._deaths >= MAX_DEATHS:
-            raise CodeFault(f"the process of the client's code died {self._deaths} times in a row; the last one {how}")
-        return how
+            text = f"the process of the client's code died {self._deaths} times in a row; the last one {how}"
+            return CodeFault(text, why)
+        return Died(how, why)

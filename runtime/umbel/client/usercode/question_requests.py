@@ -10,6 +10,7 @@ from typing import Any
 from umbel.client.environment import workdir
 from umbel.client.loader import load_app
 from umbel.client.usercode.requests import ClientSetup
+from umbel.common.failure import Failure
 from umbel.core.questions.answering import QUESTION_FAILED, Respondent
 from umbel.sdk.context import Dataset
 from umbel.sdk.questions import QuestionContext, Refusal
@@ -39,11 +40,13 @@ class QuestionRequests:
         self._respondent = Respondent(self._app, context)
 
     def answer(self, request: ChildMessage) -> bytes | list[Any]:
-        """Returns the encoded answer to a question, or the arguments of its `Refusal`."""
+        """Returns the encoded answer to a question, or the arguments of its `Refusal` and its `Failure`."""
         assert self._respondent is not None, "set by join"
         try:
             return self._respondent.answer(request.fields["name"], request.body).to_bytes()
         except Refusal as refusal:
+            failure = None
             if refusal.reason == QUESTION_FAILED and refusal.__cause__ is not None:
                 traceback.print_exception(refusal.__cause__)
-            return [refusal.reason, refusal.detail, refusal.text]
+                failure = Failure.of(refusal.__cause__, self._setup.client).as_json()
+            return [refusal.reason, refusal.detail, refusal.text, failure]

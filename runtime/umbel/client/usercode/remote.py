@@ -17,8 +17,10 @@ from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
 from umbel.client.usercode.process import Died, Process
 from umbel.client.usercode.requests import DeclinedReply, Message, to_result
+from umbel.common.failure import Failure
 from umbel.privacy.noise import Noise
 from umbel.sizing.silo import check_silo, silo_needs
+from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
 
 log = logging.getLogger("umbel.client")
@@ -32,12 +34,12 @@ class UserCode:
 
     ``examples`` is the last count of examples. ``max_abs`` is the largest value that the job accepts, or 0 if the
     server did not tell it. ``receipt`` is the receipt of the last update. ``buffer_values`` says whether the server
-    takes buffers as values, and not as differences.
+    takes buffers as values, and not as differences. ``shares_exceptions`` is as in `ClientSetup`.
 
     All methods except `perform` raise CodeFault if the user's code cannot take part.
     """
 
-    def __init__(self, process: Process | Leader, state: Path) -> None:
+    def __init__(self, process: Process | Leader, state: Path, *, shares_exceptions: bool = False) -> None:
         self.job_uid = ""
         self.examples = 0
         self.max_abs = 0.0
@@ -48,6 +50,7 @@ class UserCode:
         self.notices = Notices(state)
         self._process = process
         self._state = state
+        self._shares_exceptions = shares_exceptions
         self._calls = 0
         self._transfer: Transfer | None = None
 
@@ -99,8 +102,10 @@ class UserCode:
             log.error("round %d: declined, as the process of the client's code %s", running.task.round, error)
             self.notices.tell(notices.CODE, f"the process of the client's code {error}")
             self.notices.code_failed(True)
-            result = DeclinedReply(f"its process {error}")
+            result = DeclinedReply(f"its process {error}", failure=error.why.as_json() if error.why else None)
         reply = messages.reply(running, self.job_uid, result, self.transfer.length, self.transfer.codec)
+        if isinstance(reply, pb.Decline) and (failure := Failure.read(getattr(result, "failure", None))):
+            reply.failure.CopyFrom(failures.to_message(failure.shared(self._shares_exceptions)))
         if isinstance(reply, pb.UpdateHeader):
             self.receipt, reply.buffer_values = reply.receipt, request.buffer_values
         return reply

@@ -15,6 +15,7 @@ from umbel.client.loader import LoadError, print_cause
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup
 from umbel.client.usercode.training_requests import TrainingRequests
+from umbel.common.failure import Failure
 from umbel.sdk.api import Client
 from umbel.wire.child import ChildMessage, Parent
 
@@ -53,10 +54,11 @@ def _answer(method: Callable[[ChildMessage], Any], request: ChildMessage, setup:
     try:
         answer = method(request)
     except AppError as error:
-        return ChildMessage({"fault": str(error)}, b"")
+        failure = Failure.of(error, setup.client).shared(error.__cause__ is not None)  # its own name says nothing
+        return ChildMessage({"fault": str(error), "failure": failure.as_json()}, b"")
     except LoadError as error:
         print_cause(error)
-        return ChildMessage({"fault": str(error)}, b"")
+        return ChildMessage({"fault": str(error), "failure": Failure.of(error, setup.client).as_json()}, b"")
     except OSError as error:
         fault = f"{setup.state}: {error.strerror or error}; make room there, or check its permissions"
         return ChildMessage({"fault": fault, "disk": True}, b"")

@@ -23,7 +23,8 @@ class ClientSetup:
     libraries. ``workdir``: the folder below which the code gets its own working directory; empty if it needs none.
     ``algorithm``: the user's own one that may run here, as module:Class. ``privacy``: the path that
     `umbel.client.privacy_file` reads; empty if there is none. ``answers_questions``: the job has a program, and does
-    not train. ``table``: the site's settings for reading the dataset.
+    not train. ``table``: the site's settings for reading the dataset. ``shares_exceptions``: the type and the place of
+    an exception may leave the silo.
     """
 
     client: str
@@ -39,6 +40,7 @@ class ClientSetup:
     privacy: str = ""
     answers_questions: bool = False
     table: dict[str, Any] | None = None
+    shares_exceptions: bool = False
 
     def to_message(self) -> Message:
         return asdict(self)
@@ -115,11 +117,13 @@ class DeclinedReply:
     """The answer of a user's process that has no result.
 
     ``reason`` names the call that failed, and the type of its exception. Details stay in the silo's log.
-    ``unsupported`` means that the client cannot do what the task asks for.
+    ``unsupported`` means that the client cannot do what the task asks for. ``failure`` is a `Failure` as JSON, or None
+    if the user's code is not at fault.
     """
 
     reason: str
     unsupported: bool = False
+    failure: Message | None = None
 
 
 Result = TrainingReply | EvaluationReply | DeclinedReply

@@ -15,6 +15,7 @@ from umbel.client.usercode.control import Control
 from umbel.client.usercode.led_rank import LedRank
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message, TaskRequest
+from umbel.common.failure import POLICY
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob
 from umbel.frameworks.torch.parallel.led_client import LedClient
@@ -32,7 +33,7 @@ class TrainingRequests:
     def __init__(self, setup: ClientSetup, shared: Shared, app: Client | None) -> None:
         self._setup = setup
         data = Path(setup.data) if setup.data else None
-        self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data, setup.table), Path(setup.state))
+        self._info = SiloInfo(setup.silo, Dataset(setup.dataset, data, setup.table), Path(setup.state), setup.client)
         self._place = Place(*setup.place)
         self._shared = shared
         self._control = Control(shared.control)
@@ -54,7 +55,7 @@ class TrainingRequests:
         job = JoinedJob.from_message(request.fields["job"])
         if ":" in job.algorithm and job.algorithm != self._setup.algorithm:
             remedy = "allow it in the site file's policy, or start the client with --algorithm"
-            raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}")
+            raise AppError(f"the job wants to run {job.algorithm} in this silo; {remedy}", POLICY)
         if isinstance(self._app, LedClient) and self._place.size > 1:
             self._led = LedRank(self._app, self._info, job, self._place, self._setup.rendezvous)
             if self._place.rank:

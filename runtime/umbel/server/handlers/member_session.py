@@ -18,6 +18,7 @@ from umbel.server import messages
 from umbel.server.handlers.member_check import Members
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.telemetry.traffic import Traffic
+from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
 
 HELLO_SECONDS = 10.0
@@ -72,7 +73,7 @@ class MemberSession(ABC):
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
         """Yields the messages for the client until the session ends."""
         version = await self._greet(inbound)
-        if version is None:  # nothing has come: the client may reconnect
+        if version is None:  # nothing has come, and the client may reconnect; or it has given up
             return
         if isinstance(version, str):
             yield self._refuse(version)
@@ -97,7 +98,7 @@ class MemberSession(ABC):
 
     async def _greet(self, inbound: AsyncIterator[pb.ClientMessage]) -> int | str | None:
         """Returns the protocol version that both sides speak, or the reason to refuse the client; None if it said
-        nothing."""
+        nothing, or only why it gives up."""
         # Read Hello first. A client that is still writing when the stream ends does not get the refusal.
         first = await _next(inbound, HELLO_SECONDS)
         if not self._members.members_known:
@@ -108,6 +109,9 @@ class MemberSession(ABC):
             return None
         if first.WhichOneof("kind") != "hello":
             return "PROTOCOL_ERROR"
+        if failure := failures.from_message(first.hello.failure):
+            self._sessions.silos.gave_up(self._silo, failure)
+            return None
         if reason := self._missing_feature(first.hello):
             return reason
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
@@ -124,6 +128,8 @@ class MemberSession(ABC):
             if message is None:
                 return
             refusal = self._join(channel, message.declare) if message.HasField("declare") else "PROTOCOL_ERROR"
+            if refusal is None:
+                self._sessions.silos.joined(channel.silo, channel.number)
             del message  # it would stay in memory until the next one comes
             while refusal is None and (message := await anext(inbound, None)) is not None:
                 refusal = None if message.HasField("heartbeat") else self._handle(channel, message)

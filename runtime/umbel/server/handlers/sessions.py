@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from umbel.server.handlers.handover import Handover
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.mailbox import Mailbox
 
@@ -47,10 +48,11 @@ class Sessions:
 
     Sessions have numbers, since a silo may have two for a moment, and an action of the engine is meant for one of them.
 
-    ``handover``: knows who still needs the final model.
+    ``handover``: knows who still needs the final model. ``silos``: learns what may be said about each silo.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, silos: SiloTable | None = None) -> None:
+        self.silos = silos or SiloTable()
         self._numbers = itertools.count(1)
         self._open: dict[int, Channel] = {}
         self._expiries: dict[str, float] = {}  # Unix time at which the last certificate of each silo or pool expires
@@ -71,6 +73,7 @@ class Sessions:
         return min((end for silo, end in self._expiries.items() if silo in connected), default=None)
 
     def close(self, channel: Channel) -> None:
+        self.silos.left(channel.silo, channel.number)
         if self._open.pop(channel.number, None):
             self.handover.disconnected(channel.silo, told=channel.told_finished, refused=channel.refused)
 

@@ -9,21 +9,24 @@ from __future__ import annotations
 from umbel.aggregation.query import ALGORITHMS, BUFFER_VALUES
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.algorithms.algorithm import Algorithm
+from umbel.common.failure import DATA, MEMORY, POLICY, Failure
 from umbel.job import FederatedJob
 from umbel.manifest.fields.config import Settings
 from umbel.masking.server_side import aggregation_of
 from umbel.privacy.terms import CENSUS
 from umbel.rounds import events as ev
+from umbel.rounds.attempt import BUDGET_SPENT
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.join_limit import JoinLimit
 from umbel.server.handlers.member_session import MemberSession
 from umbel.server.handlers.sessions import Channel, Sessions
+from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
 from umbel.server.telemetry.traffic import Traffic
 from umbel.tensors import codecs
 from umbel.tensors.layout import HALF_PRECISION, Layout
+from umbel.wire import failures, zstd
 from umbel.wire import umbel_pb2 as pb
-from umbel.wire import zstd
 
 
 class TrainingSession(MemberSession):
@@ -121,14 +124,7 @@ class TrainingSession(MemberSession):
                     return "BAD_EXAMPLE_COUNT"
                 self._driver.feed(ev.Declared(channel.silo, channel.number, message.declare.num_examples))
             case "decline":
-                decline = message.decline
-                reason = (
-                    pb.DeclineReason.Name(decline.reason)
-                    if decline.reason in pb.DeclineReason.values()
-                    else "UNSPECIFIED"
-                )
-                evaluation = decline.phase == pb.EVALUATE
-                self._driver.feed(ev.Declined(channel.silo, decline.round, decline.attempt, evaluation, reason))
+                self._declined(message.decline)
             case "stored":
                 self._sessions.stored(channel)
             case "sum":
@@ -136,3 +132,11 @@ class TrainingSession(MemberSession):
             case _:
                 return "PROTOCOL_ERROR"
         return None
+
+    def _declined(self, decline: pb.Decline) -> None:
+        reason = pb.DeclineReason.Name(decline.reason) if decline.reason in pb.DeclineReason.values() else "UNSPECIFIED"
+        evaluation = decline.phase == pb.EVALUATE
+        if failure := Failure(POLICY) if reason == BUDGET_SPENT else failures.from_message(decline.failure):
+            self._sessions.silos.failed(self._silo, EVALUATION if evaluation else TRAINING, failure)
+            reason = failure.reason if failure.reason in (MEMORY, DATA) else reason
+        self._driver.feed(ev.Declined(self._silo, decline.round, decline.attempt, evaluation, reason))

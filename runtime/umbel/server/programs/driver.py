@@ -9,7 +9,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from umbel.core.questions.answering import Answer
+from umbel.common.failure import CODE, DATA, POLICY, Failure
+from umbel.core.questions.answering import QUESTION_FAILED, Answer
 from umbel.core.questions.collected_answers import CollectedAnswers
 from umbel.core.questions.engine import QuestionEngine
 from umbel.masking.answers import AnswerSum, subject_of
@@ -20,12 +21,17 @@ from umbel.rounds.view import View
 from umbel.sdk.questions import Refusal
 from umbel.server import messages
 from umbel.server.handlers.sessions import Channel, Sessions
+from umbel.server.telemetry.silo_table import QUESTION
 from umbel.server.telemetry.traffic import Traffic
 from umbel.wire import frames
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast
 
 INLINE_PAYLOAD = 256 * 1024  # bytes; a larger one would hold up the session's other messages
+
+# The reasons of Umbel's own refusals. All others say that the silo's data does not allow an answer.
+BY_CODE = (QUESTION_FAILED, "ProcessDied", "UnknownQuestion", "InvalidPayload", "InvalidAnswer", "AnswerTooLarge")
+BY_POLICY = ("NotApproved", "ResultChanged", "TooManyQuestions", "PayloadTooLarge")
 
 
 class QuestionDriver:
@@ -114,14 +120,33 @@ class QuestionDriver:
             self._broadcast = frames.broadcast(number, np.frombuffer(self._payload, np.uint8), size)
         return self._broadcast
 
-    def take(self, silo: str, epoch: int, number: int, attempt: int, answer: Answer | Refusal) -> None:
+    def take(
+        self, silo: str, epoch: int, number: int, attempt: int, answer: Answer | Refusal, failure: Failure | None = None
+    ) -> None:
+        """``failure``: what the silo has said about a refusal that its code has not chosen."""
+        if epoch == self.epoch and self.engine.awaits(silo, number, attempt):
+            self._note(silo, answer, failure)
         answers = self.engine.take(silo, number, attempt, answer, time.monotonic()) if epoch == self.epoch else None
         if answers is not None:
             self._deliver(answers)
         elif self._sum is not None:
             self._advance()
 
+    def _note(self, silo: str, answer: Answer | Refusal, failure: Failure | None) -> None:
+        silos = self._sessions.silos
+        if isinstance(answer, Refusal) and (failure or answer.reason in BY_CODE):
+            silos.failed(silo, QUESTION, failure or Failure(CODE))
+            return
+        silos.succeeded(silo, QUESTION)
+        if isinstance(answer, Refusal):
+            silos.refused(silo, Failure(POLICY if answer.reason in BY_POLICY else DATA))
+
     def _deliver(self, answers: CollectedAnswers) -> None:
+        silos = self._sessions.silos
+        if answers.has_sum:  # which is a committed round, with every silo in it
+            silos.took_part(self.engine.silos)
+            silos.commit()
+        silos.release()
         if self._answers is not None and not self._answers.done():
             self._answers.set_result(answers)
 

@@ -10,21 +10,28 @@ import json
 import shutil
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 from umbel.common import files
 from umbel.core.questions.engine import ProgramProgress
 from umbel.sdk.questions import RESULT_FILE
 from umbel.server.storage.lock import StateLocked
+from umbel.server.telemetry.silo_table import SiloTable
 
 RESULTS = "results"
 
 
 class ProgramFolder:
-    """The files of a program's job in the server's state folder."""
+    """The files of a program's job in the server's state folder.
+
+    The state of ``silos`` is saved with the progress, and `load` puts it into ``saved_silos``.
+    """
 
     def __init__(self, state: Path, uid: str) -> None:
         self.work, self.results = state.absolute() / "program", state.absolute() / RESULTS
         self._file, self._uid = state / "inquiry.json", uid
+        self.silos = SiloTable()
+        self.saved_silos: dict[str, Any] | None = {}
 
     def load(self) -> ProgramProgress:
         """Raises StateLocked for the folder of another job."""
@@ -33,6 +40,7 @@ class ProgramFolder:
         try:
             found = json.loads(self._file.read_text("utf-8"))
             uid, saved = found["uid"], ProgramProgress(**found["saved"])
+            self.saved_silos = found.get("silos", None if saved.answered else {})
         except (ValueError, TypeError, KeyError):
             raise StateLocked(
                 f"{self._file} is damaged; empty its folder to start the job from the beginning"
@@ -43,7 +51,8 @@ class ProgramFolder:
 
     def save(self, saved: ProgramProgress) -> None:
         """Raises OSError."""
-        files.replace(self._file, json.dumps({"uid": self._uid, "saved": asdict(saved)}).encode(), durable=True)
+        content = {"uid": self._uid, "saved": asdict(saved), "silos": self.silos.state()}
+        files.replace(self._file, json.dumps(content).encode(), durable=True)
 
     def close(self, saved: ProgramProgress) -> None:
         """Records the end, and deletes what is not a result. Raises OSError."""

@@ -13,6 +13,7 @@ from umbel.server.handlers.member_session import MemberSession
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.programs.driver import QuestionDriver
 from umbel.server.telemetry.traffic import Traffic
+from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
 
 
@@ -68,7 +69,8 @@ class QuestionSession(MemberSession):
                 sent = message.answer
                 self._traffic.up += len(sent.body)
                 answer = read_answer(sent.body, sent.reason, sent.detail)
-                self._driver.take(channel.silo, sent.epoch, sent.number, sent.attempt, answer)
+                failure = failures.from_message(sent.failure)
+                self._driver.take(channel.silo, sent.epoch, sent.number, sent.attempt, answer, failure)
             case "sum":
                 self._driver.take_step(channel.silo, message.sum)
             case _:

@@ -31,6 +31,7 @@ from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metrics import ServerMetrics
 from umbel.server.telemetry.publication import Publication
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
 
 TICK_SECONDS = 0.25
@@ -64,7 +65,9 @@ class ProgramServer:
         self._saved = self._folder.load()
         self._ended_before = bool(self._saved.outcome)
         self._program = ProgramProcess(job.spec, options.paths, self._folder)
-        self._traffic, self._sessions = Traffic(), Sessions()
+        silos = self._folder.silos = SiloTable(job, self._folder.saved_silos)
+        silos.restore_final(options.state, ended=self._ended_before)
+        self._traffic, self._sessions = Traffic(), Sessions(silos)
         self._publication = ProgramPublication(
             job,
             options.uid,
@@ -74,6 +77,7 @@ class ProgramServer:
             traffic=self._traffic,
             log=self._log,
             saved={},
+            silos=silos,
         )
 
     async def serve(self) -> str:
@@ -135,6 +139,7 @@ class ProgramServer:
 
     async def _finish(self, driver: QuestionDriver) -> None:
         saved = self._saved
+        self._sessions.silos.store_final(self._options.state, saved.outcome)
         self._folder.close(saved)
         self._publication.flush(0)
         if saved.outcome == "Complete":

@@ -50,12 +50,14 @@ class StateSaver:
     async def checkpoint(self, round: int, state: SavedState) -> bool:
         # The frames are made while the checkpoint is written. No silo asks for this version before it is committed.
         publishing = asyncio.ensure_future(self.served.publish(round))
-        stored = True
+        silos = self.publication.silos
+        stored, before = True, silos.attendance
+        silos.commit()
         try:
             await self.write_checkpoint(round, state)
         except CheckpointError as error:
             self.publication.checkpoint_failed(error.reason)
-            stored = False
+            stored, silos.attendance = False, before
         await publishing
         return stored
 

@@ -1,7 +1,7 @@
 """Everything that can be seen of the job: ``/status``, ``/metrics``, ``history.jsonl`` and traces.
 
 A round becomes visible in one step, when it is released. All of these, and the state file, are made from one record of
-the released rounds, so that they agree. Nothing here is about a single silo.
+the released rounds, so that they agree. Only the `SiloTable` is about single silos, and it is not in the metrics.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from umbel.server.storage.history import History
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.metric_names import PHASES
 from umbel.server.telemetry.metrics import ServerMetrics
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.tracing import NoTraces, Traces
 from umbel.server.telemetry.traffic import Traffic
 
@@ -52,7 +53,9 @@ class Publication:
         log: Log,
         saved: Mapping[str, Any],
         traces: Traces | None = None,
+        silos: SiloTable | None = None,
     ) -> None:
+        self.silos = silos or SiloTable()
         self.ended_was_read = asyncio.Event()
         self._timeouts = (job.spec.rounds.timeout_seconds, _evaluation_seconds(job))  # (training, evaluation)
         self._deadline = 0.0  # when the latest training or evaluation has to end, in Unix time
@@ -75,8 +78,8 @@ class Publication:
     # ---- checkpoint and state
 
     def state(self, coordinator: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns the state that is saved beside the model: the coordinator's, and the released rounds."""
-        return {**coordinator, "board": self._stored.to_json()}
+        """Returns the state that is saved beside the model: the coordinator's, the released rounds and the silos."""
+        return {**coordinator, "board": self._stored.to_json(), "silos": self.silos.state()}
 
     def checkpointed(self, info: CheckpointInfo) -> None:
         self._model = {"round": info.round, "digest": f"sha256:{info.digest}", "path": str(info.path)}
@@ -129,6 +132,7 @@ class Publication:
     def publish(self, record: RoundRecord, traffic: Traffic, buffered_bytes: int) -> None:
         """Make the round visible everywhere, in one step."""
         self._shown = self._stored = self._shown.after(record)
+        self.silos.release()
         try:
             self._history.append(record.to_json())
         except OSError as error:
@@ -180,6 +184,7 @@ class Publication:
             "members": view.members,
             "connected": view.connected,
             "invited": view.invited,
+            **({"silos": [row.as_json() for row in rows]} if (rows := self.silos.rows(view.phase)) else {}),
             "secondsToDeadline": None if left is None else round(left, 1),
             "metrics": self._shown.latest,
             "history": list(self._shown.rounds),

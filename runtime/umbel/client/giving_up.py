@@ -1,0 +1,54 @@
+"""Says why a client ends without doing its part, to those who cannot read its log.
+
+The site's agent, or `umbel run`, finds the reason in the client's state or in its pod's last message. The server is
+told in a session that consists of one Hello, so that this also works if the user's code could not even be imported.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Awaitable, Callable, Collection
+from pathlib import Path
+
+from umbel.client import ending
+from umbel.client.messages import hello
+from umbel.common import files
+from umbel.common.failure import FILE, Failure
+from umbel.wire import failures
+from umbel.wire.transport import Connection, TransportError
+
+ANSWER_SECONDS = 3.0
+
+
+def note(failure: Failure, state: Path, reports: Collection[Path]) -> None:
+    """Leaves the reason for whoever has started this client. A pod's message keeps what it says already."""
+    said = {"failure": failure.as_json()}
+    with contextlib.suppress(OSError):
+        files.replace(state / FILE, json.dumps(said).encode())
+    if ending.MESSAGE in reports:
+        with contextlib.suppress(OSError, ValueError, TypeError):
+            said = json.loads(ending.MESSAGE.read_text()) | said
+        with contextlib.suppress(OSError):
+            ending.MESSAGE.write_text(json.dumps(said))
+
+
+def forget(state: Path) -> None:
+    with contextlib.suppress(OSError):
+        (state / FILE).unlink(missing_ok=True)
+
+
+async def tell_server(failure: Failure, connect: Callable[[], Awaitable[Connection]]) -> None:
+    """Tries once, and not for long."""
+    message = hello()
+    message.hello.failure.CopyFrom(failures.to_message(failure))
+    with contextlib.suppress(TransportError, TimeoutError):
+        async with asyncio.timeout(ANSWER_SECONDS):
+            connection = await connect()
+            try:
+                session = await connection.session()
+                await session.send(message)
+                await anext(aiter(session), None)  # closing at once could lose the message
+            finally:
+                await connection.close()

@@ -1,0 +1,189 @@
+"""What the server may say about each listed silo: whether it is connected, whether it keeps failing, and at the end
+whether it was in all, some or none of the committed rounds.
+
+It is the one exception to the rule that nothing published is about a single silo. So it keeps no number of a round, and
+shows as little change as it can. One failure is not shown, and neither is the next success. A failure of tasks appears
+only when a round is released. Who has missed a round is told once, when the job has ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from umbel.common import files, silo_rows
+from umbel.common.failure import Failure
+from umbel.common.silo_rows import SiloRow
+from umbel.job import FederatedJob
+
+TRAINING, EVALUATION, QUESTION = "training", "evaluation", "question"  # the kinds of tasks
+KEEPS_FAILING = 3  # failed tasks of one kind
+RECOVERED = 10  # good tasks of that kind in a row, after which the count begins again
+
+
+@dataclass(frozen=True, slots=True)
+class Attendance:
+    """Who was in the committed rounds. ``every`` is None before the first one. ``known`` is false if some rounds were
+    committed by a release that did not keep this."""
+
+    every: frozenset[str] | None = None
+    some: frozenset[str] = frozenset()
+    known: bool = True
+
+    def after(self, present: frozenset[str]) -> Attendance:
+        return replace(self, every=present if self.every is None else self.every & present, some=self.some | present)
+
+    def of(self, silo: str, *, joined: bool) -> str:
+        """In a job without a committed round, only a silo that never came has missed anything."""
+        if not self.known or (self.every is None and joined):
+            return ""
+        return silo_rows.ALL if silo in (self.every or ()) else silo_rows.SOME if silo in self.some else silo_rows.NONE
+
+
+@dataclass(slots=True)
+class Streak:
+    """How one silo has done at one kind of task. ``good`` counts the successes since ``last``."""
+
+    last: Failure | None = None
+    failed: int = 0
+    good: int = 0
+    ever_good: bool = False
+
+
+class SiloTable:
+    """The rows of a job's listed silos. Without a job, or for a pool, it keeps and says nothing.
+
+    ``saved``: what `state` has returned in an earlier process; {} for a new job, and None if that is lost.
+    """
+
+    def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
+        self._listed = [] if job is None or job.spec.pool else [silo.name for silo in job.spec.silos]
+        self._hides_exceptions = job is not None and job.spec.privacy.differential_privacy is not None
+        given = saved or {}
+        every = frozenset(given["all"]) if "all" in given else None
+        known = saved is not None and given.get("known", True)
+        self.attendance = Attendance(every, frozenset(given.get("some", ())) | (every or set()), known)
+        self._joined = set(given.get("joined", ()))
+        self._kept_failing = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
+        self._sessions: dict[str, int] = {}  # the newest one of each connected silo
+        self._present: set[str] = set()  # in the open attempt
+        self._streaks: dict[str, dict[str, Streak]] = {}  # by silo, and by the kind of task
+        self._shown: dict[str, Failure] = {}
+        self._gave_up: dict[str, Failure] = {}
+        self._refused: dict[str, Failure] = {}
+        self._final: list[SiloRow] | None = None
+
+    # ---- what silos do
+
+    def joined(self, silo: str, session: int) -> None:
+        if self._listed:
+            self._sessions[silo] = session
+            self._joined.add(silo)
+            self._gave_up.pop(silo, None)
+
+    def left(self, silo: str, session: int) -> None:
+        if self._sessions.get(silo) == session:
+            del self._sessions[silo]
+
+    def gave_up(self, silo: str, failure: Failure) -> None:
+        """The silo's client has ended, because it cannot take part. That holds until the silo joins again."""
+        if self._listed:
+            self._gave_up[silo] = failure
+
+    def failed(self, silo: str, kind: str, failure: Failure) -> None:
+        if self._listed:
+            streak = self._streak(silo, kind)
+            streak.last, streak.failed, streak.good = failure, streak.failed + 1, 0
+
+    def succeeded(self, silo: str, kind: str) -> None:
+        if self._listed:
+            streak = self._streak(silo, kind)
+            streak.good, streak.ever_good = streak.good + 1, True
+            streak.failed *= streak.good < RECOVERED
+            self._refused.pop(silo, None)
+
+    def refused(self, silo: str, failure: Failure) -> None:
+        """A program may expect a refusal and go on. It counts only if the job fails before the silo's next answer."""
+        self._refused[silo] = failure
+
+    def _streak(self, silo: str, kind: str) -> Streak:
+        return self._streaks.setdefault(silo, {}).setdefault(kind, Streak())
+
+    # ---- rounds
+
+    def open_attempt(self) -> None:
+        self._present.clear()
+
+    def took_part(self, silos: Iterable[str]) -> None:
+        if self._listed:
+            self._present.update(silos)
+
+    def commit(self) -> None:
+        self.attendance = self.attendance.after(frozenset(self._present))
+
+    def release(self) -> None:
+        """Shows the silos that keep failing. One that has recovered is named again at the end."""
+        self._shown = {
+            silo: self._shown.get(silo, streak.last)
+            for silo, streaks in self._streaks.items()
+            for streak in streaks.values()
+            if streak.last is not None and streak.failed >= KEEPS_FAILING
+        }
+        self._kept_failing |= self._shown
+
+    def state(self) -> dict[str, Any]:
+        """Returns what has to outlive the process, as JSON."""
+        every, some = self.attendance.every, self.attendance.some
+        return {
+            **({} if every is None else {"all": sorted(every), "some": sorted(some - every)}),
+            "known": self.attendance.known,
+            "joined": sorted(self._joined),
+            "failed": {silo: failure.as_json() for silo, failure in self._kept_failing.items()},
+        }
+
+    # ---- reading
+
+    def rows(self, phase: str) -> list[SiloRow]:
+        """The first call with the job's outcome fixes the rows for good."""
+        names = [*self._listed, *sorted((self._joined | self._gave_up.keys()).difference(self._listed))]
+        if phase not in ("Complete", "Failed"):
+            return [self._live_row(name) for name in names]
+        if self._final is None:
+            self.release()
+            self._final = [self._final_row(name, job_failed=phase == "Failed") for name in names]
+        return self._final
+
+    def _live_row(self, silo: str) -> SiloRow:
+        state = silo_rows.CONNECTED if silo in self._sessions else silo_rows.STARTING
+        return self._row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
+
+    def _final_row(self, silo: str, *, job_failed: bool) -> SiloRow:
+        """A short job ends before a silo can fail often, so it counts too if no task of a kind has succeeded."""
+        streaks = self._streaks.get(silo, {}).values()
+        last = (it.last for it in streaks if it.last and not it.good and (job_failed or not it.ever_good))
+        refusal = self._refused.get(silo) if job_failed else None
+        failure = self._gave_up.get(silo) or refusal or next(last, None) or self._kept_failing.get(silo)
+        row = self._row(silo, silo_rows.ENDED, failure)
+        return replace(row, rounds=self.attendance.of(silo, joined=silo in self._joined))
+
+    def _row(self, silo: str, state: str, failure: Failure | None) -> SiloRow:
+        if failure is None:
+            return SiloRow(silo, state)
+        return SiloRow(silo, state, failure.reason, "" if self._hides_exceptions else failure.exception)
+
+    # ---- the file of the final rows
+
+    def restore_final(self, folder: Path, *, ended: bool) -> None:
+        """``ended``: the job had ended before this process started. A local run can be extended after its end."""
+        if ended:
+            self._final = silo_rows.read_file(folder / silo_rows.FILE) or None
+        else:
+            (folder / silo_rows.FILE).unlink(missing_ok=True)
+
+    def store_final(self, folder: Path, outcome: str) -> None:
+        if rows := self.rows(outcome):
+            with contextlib.suppress(OSError):  # the status has them too, and a full disk is reported elsewhere
+                files.replace(folder / silo_rows.FILE, silo_rows.as_text(rows).encode(), durable=True)
