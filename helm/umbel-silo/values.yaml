@@ -21,6 +21,8 @@ site: {}
   # policy.jobs: Patterns of the names of jobs that may run. Default: ['*']
   # policy.maxSeconds: Maximum activeDeadlineSeconds of a job. It also limits how long the job's client stays in this
   #   silo.
+  # policy.shareExceptions: If a job's code raises, tell its author the exception's type, file and line, but not its
+  #   message. Has no effect under differential privacy. Default: false
   # policy.privacy.minCohort: Minimum spec.privacy.minCohort that a job must have. Default: 0
   # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
   # policy.privacy.allowRulesOnSum: Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows

@@ -18,6 +18,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, ConfigDict, Field, ValidationError
 from pydantic_core import PydanticCustomError
 
+from umbel.common.failure import LONGEST, Failure
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import (
     IMAGE,
@@ -231,6 +232,17 @@ class FinalModel(HubModel):
     round: Integer = Field(ge=0, description="The round that produced it.")
 
 
+class FailureModel(HubModel):
+    """Why the client cannot do its part."""
+
+    reason: Literal["Code", "Memory", "Data", "Policy"] = Field(description="The kind of the failure.")
+    exception: str = Field(
+        default="",
+        max_length=LONGEST,
+        description="The exception's type, file and line, if the silo's site file allows it. Never its message.",
+    )
+
+
 class StatusModel(HubModel):
     """The status of a FederatedClient: what the silo's agent reports."""
 
@@ -251,6 +263,9 @@ class StatusModel(HubModel):
         "PeersPinned: only for a job with secure aggregation.",
     )
     final_model: FinalModel | None = Field(default=None, description="The final model in the silo's state volume.")
+    failure: FailureModel | None = Field(
+        default=None, description="Set if the client has given up, or was killed for its memory."
+    )
 
 
 class ClientModel(HubModel):
@@ -287,6 +302,8 @@ def status_of(obj: Mapping[str, Any]) -> dict[str, Any]:
         status["conditions"] = [entry for entry in conditions if _is_condition(entry)]
     if isinstance(final, Mapping) and _is_whole(final.get("round")):
         status["finalModel"] = {"round": final["round"]}
+    if failure := Failure.read(found.get("failure")):
+        status["failure"] = failure.as_json()
     if isinstance(found.get("certificateRequest"), str):
         status["certificateRequest"] = found["certificateRequest"]
     if _is_whole(found.get("observedGeneration")):

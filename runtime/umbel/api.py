@@ -18,7 +18,7 @@ from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.built import Job
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import comparison, records
-from umbel.runner import program_results, tables
+from umbel.runner import final_rows, program_results, tables
 from umbel.runner.background import in_background
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
@@ -166,6 +166,8 @@ def run(
         write_results(directory, ended)
         if ended.outcome == "Misconfigured":
             raise CliError(f"{ended.reason} (see {directory.server_log})")
+    for warning in final_rows.warnings(directory):
+        QuietPresenter().note(warning)
     return Run(ended.outcome, ended.reason, directory.path)
 
 

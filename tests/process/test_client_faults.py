@@ -7,6 +7,8 @@ import signal
 import psutil
 import pytest
 
+from umbel.common.failure import KILLED
+
 from .app.controlled import SECRET, STEPS
 from .harness import Run, manifest, wait_for
 
@@ -147,7 +149,8 @@ def test_too_few_silos_left_end_the_job(run: Run) -> None:
     run.control.order("fit.silo-3", "die")
     run.start(manifest(SILOS, rounds={"total": 12, "quorum": 3}), launcher=QUICK)
     assert run.wait() == 1
-    assert "silo-3 is Failed: it was killed by SIGKILL; the machine may be out of memory, after 5 restarts" in run.said()
+    assert f"silo-3 is Failed: it {KILLED}, after 5 restarts" in run.said()
+    assert "warning: silo-3 ran out of memory" in run.said()
     assert "Failed: TooFewSilos: 2 of 3 silos are left and the quorum is 3" in run.said()
     assert not run.processes.family()
 

@@ -41,7 +41,7 @@ def site_file(registry: Registry, silo: str, table: str) -> Object:
     dataset = {"volumeClaim": "tables", "subPath": TABLE, "table": {"columns": table.partition("\n")[0].split(",")}}
     return {
         "silo": silo,
-        "policy": policy | {"clients": ["*"], "jobs": ["*"]},
+        "policy": policy | {"clients": ["*"], "jobs": ["*"], "shareExceptions": True},
         "datasets": {silo.replace("silo", "season"): dataset},
         **({"pods": {"imagePullSecrets": [PULL_SECRET]}} if registry.login else {}),
     }

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from umbel.common import table_variable
 from umbel.common.continuing import JOB_VARIABLE, STATE_VARIABLE
+from umbel.common.failure import SHARE_VARIABLE
 from umbel_operator.agent.federatedclient import FederatedClient
+from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.resources import effective
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.digest import digest
@@ -27,7 +29,14 @@ def of_job(client: FederatedClient, site: SiteFile) -> dict[str, str]:
         found["UMBEL_TERMS_DIGEST"] = digest([client.terms, own, dict(privacy.pins or {})])
         if privacy.allow_old_encoding:
             found["UMBEL_ALLOW_OLD_ENCODING"] = "1"
+    if shares_exceptions(client, site):
+        found[SHARE_VARIABLE] = "1"
     return found
+
+
+def shares_exceptions(client: FederatedClient, site: SiteFile) -> bool:
+    """Whether the type and the place of an exception may leave the silo."""
+    return site.policy.share_exceptions and not (client.terms and job_terms.read(client.terms).noise)
 
 
 def table(client: FederatedClient, site: SiteFile) -> dict[str, str]:

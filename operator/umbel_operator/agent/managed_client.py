@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
+from umbel.common.failure import CODE, DATA, MEMORY, POLICY, Failure
 from umbel_operator.agent.identity import PrivateKey
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.conditions import Condition
@@ -14,16 +15,25 @@ GPU_MISSING = "gpu-missing"  # a client makes this file in its state directory
 PRIVACY = "privacy.json"  # beside the client's key
 GOING_SECONDS = 2.0  # how often an object that is being deleted is checked
 
+GAVE_UP = {  # the reason and the message of the condition Ready
+    CODE: ("CodeFailed", "the job's code failed before the client could take part; its log in the silo says why"),
+    MEMORY: ("OutOfMemory", "the client runs out of memory; raise it in spec.silos[].resources"),
+    DATA: ("DataNotUsable", "the silo's data is missing, empty or not as the job declares; its log says which"),
+    POLICY: ("Refused", "the client refuses a job that is not as the silo has approved it; its log says why"),
+}
+
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
     """A backend's explanation of why a client runs or does not.
 
-    ``again``: seconds after which it may change without any event.
+    ``again``: seconds after which it may change without any event. ``failure``: set if the client has given up, or
+    was killed for its memory.
     """
 
     ready: Condition
     again: float | None = None
+    failure: Failure | None = None
 
 
 def ready(reason: str, message: str) -> Diagnosis:
@@ -32,6 +42,19 @@ def ready(reason: str, message: str) -> Diagnosis:
 
 def not_ready(reason: str, message: str, again: float | None = None) -> Diagnosis:
     return Diagnosis(Condition("Ready", "False", reason, message), again)
+
+
+def failed(reason: str, message: str, why: str) -> Diagnosis:
+    """``why``: the reason of a `Failure`."""
+    return Diagnosis(not_ready(reason, message).ready, failure=Failure(why))
+
+
+def gave_up(message: str, shares_exceptions: bool) -> Diagnosis | None:
+    """Reads the message that a client leaves with exit code 2. Returns None if it names no failure. The user's code can
+    write that message too, so the site's setting is applied here once more."""
+    if (failure := Failure.in_message(message)) is None:
+        return None
+    return Diagnosis(not_ready(*GAVE_UP[failure.reason]).ready, failure=failure.shared(shares_exceptions))
 
 
 class ManagedClient(Protocol):

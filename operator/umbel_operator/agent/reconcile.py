@@ -21,17 +21,19 @@ It promises:
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from umbel.common.failure import MEMORY, Failure
 from umbel_operator.agent import identity
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import FINISHED, ClientStage, client_stage
-from umbel_operator.agent.managed_client import GOING_SECONDS, ManagedClient
+from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, ManagedClient
 from umbel_operator.agent.plan import ClientPlan, Clocks, Draft, Object
 from umbel_operator.agent.policy import Decision
-from umbel_operator.conditions import Condition, merge
+from umbel_operator.conditions import Condition, merge, seconds
 
 ACCEPTED = "Accepted"
 READY = "Ready"
@@ -40,6 +42,7 @@ WAITING_FOR_CERTIFICATE = "WaitingForCertificate"
 WAITING_FOR_SERVER = "WaitingForServer"
 BAD_CERTIFICATE = "CertificateNotUsable"
 SUSPENDED = "Suspended"
+RECOVERED_SECONDS = 600.0  # a client that was killed for its memory runs well until its next task
 
 
 def reconcile(
@@ -72,7 +75,8 @@ def reconcile(
     stage = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
     if client.terms and not privacy:
         stage = replace(stage, runs=False)
-    ready = _start_or_stop(client, managed, fault, stage, clocks, draft)
+    diagnosis = _start_or_stop(client, managed, fault, stage, clocks, draft)
+    ready, failure = diagnosis.ready, _failure(client, diagnosis, clocks.now, draft)
     draft.look_again(stage.again)
     status = _status(
         client,
@@ -80,6 +84,7 @@ def reconcile(
         request,
         stage.final_round,
         clocks.now,
+        failure,
     )
     return ClientPlan(tuple(draft.actions), status, draft.again)
 
@@ -110,7 +115,7 @@ def plan_error_report(client: FederatedClient, condition: Condition, now: float)
     ]
     final = (client.status.get("finalModel") or {}).get("round")
     request = client.status.get("certificateRequest") or ""
-    return ClientPlan(status=_status(client, (*kept, condition), request, final, now))
+    return ClientPlan(status=_status(client, (*kept, condition), request, final, now, _reported(client)))
 
 
 # ---- pieces
@@ -164,19 +169,38 @@ def _install_certificate(
 
 def _start_or_stop(
     client: FederatedClient, managed: ManagedClient, fault: str | None, stage: ClientStage, clocks: Clocks, draft: Draft
-) -> Condition:
-    """Plans to start or stop the client, and returns the condition Ready."""
+) -> Diagnosis:
+    """Plans to start or stop the client, and returns what it is doing."""
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
     managed.run(stage.runs and (managed.runs or fault is None), draft)
     if client.desired == "Suspended":
-        return Condition(READY, "False", SUSPENDED, "the job, or the silo at the hub, is suspended")
+        return Diagnosis(Condition(READY, "False", SUSPENDED, "the job, or the silo at the hub, is suspended"))
     if client.desired == "Finished":
-        return Condition(READY, "False", FINISHED, "the job has ended")
+        return Diagnosis(Condition(READY, "False", FINISHED, "the job has ended"))
     if not managed.runs and (waiting := _waiting_condition(client, fault)):
-        return waiting
+        return Diagnosis(waiting)
     diagnosis = managed.diagnose(clocks)
     draft.look_again(diagnosis.again)
-    return diagnosis.ready
+    return diagnosis
+
+
+def _reported(client: FederatedClient) -> Failure | None:
+    return Failure.read(client.status.get("failure"))
+
+
+def _failure(client: FederatedClient, diagnosis: Diagnosis, now: float, draft: Draft) -> Failure | None:
+    """A failure stays in the status until the client runs again, and so also after the job's end."""
+    failure = diagnosis.failure or _reported(client)
+    if failure is None or diagnosis.ready.status != "True":
+        return failure
+    before, left = client.condition(READY), RECOVERED_SECONDS
+    if before.get("status") == "True":
+        with contextlib.suppress(ValueError):  # the hub may have stored any text
+            left -= now - seconds(before.get("lastTransitionTime", ""))
+    if failure.reason != MEMORY or left <= 0:
+        return None
+    draft.look_again(left)
+    return failure
 
 
 def _waiting_condition(client: FederatedClient, fault: str | None) -> Condition | None:
@@ -190,7 +214,12 @@ def _waiting_condition(client: FederatedClient, fault: str | None) -> Condition 
 
 
 def _status(
-    client: FederatedClient, conditions: Iterable[Condition], request: str, final: int | None, now: float
+    client: FederatedClient,
+    conditions: Iterable[Condition],
+    request: str,
+    final: int | None,
+    now: float,
+    failure: Failure | None = None,
 ) -> Object | None:
     """Returns None if the hub has this status already."""
     status: Object = {
@@ -201,6 +230,11 @@ def _status(
         status["certificateRequest"] = request
     if final is not None:
         status["finalModel"] = {"round": final}
+    # The CRD of a hub older than 0.4 drops the failure, which is no reason to write it again and again.
+    if "failure" not in client.status and _same(status, client.status):
+        return None
+    if failure is not None:
+        status["failure"] = failure.as_json()
     return None if _same(status, client.status) else status
 
 

@@ -18,7 +18,7 @@ from umbel.job import FederatedJob, load
 from umbel.manifest.stored import warn_of_changes
 from umbel.report.units import in_rounds, short
 from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
-from umbel.runner import tables
+from umbel.runner import final_rows, tables
 from umbel.runner.directory import RunDirectory, fresh_path
 from umbel.runner.forking import servers
 from umbel.runner.local import last_round, run_job, write_results
@@ -204,6 +204,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     written = write_results(run, result)
     if result.outcome == "Misconfigured":
         raise CliError(f"{result.reason} (see {short(run.server_log)})")
+    for warning in final_rows.warnings(run):
+        click.echo(warning, err=True)
     if job.spec.app.program:
         return print_result(run, job)
     if result.outcome == "Complete":

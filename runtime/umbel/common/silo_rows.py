@@ -28,7 +28,7 @@ SOME: Final = "Some"
 NONE: Final = "None"
 ROUNDS: Final = (ALL, SOME, NONE)
 
-FILE: Final = "silos.json"  # the final rows, in the server's state folder and in the folder of a local run
+FILE: Final = "silos.json"  # the final rows, in the server's state folder
 LONGEST_NAME = 253
 MOST_NAMES = 5  # in one warning
 MOST_FAILURES = 5  # warnings about different exceptions

@@ -1,4 +1,4 @@
-"""Makes the report of a run: one HTML page, which shows only released values, and nothing about a single silo."""
+"""Makes the report of a run: one HTML page, which shows only released values, and the table of silos."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from umbel.common.silo_rows import SiloRow, warnings
 from umbel.core.round_record import PHASES
 from umbel.energy.settings import Energy
 from umbel.report import charts as report_charts
@@ -16,6 +17,7 @@ from umbel.report.footprint import footprint
 from umbel.report.parts import figure, header, page, section, table
 from umbel.report.pooled import pooled_section
 from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric_names
+from umbel.report.silos import silos_section
 from umbel.report.units import in_bytes, in_grams, in_kwh, in_percent, in_seconds
 
 OUTCOME_WORDS = {"timedOut": "timed out"}
@@ -28,7 +30,8 @@ class Report:
     """Everything that the report of a run shows.
 
     ``outcome`` is Complete or Failed, and empty while the job has not ended. ``measured_kwh`` is the energy that the
-    run's machine used, or 0 if it was not measured.
+    run's machine used, or 0 if it was not measured. ``silos`` is empty for a pool, a simulation, and a run older
+    than 0.4.
     """
 
     job: str
@@ -39,15 +42,19 @@ class Report:
     records: Sequence[Record]
     energy: Energy = field(default_factory=Energy)
     measured_kwh: float = 0.0
+    silos: Sequence[SiloRow] = ()
 
 
 def render(report: Report) -> str:
+    silos, warned = silos_section(report.silos), bool(warnings(report.silos))
     sections = [
         _tiles(report),
+        *(silos if warned else ()),
         *_curves(report.records),
         *pooled_section(report.records),
         *_spreads(report.records),
-        *_rounds(report.records),
+        *_rounds(report.records, len(report.silos)),
+        *(() if warned else silos),
         *_energy(report),
         _settings(report.settings),
     ]
@@ -123,7 +130,7 @@ def _spreads(records: Sequence[Record]) -> Iterable[str]:
     yield section("Spread over clients", note, [*figures, f'<figure class="wide">{table(head, rows)}</figure>'])
 
 
-def _rounds(records: Sequence[Record]) -> Iterable[str]:
+def _rounds(records: Sequence[Record], listed: int) -> Iterable[str]:
     if not records:
         return
     labels = [str(r.round) if r.committed else f"{r.round} (attempt {r.attempt}, abandoned)" for r in records]
@@ -149,7 +156,7 @@ def _rounds(records: Sequence[Record]) -> Iterable[str]:
         for title, series, unit in parts
     ]
     yield section("Rounds", report_charts.grouping_note(len(records)), figures)
-    yield _table(records)
+    yield _table(records, listed)
     yield from _clipped(records)
 
 
@@ -165,13 +172,14 @@ def _phases_shown(records: Sequence[Record]) -> tuple[str, Sequence[str]]:
     return f"Time by phase (without {in_seconds(sum(waits))} of waiting for members)", PHASES[1:]
 
 
-def _table(records: Sequence[Record]) -> str:
+def _table(records: Sequence[Record], listed: int) -> str:
     names = list(dict.fromkeys(name for r in records for name in labelled(r)))
     head = ["round", "members", "examples", "seconds", "up", "down", *names]
     rows = []
     for r in records:
         values = labelled(r)
-        arrived = f"{r.counts['full'] + r.counts['partial']} of {r.invited}"
+        of = f"{listed} ({r.invited} invited)" if listed > r.invited else str(r.invited)
+        arrived = f"{r.counts['full'] + r.counts['partial']} of {of}"
         cells = [
             str(r.round) if r.committed else f"{r.round} abandoned{': ' + r.reason if r.reason else ''}",
             arrived,

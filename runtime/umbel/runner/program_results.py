@@ -11,7 +11,9 @@ from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.manifest.fields.app import STOCK_APP
+from umbel.report.silos import silos_section
 from umbel.report.style import STYLE
+from umbel.runner import final_rows
 from umbel.runner.directory import RunDirectory
 from umbel.runner.restarts import without_silos
 
@@ -47,7 +49,7 @@ def write_page(run: RunDirectory, job: FederatedJob, target: Path) -> Path:
     if is_analysis(job) and run.result.exists():
         from umbel.analytics.report import page
 
-        content = page(job.metadata.name, read(run))
+        content = page(job.metadata.name, read(run), final_rows.read(run))
     else:
         content = _plain_page(run, html.escape(job.metadata.name))
     try:
@@ -62,6 +64,6 @@ def _plain_page(run: RunDirectory, name: str) -> str:
     result = run.result.read_text("utf-8") if run.result.exists() else ""
     return (
         f'<!doctype html>\n<html lang="en"><head><meta charset="utf-8"><title>{name}</title><style>{STYLE}</style>'
-        f"</head><body><main><h1>{name}</h1><p>{html.escape(outcome)}</p><pre>{html.escape(result)}</pre></main>"
-        "</body></html>\n"
+        f"</head><body><main><h1>{name}</h1><p>{html.escape(outcome)}</p><pre>{html.escape(result)}</pre>"
+        f"{''.join(silos_section(final_rows.read(run)))}</main></body></html>\n"
     )

@@ -12,7 +12,7 @@ from umbel.manifest.notation import scalar
 from umbel.report import page as report_page
 from umbel.report import records
 from umbel.report.units import in_seconds
-from umbel.runner import program_results
+from umbel.runner import final_rows, program_results
 from umbel.runner.directory import RunDirectory
 from umbel.runner.restarts import without_silos
 from umbel.simulation.settings import SimulationPlan, prepare
@@ -39,6 +39,7 @@ def write_report(run: RunDirectory, out: Path | None = None, energy: Path | None
         records=records.read(run.history),
         energy=read(energy or run.energy),
         measured_kwh=run.measured_kwh,
+        silos=final_rows.read(run),
     )
     return save(report, out or run.report)
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import aiohttp
 
+from umbel.common import silo_rows
 from umbel.report import records
 from umbel.wire.credentials import Credentials
 from umbel.wire.tls import client_context
@@ -50,6 +51,7 @@ class Status:
     evaluate: Mapping[str, float] = field(default_factory=dict)
     history: tuple[records.Record, ...] = ()
     best: Mapping[str, Any] = field(default_factory=dict)
+    silos: tuple[silo_rows.SiloRow, ...] = ()
 
 
 def parse(data: Mapping[str, Any]) -> Status:
@@ -70,6 +72,7 @@ def parse(data: Mapping[str, Any]) -> Status:
         evaluate=dict(metrics.get("evaluate") or {}),
         best=dict((data.get("model") or {}).get("best") or {}),
         history=tuple(records.parse(r) for r in data.get("history") or ()),
+        silos=tuple(silo_rows.read_all(data)),
     )
 
 

@@ -15,14 +15,15 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from umbel.common import exit_codes, files
+from umbel.common.failure import Failure
 from umbel.rounds.reasons import DEADLINE_EXCEEDED, PROGRAM_COMPLETE, TOO_FEW_EXAMPLES
+from umbel.runner import final_rows, processes
 from umbel.runner import port as ports
-from umbel.runner import processes
 from umbel.runner.forking.servers import ForkServers
 from umbel.runner.identities import Identities
 from umbel.runner.processes import CommandLines
@@ -50,11 +51,13 @@ class RunResult:
     Attributes:
         outcome: Complete, Failed, Stopped or Misconfigured.
         status: The server's last status.
+        failures: Why clients have ended for good, as far as that is known.
     """
 
     outcome: str
     reason: str
     status: Status | None
+    failures: Mapping[str, Failure] = field(default_factory=dict)
 
 
 class Supervisor:
@@ -94,6 +97,7 @@ class Supervisor:
         self._run = commands.run
         self._running: dict[str, Spawned] = {}
         self._failed: dict[str, str] = {}
+        self._failures: dict[str, Failure] = {}
         self._address = ""
         self._server_finished = False  # it has ended the job, and so has told the clients
         self._ready = asyncio.Event()
@@ -134,7 +138,7 @@ class Supervisor:
             for number in signals:
                 loop.remove_signal_handler(number)
         outcome, reason = self._end.result()
-        return RunResult(outcome, reason, self._status)
+        return RunResult(outcome, reason, self._status, self._failures)
 
     async def _until_ended(self, tasks: list[asyncio.Task[None]]) -> None:
         """Wait for the end. If a task fails, raise its exception."""
@@ -181,11 +185,13 @@ class Supervisor:
         await self._ready.wait()
         log = None if name == self._commands.debugged else self._run.client_log(name)
         dataset = self._silos[name]
-        _, ended = await self._keep(
+        code, ended = await self._keep(
             name, Restarts(CLIENT_DONE), lambda: self._commands.silo(name, dataset, self._address), log
         )
         if not isinstance(ended, GaveUp):
             return
+        if failure := final_rows.failure_of(code, self._run.silo_state(name)):
+            self._failures[name] = failure
         line = processes.last_line(log) if ended.misconfigured and log else ""
         said = line.partition("umbel: ")[2] or line  # a library may have left an unfinished line in front of it
         self._failed[name] = f"{ended.reason}: {said}" if said else ended.reason

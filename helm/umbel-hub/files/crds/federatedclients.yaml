@@ -304,3 +304,18 @@ spec:
                     type: integer
                     minimum: 0
                     format: int64
+              failure:
+                description: Set if the client has given up, or was killed for its memory.
+                type: object
+                required: [reason]
+                properties:
+                  reason:
+                    description: The kind of the failure.
+                    type: string
+                    enum: [Code, Memory, Data, Policy]
+                  exception:
+                    description: >-
+                      The exception's type, file and line, if the silo's site file allows it. Never its
+                      message.
+                    type: string
+                    maxLength: 200

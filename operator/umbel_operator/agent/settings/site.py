@@ -57,6 +57,11 @@ class Policy(Part):
         description="Maximum activeDeadlineSeconds of a job. It also limits how long the job's client stays in "
         "this silo.",
     )
+    share_exceptions: Flag = Field(
+        default=False,
+        description="If a job's code raises, tell its author the exception's type, file and line, but not its message. "
+        "Has no effect under differential privacy.",
+    )
     privacy: PrivacyMinimum = Field(
         default_factory=PrivacyMinimum, description="The minimum privacy settings that a job must have."
     )

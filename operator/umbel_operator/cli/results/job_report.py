@@ -7,6 +7,8 @@ from typing import Any
 
 import click
 
+from umbel.common import silo_rows
+from umbel.common.silo_rows import SiloRow
 from umbel.energy.settings import Energy
 from umbel.job import FederatedJob, parse, resolve
 from umbel.report import records
@@ -28,7 +30,18 @@ async def read_report(kube: Kube, volume: ModelVolume, live: Object | None, imag
     job = await _manifest(kube, volume) if live else None
     last = max((record.round for record in rounds if record.committed), default=0)
     total = job.spec.rounds.total if job else volume.total or last
-    return Report(volume.job, outcome, reason, total, dict(settings(job)) if job else {}, rounds, energy)
+    silos = await read_silos(kube, volume, live, image)
+    shown = dict(settings(job)) if job else {}
+    if shown and silos:  # the server's manifest lacks those that it has never admitted
+        shown["silos"] = str(len(silos))
+    return Report(volume.job, outcome, reason, total, shown, rounds, energy, silos=silos)
+
+
+async def read_silos(kube: Kube, volume: ModelVolume, live: Object | None, image: str) -> list[SiloRow]:
+    """The job's status knows more than its server did, such as a pending approval. The server's rows outlive it."""
+    if live is not None:
+        return silo_rows.read_all(live.get("status"))
+    return silo_rows.from_text(await read_files(kube, volume, image, f"job/{silo_rows.FILE}"))
 
 
 def _intact(history: str, volume: ModelVolume) -> str:

@@ -6,9 +6,11 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
+from collections.abc import Sequence
 from pathlib import Path
 
 from umbel.analytics import report
+from umbel.common.silo_rows import SiloRow
 from umbel.errors import CliError
 from umbel_operator.cli.output import writing
 from umbel_operator.cli.results import volume_reader, volumes
@@ -38,10 +40,10 @@ async def read(kube: Kube, volume: volumes.ModelVolume, image: str) -> dict[str,
     return found
 
 
-def page(job: str, results: dict[str, bytes]) -> str:
+def page(job: str, results: dict[str, bytes], silos: Sequence[SiloRow] = ()) -> str:
     """Returns the report of an analysis. Raises CliError for the result of another program."""
     try:
-        return report.page(job, json.loads(results[RESULT]))
+        return report.page(job, json.loads(results[RESULT]), silos)
     except (KeyError, TypeError):
         raise CliError(f"{job}: its result is not that of an analysis; `umbel model get` copies it") from None
 

@@ -116,15 +116,16 @@ def report(
 
     async def work(kube: Kube) -> str:
         volume = await readable(kube, namespace or kube.access.namespace, job, uid, pod_labels)
+        live = await job_of(kube, volume)
         if job_results.has_results(volume):
             results = await job_results.read(kube, volume, image or volume.image)
-            page = job_results.page(job, results)
+            silos = await job_report.read_silos(kube, volume, live, image or volume.image)
+            page = job_results.page(job, results, silos)
             for path in export(json.loads(results[job_results.RESULT]), folder) if folder else ():
                 click.echo(path)
             return page
         if folder is not None:
             raise CliError(f"--export: {job} has no result of an analysis; leave the option out")
-        live = await job_of(kube, volume)
         if live is not None and ("analysis" in live["spec"] or "program" in live["spec"].get("app", {})):
             raise CliError(f"{job}: {volumes.FAULTS['no results']}")
         return render(await job_report.read_report(kube, volume, live, image or volume.image, assumptions))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+from collections.abc import Sequence
 from dataclasses import replace
 
 from umbel.analytics.report import figures, survival_figure
@@ -10,8 +11,10 @@ from umbel.analytics.report.console import TABLES
 from umbel.analytics.report.drawing import ReportFigure
 from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS
 from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording
+from umbel.common.silo_rows import SiloRow
 from umbel.report import parts
 from umbel.report.charts import WIDTH
+from umbel.report.silos import silos_section
 
 STYLE = """<style>
 section + .note { margin-top: 10px; }
@@ -31,7 +34,7 @@ svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: curr
 </style>"""
 
 
-def page(name: str, result: Json) -> str:
+def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     """Returns the report as HTML. ``name`` is the job's name."""
     words = Wording(result)
     lead = f"{words.extent()} result.json has every number at full precision."
@@ -42,7 +45,7 @@ def page(name: str, result: Json) -> str:
         "silo, so check that before you share this report."
     )
     sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
-    return parts.page(name, STYLE + parts.header(name, *state, lead), sections, footer)
+    return parts.page(name, STYLE + parts.header(name, *state, lead), [*sections, *silos_section(silos)], footer)
 
 
 def _section(words: Wording, number: int, step: Json) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel.common.failure import describe_end
 from umbel.errors import CliError
 from umbel.job import FederatedJob
 from umbel.report.units import in_bytes, in_percent, in_seconds
@@ -63,6 +64,8 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
         if child.returncode != 0:
             said = child.stdout.decode("utf-8", "replace").strip().splitlines()
             fault = said[-1].removeprefix("umbel: ") if said else f"exit code {child.returncode}"
+            if child.returncode < 0:
+                fault = f"the process that ran `initial` {describe_end(child.returncode)}"
             raise CliError(fault if fault.startswith("spec.") else f"spec.app.client: {job.spec.app.client}: {fault}")
         return measure(file)
 

@@ -7,6 +7,7 @@ random numbers of a client depend on its name.
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -95,7 +96,8 @@ class WorkerProcess:
     def _ended(self) -> NoReturn:
         status = self._process.wait(END_SECONDS)
         how = f"signal {-status}" if status < 0 else f"exit code {status}"
-        raise ClientError(f"a worker process ended while it ran the client's code ({how})") from None
+        hint = "; the machine may be out of memory, so use fewer workers" if -status == signal.SIGKILL else ""
+        raise ClientError(f"a worker process ended while it ran the client's code ({how}){hint}") from None
 
     def close(self) -> None:
         self._connection.close()

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from umbel.common import exit_codes
+from umbel.common.failure import DATA, MEMORY
 from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
 from umbel_operator.agent.lifecycle import final_of, rounds_so_far, settings_to_raise
-from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
-from umbel_operator.conditions import Condition, find, seconds
+from umbel_operator.agent.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
+from umbel_operator.conditions import find, seconds
 
 Object = Mapping[str, Any]
 
@@ -48,6 +50,7 @@ def diagnose(
     unbound: Iterable[str] = (),
     pending_seconds: float = 0.0,
     now: float,
+    shares_exceptions: bool = False,
 ) -> Diagnosis:
     """``unbound``: names of the volumes that are not bound. ``pending_seconds``: for how long no container has run, as
     far as it was observed."""
@@ -65,7 +68,8 @@ def diagnose(
         return _pending(pending_seconds)
     if queued([pod]):
         return not_ready(QUEUED, "its pod waits for admission by a queue of the silo's cluster")
-    return _path_diagnosis(pod) or _container_diagnosis(pod, now) or _pod_diagnosis(pod, list(unbound), pending_seconds)
+    found = _path_diagnosis(pod) or _container_diagnosis(pod, now, shares_exceptions)
+    return found or _pod_diagnosis(pod, list(unbound), pending_seconds)
 
 
 def newest(pods: Iterable[Object]) -> Object | None:
@@ -140,11 +144,11 @@ def _path_diagnosis(pod: Object) -> Diagnosis | None:
         return not_ready(IMAGE_PULL, "the pod's node cannot pull the agent's image, which checks the dataset's paths")
     if next(iter(_ends(status)), {}).get("exitCode") == path_check.MISSING:
         where = f"the log of the pod's container {path_check.CONTAINER} names it"
-        return not_ready(DATA_MISSING, f"a subPath of the dataset does not exist in its volume; {where}")
+        return failed(DATA_MISSING, f"a subPath of the dataset does not exist in its volume; {where}", DATA)
     return None
 
 
-def _container_diagnosis(pod: Object, now: float) -> Diagnosis | None:
+def _container_diagnosis(pod: Object, now: float, shares_exceptions: bool) -> Diagnosis | None:
     """Returns None if no container has been started yet."""
     status = _container(pod)
     state = status.get("state") or {}
@@ -161,12 +165,12 @@ def _container_diagnosis(pod: Object, now: float) -> Diagnosis | None:
         alive = now - seconds(started) if started else SETTLED_SECONDS
         if last is None or alive >= SETTLED_SECONDS or last.get("exitCode") in (exit_codes.DONE, exit_codes.STOPPED):
             return _running(pod, alive)
-        return Diagnosis(_end_condition(last), max(0.5, SETTLED_SECONDS - alive))
+        return replace(_end_diagnosis(last, shares_exceptions), again=max(0.5, SETTLED_SECONDS - alive))
     if last is None:
         return None
     if last.get("exitCode") == 0:
         return not_ready(PENDING, "the client has ended and is being started again")
-    return Diagnosis(_end_condition(last))
+    return _end_diagnosis(last, shares_exceptions)
 
 
 def _running(pod: Object, alive: float) -> Diagnosis:
@@ -178,16 +182,18 @@ def _running(pod: Object, alive: float) -> Diagnosis:
     return without_gpu() if alive >= PROBED_SECONDS else Diagnosis(runs.ready, PROBED_SECONDS - alive)
 
 
-def _end_condition(last: Object) -> Condition:
-    code = last.get("exitCode")
+def _end_diagnosis(last: Object, shares_exceptions: bool) -> Diagnosis:
+    code, message = last.get("exitCode"), last.get("message") or ""
     if last.get("reason") == "OOMKilled":
-        return Condition("Ready", "False", OUT_OF_MEMORY, "the client used more memory than its limit")
+        return failed(OUT_OF_MEMORY, "the client used more memory than its limit", MEMORY)
     if code == exit_codes.MISCONFIGURED:
         words = "the server refused the client, or its code failed (exit code 2): its log in the silo says which"
-        if settings := settings_to_raise(last.get("message") or ""):
+        found = gave_up(message, shares_exceptions) or not_ready(REFUSED, words)
+        if settings := settings_to_raise(message):
             words = f"the model does not fit; raise {settings} or more, and apply the job as a new one"
-        return Condition("Ready", "False", REFUSED, words)
-    return Condition("Ready", "False", CRASH_LOOP, f"the client ends with exit code {code} and is started again")
+            return replace(not_ready(REFUSED, words), failure=found.failure)
+        return found
+    return not_ready(CRASH_LOOP, f"the client ends with exit code {code} and is started again")
 
 
 def _pod_diagnosis(pod: Object, unbound: list[str], pending_seconds: float) -> Diagnosis:

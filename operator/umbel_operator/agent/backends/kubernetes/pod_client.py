@@ -19,6 +19,7 @@ from umbel_operator.agent.backends.kubernetes.diagnosis import (
     running,
 )
 from umbel_operator.agent.backends.kubernetes.path_check import AgentImage, needs_other_image, with_path_check
+from umbel_operator.agent.client_variables import shares_exceptions
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
@@ -223,6 +224,7 @@ class PodClient:
             unbound=self._unbound(),
             pending_seconds=clocks.pending_seconds,
             now=clocks.now,
+            shares_exceptions=shares_exceptions(self._client, self._site),
         )
 
     # ---- pieces

@@ -29,7 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from umbel.client.sent_rounds import SO_FAR
-from umbel.common import files
+from umbel.common import failure, files
 from umbel.common.files import write_private
 from umbel.errors import UmbelError
 from umbel_operator.agent.backends.local.records import ClientStart, Owner
@@ -69,6 +69,7 @@ class ClientFolder:
     privacy: str = ""
     state_id: str = ""
     sent_so_far: str = ""  # the client's message about the rounds in which it has sent an update
+    gave_up: str = ""  # its message about why it cannot take part
 
     @property
     def secrets(self) -> bool:
@@ -220,6 +221,7 @@ def _read_folder(folder: Path) -> ClientFolder | None:
         privacy=_read_text(tls / PRIVACY) or "",
         state_id=(_read_report(folder / STATE_ID) or "")[:16],
         sent_so_far=_read_report(folder / STATE / SO_FAR) or "",
+        gave_up=_read_report(folder / STATE / failure.FILE) or "",
     )
 
 

@@ -19,9 +19,10 @@ from umbel_operator.agent.backends.local.actions import (
 )
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.backends.local.records import Owner
+from umbel_operator.agent.client_variables import shares_exceptions
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, final_of, rounds_sent, rounds_so_far
-from umbel_operator.agent.managed_client import Diagnosis
+from umbel_operator.agent.managed_client import Diagnosis, gave_up
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
 
@@ -152,6 +153,10 @@ class FolderClient(ABC):
     def retain_or_remove_state(self, draft: Draft) -> None:
         for kept in self._folders:
             self._retain_or_remove(kept, draft)
+
+    def _gave_up(self) -> Diagnosis | None:
+        """Returns the reason that the client has left when it ended with exit code 2."""
+        return gave_up(self._own.gave_up if self._own else "", shares_exceptions(self._client, self._site))
 
     def _begin(self, own: ClientFolder, at: float, draft: Draft) -> None:
         begin = RecordFirstStart(own.folder, at)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Literal
 
 from umbel.common import exit_codes
+from umbel.common.failure import MEMORY
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
@@ -18,7 +19,7 @@ from umbel_operator.agent.backends.local.records import ClientStart
 from umbel_operator.agent.backends.process.launcher import ProcessState
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.lifecycle import FINISHED
-from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
+from umbel_operator.agent.managed_client import Diagnosis, failed, not_ready, ready, without_gpu
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import ProcessSettings, SiteFile
 from umbel_operator.names import short_hash
@@ -136,10 +137,13 @@ class ProcessClient(FolderClient):
             alive = self._now - start.started
             if not start.failures or start.last is None or alive >= SETTLED_SECONDS:
                 return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
-            return replace(_end_diagnosis(start.last), again=max(0.5, SETTLED_SECONDS - alive))
-        return _end_diagnosis(state.exit.code if state.exit else None)
+            return replace(self._ended(start.last), again=max(0.5, SETTLED_SECONDS - alive))
+        return self._ended(state.exit.code if state.exit else None)
 
     # ---- pieces
+
+    def _ended(self, code: int | None) -> Diagnosis:
+        return (self._gave_up() if code == exit_codes.MISCONFIGURED else None) or _end_diagnosis(code)
 
     def _alive(self, kept: ClientFolder) -> bool:
         return self._state(kept).alive
@@ -209,6 +213,8 @@ def _end_diagnosis(code: int | None) -> Diagnosis:
         return not_ready(PENDING, "the client was stopped and is being started again")
     if code is None:
         return not_ready(CRASH_LOOP, "the client has disappeared and is started again")
+    if code == 128 + signal.SIGKILL:
+        return failed(CRASH_LOOP, "the client is killed by SIGKILL and is started again; memory may be short", MEMORY)
     if code > 128:
         return not_ready(CRASH_LOOP, f"the client is killed by {_signal(code - 128)} and is started again")
     return not_ready(CRASH_LOOP, f"the client ends with exit code {code} and is started again")

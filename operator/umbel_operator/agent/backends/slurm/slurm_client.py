@@ -10,10 +10,12 @@ A client that is to end gets TERM first, and time to send its work. Then its job
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from umbel.common.failure import MEMORY
 from umbel_operator.agent import time_limit
 from umbel_operator.agent.backends.local import client_command, restarts
 from umbel_operator.agent.backends.local.actions import RecordStart
@@ -34,7 +36,7 @@ from umbel_operator.agent.backends.slurm.scheduler.job_status import (
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.lifecycle import FINISHED
-from umbel_operator.agent.managed_client import Diagnosis, not_ready, ready, without_gpu
+from umbel_operator.agent.managed_client import Diagnosis, failed, not_ready, ready, without_gpu
 from umbel_operator.agent.plan import Clocks, Draft
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.names import short_hash
@@ -134,12 +136,18 @@ class SlurmClient(FolderClient):
         if found.phase is JobPhase.QUEUED and job is not None:
             return self._queued(start, job, found)
         if found.phase is JobPhase.ENDED:
-            return not_ready(found.reason, f"{found.message}; it is submitted again")
+            return self._ended(job, found)
         if found.reason == RUNNING:
             return without_gpu() if own and own.gpu_missing else ready(RUNNING, "the client runs")
         return not_ready(found.reason, found.message)
 
     # ---- pieces
+
+    def _ended(self, job: BatchJob | None, found: JobStatus) -> Diagnosis:
+        words = f"{found.message}; it is submitted again"
+        if found.reason == "OutOfMemory" or (found.reason == "Killed" and job and job.signal == signal.SIGKILL):
+            return failed(found.reason, words, MEMORY)
+        return (self._gave_up() if found.reason == "Refused" else None) or not_ready(found.reason, words)
 
     def _continue(self, own: ClientFolder, start: ClientStart, request: SlurmJob, draft: Draft) -> None:
         """Continues with a start that is still wanted. Behind a relay, the server's address may change without a

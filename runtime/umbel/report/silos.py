@@ -1,0 +1,25 @@
+"""The part of a report that says which of the listed silos took part, and which failed."""
+
+from __future__ import annotations
+
+import html
+from collections.abc import Sequence
+
+from umbel.common import silo_rows
+from umbel.common.silo_rows import SiloRow
+from umbel.report.parts import section, table
+
+NOTE = "Which rounds a silo has missed is not recorded."
+
+
+def silos_section(rows: Sequence[SiloRow]) -> list[str]:
+    """Returns the warnings and the table, or nothing if there are no rows. Silos that need attention come first."""
+    if not rows:
+        return []
+    warnings = "".join(f'<p class="bad">Warning: {html.escape(text)}.</p>' for text in silo_rows.warnings(rows))
+    ordered = sorted(rows, key=lambda row: (not row.failure, row.rounds != silo_rows.NONE))
+    cells = [
+        (row.name, row.state, row.rounds or "unknown", row.failure or "–", row.exception or "–") for row in ordered
+    ]
+    head = ("silo", "state", "rounds", "failure", "exception")
+    return [section("Silos", NOTE, [f'<figure class="wide">{warnings}{table(head, cells)}</figure>'])]

@@ -1,0 +1,43 @@
+"""The table of silos at the end of a local run: the server's rows, and what only the supervisor has seen."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.common import exit_codes, failure, files, silo_rows
+from umbel.common.failure import Failure
+from umbel.common.silo_rows import SiloRow
+from umbel.runner.directory import RunDirectory
+
+
+def failure_of(code: int, state: Path) -> Failure | None:
+    """Returns why a client has ended for good with this exit code, if that is known."""
+    if code == -signal.SIGKILL:
+        return Failure(failure.MEMORY)
+    try:
+        return Failure.in_message((state / failure.FILE).read_bytes()) if code == exit_codes.MISCONFIGURED else None
+    except OSError:
+        return None
+
+
+def store(run: RunDirectory, last_seen: Sequence[SiloRow], failures: Mapping[str, Failure]) -> None:
+    """``last_seen`` counts if the server has stored no rows, because the supervisor has ended the job."""
+    rows = [replace(row, state=silo_rows.ENDED) for row in read(run) or last_seen]
+    for place, row in enumerate(rows):
+        if (known := failures.get(row.name)) and not row.failure:
+            rows[place] = replace(row, failure=known.reason, exception=known.exception)
+    if rows:
+        with contextlib.suppress(OSError):  # the copy of the model reports a full disk
+            files.replace(run.server_state / silo_rows.FILE, silo_rows.as_text(rows).encode())
+
+
+def read(run: RunDirectory) -> list[SiloRow]:
+    return silo_rows.read_file(run.server_state / silo_rows.FILE)
+
+
+def warnings(run: RunDirectory) -> list[str]:
+    return [f"warning: {text}" for text in silo_rows.warnings(read(run))]
