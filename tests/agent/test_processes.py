@@ -111,8 +111,8 @@ def test_a_failure_of_the_users_code_is_reported(api: Api, tmp_path: Path) -> No
         right = datasets(1)
         wrong = {**right, "process": {**right["process"], "appPath": []}}
         agent = job.add("desktop-1", wrong, "--backend=process")
-        said = job.await_condition("desktop-1", "Ready", "Refused")
-        assert "exit code 2" in said["message"]
+        said = job.await_condition("desktop-1", "Ready", "CodeFailed")
+        assert "the job's code failed" in said["message"]
         agent.end()
         agent.site = {**agent.site, **right}
         agent.start()

@@ -9,7 +9,7 @@ from .federation import GONE_SECONDS, Federation, Job, unasked
 pytestmark = pytest.mark.cluster
 
 ENDLESS = 100_000  # rounds of a job that the test ends
-TROUBLES = {"silo-2": "ImagePullBackOff", "silo-3": "Unschedulable", "silo-4": "Refused"}
+TROUBLES = {"silo-2": "ImagePullBackOff", "silo-3": "Unschedulable", "silo-4": "CodeFailed"}
 NOWHERE = {"nodeSelector": {"kubernetes.io/hostname": "nowhere"}}
 SMALL = {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}}
 
@@ -27,7 +27,7 @@ def test_healthy_silos_continue_and_each_failure_is_reported(federation: Federat
         for silo, reason in TROUBLES.items():
             job.until(lambda j, s=silo, r=reason: j.ready(s).get("reason") == r, f"{reason}, in {silo}")
             in_the_job_too(job, silo, reason)
-        assert "its code failed" in job.ready("silo-4")["message"]
+        assert "the job's code failed" in job.ready("silo-4")["message"]
         job.until(lambda j: "the last one ended with exit status 7" in j.client_log("silo-4"), "more in the silo's log")
         in_the_job_too(job, "elsewhere", "NoSuchSilo")
         job.until_round(1)

@@ -91,8 +91,16 @@ def written(run: Run) -> dict[str, bytes]:
 
 
 def assert_unnamed(texts: dict[str, bytes]) -> None:
-    told = re.compile(b"zebra|okapi")
-    assert {name: told.findall(data) for name, data in texts.items() if told.search(data)} == {}
+    """The table of silos has the canary's name. Nothing else has it, and nothing has that of its host."""
+    told, rest = re.compile(b"zebra|okapi"), {name: without_table(name, data) for name, data in texts.items()}
+    assert {name: told.findall(data) for name, data in rest.items() if told.search(data)} == {}
+    assert not [name for name, data in texts.items() if b"okapi" in data]
+
+
+def without_table(name: str, data: bytes) -> bytes:
+    if name == "status" or name.endswith(("state.json", "silos.json")):
+        return re.sub(rb'"silos": ?(\[.*?\]|\{.*?"failed": ?\{\s*\})', b"", data, flags=re.DOTALL)
+    return re.sub(rb"<section><h2>Silos</h2>.*?</section>", b"", data)
 
 
 @pytest.fixture(params=[("grpc", "None"), ("http", "None"), ("http", "Int8")], ids="-".join)

@@ -185,8 +185,9 @@ async def test_a_suspended_job_asks_nothing_and_a_refusal_fails_it_without_the_s
         await served.call("POST", "resume")
         status = await served.until(phase="Failed", reason="SiloRefused", round=3, model={})
         assert status["message"] == "a, b refused secret: NotANumber (age)"
+        assert status["silos"] == [{"name": n, "state": "Ended", "failure": "Data", "rounds": "All"} for n in "ab"]
         assert await asyncio.gather(server, *members) == ["Failed"] * 3
-    assert {path.name for path in served.run.server_state.iterdir()} == {"inquiry.json", "history.jsonl"}
+    assert {path.name for path in served.run.server_state.iterdir()} == {"inquiry.json", "history.jsonl", "silos.json"}
     assert "Smith" not in (served.run.server_state / "inquiry.json").read_text()
     assert "Smith" in (served.run.silo_state("a") / "notices.jsonl").read_text()
     async with served.serving(epoch=2):

@@ -175,7 +175,9 @@ class CheckedClient(UserCodeCaller):
         except Unsupported as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
-            return DeclinedReply(f"`{method}` is not supported", True, self._failure(error)), state
+            optional = not task.train and type(error) is Unsupported  # a silo need not evaluate
+            failure = None if optional else self._failure(error)
+            return DeclinedReply(f"`{method}` is not supported", unsupported=True, failure=failure), state
         except Unfinished as error:
             log.error("round %d: %s", task.round, error)
             if not dropped():

@@ -257,9 +257,20 @@ async def test_a_rank_that_raises_stops_the_others_and_the_silo_declines(
     async with ranks(Faulty(bad), 2, tmp_path) as made:
         decline = await made.perform()
         assert decline is not None
-        assert decline.reason == pb.DECLINE_ERROR
+        assert (decline.reason, decline.failure.reason) == (pb.DECLINE_ERROR, "Code")
     assert await made.followers[0] == 0
     assert "the client's `fit` raised" in caplog.text
+
+
+async def test_a_rank_without_memory_is_the_cause_of_what_the_others_raise(tmp_path: Path) -> None:
+    class Short(App):
+        def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+            raise MemoryError if ctx.rank else RuntimeError("connection closed by peer")
+
+    async with ranks(Short(2), 2, tmp_path) as made:
+        decline = await made.perform()
+        assert decline is not None
+        assert decline.failure.reason == "Memory"
 
 
 async def test_ranks_that_wait_in_vain_for_a_failed_one_are_started_again(tmp_path: Path) -> None:

@@ -1,0 +1,57 @@
+"""A whole run in which silos fail in different ways: the console, the server's rows and the report name each one."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+import umbel
+
+pytestmark = pytest.mark.process
+
+CLIENT = """\
+import os, signal, numpy as np, umbel
+
+class App(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1)}
+
+    def num_examples(self, ctx):
+        return {}["patient-4711"] if ctx.silo == "silo-4" else 100
+
+    def fit(self, parameters, ctx):
+        if ctx.silo == "silo-5":
+            open("patient-4711")
+        if ctx.silo == "silo-6" and ctx.round == 2:
+            os.kill(os.getpid(), signal.SIGKILL)  # as the kernel does when memory runs out
+        return umbel.Update({"w": parameters["w"] + 1})
+
+app = App()
+"""
+REPORT_ROW = "<td>silo-5</td><td>Ended</td><td>None</td><td>Code</td><td>FileNotFoundError in client.py, line 12</td>"
+
+
+def test_a_complete_run_names_the_silos_that_failed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """No silo has an `evaluate`, which is not a failure."""
+    (tmp_path / "client.py").write_text(CLIENT)
+    silos = [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, 7)]
+    spec = {"app": {"client": "client:app"}, "silos": silos, "rounds": {"total": 3, "quorum": 3}}
+    manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
+    run = umbel.run(tmp_path / "job.yaml", out=tmp_path / "run", quiet=True)
+    assert run.outcome == "Complete"
+    stored = (run.path / "server/state/silos.json").read_text()
+    assert [tuple(row.values())[2:] for row in json.loads(stored)["silos"]] == [
+        *[("All",)] * 3,
+        ("Code", "KeyError in client.py, line 8", "None"),
+        ("Code", "FileNotFoundError in client.py, line 12", "None"),
+        ("Some",),
+    ]
+    said, page = capsys.readouterr().err, (run.path / "report.html").read_text()
+    assert "warning: the job's code failed in silo-4 (KeyError in client.py, line 8), and the job ended with" in said
+    assert "silo-6: the process of the client's code was killed by SIGKILL; the machine may be out of memory" in said
+    assert REPORT_ROW in page
+    assert "<td>4 of 6 (5 invited)</td>" in page
+    assert "4711" not in page + stored
