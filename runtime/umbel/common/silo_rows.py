@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -81,9 +81,10 @@ class SiloRow:
 
 def from_status(status: Mapping[str, Any], listed: Iterable[str]) -> list[SiloRow]:
     """Returns a row for each listed silo, from a server's status. A silo about which it says nothing is `UNKNOWN`, as
-    all are with a server older than 0.4."""
+    all are with a server older than 0.4. ``otherSilos`` may have one row without a name for all that have none."""
     rows = {row.name: row for row in read_all(status)}
-    return [rows.get(name) or SiloRow(name, UNKNOWN) for name in listed]
+    others = SiloRow.read(status.get("otherSilos"))
+    return [rows.get(name) or replace(others, name=name) for name in listed]
 
 
 def read_all(status: object) -> list[SiloRow]:
