@@ -12,21 +12,21 @@ from collections.abc import Iterable, Sequence
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.approvals.request import ApprovalRequest
-from umbel_operator.agent.approvals.series import Series, job_key
+from umbel_operator.agent.approvals.series import JobSeries, job_key
 from umbel_operator.agent.record import entries
 from umbel_operator.agent.record.chain import Entry
 from umbel_operator.agent.record.writer import AuditRecord, unusable
 from umbel_operator.agent.settings.site import SiteFile
 
 
-def covering(request: ApprovalRequest, answers: Answers, known: Iterable[Series], site: SiteFile) -> list[Series]:
+def covering(request: ApprovalRequest, answers: Answers, known: Iterable[JobSeries], site: SiteFile) -> list[JobSeries]:
     """Returns the series that can decide about a request."""
     if approval_state(request, answers) in ("Approved", "Denied"):
         return []
     return [series for series in known if series.covers(request, site)]
 
 
-def series_answer(request: ApprovalRequest, candidates: Iterable[Series], recorded: Sequence[Entry]) -> Answers:
+def series_answer(request: ApprovalRequest, candidates: Iterable[JobSeries], recorded: Sequence[Entry]) -> Answers:
     """Returns the answer of the series in which the job has a place, if there is one."""
     for series in candidates:
         if job_key(request) in entries.counted_jobs(recorded, series):
@@ -61,7 +61,7 @@ async def take_place(
     return series is not None
 
 
-def _with_room(request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord) -> Series | None:
+def _with_room(request: ApprovalRequest, queue: ApprovalQueue, site: SiteFile, record: AuditRecord) -> JobSeries | None:
     for series in covering(request, queue.answers, queue.series, site):
         if not series.closed(entries.counted_jobs(record.known(), series), today(), job_key(request)):
             return series

@@ -11,7 +11,7 @@ from umbel_operator import logs
 from umbel_operator.access import AccessError
 from umbel_operator.agent.approvals.answers import Answers, ApprovalAnswer, SeriesAnswer, read_answers
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests, request_of, requests_text
-from umbel_operator.agent.approvals.series import Series, read_series
+from umbel_operator.agent.approvals.series import JobSeries, read_series
 from umbel_operator.agent.approvals.store import ApprovalStore, Documents
 from umbel_operator.agent.audit import Audit
 from umbel_operator.agent.backends.base import BackendError
@@ -35,7 +35,7 @@ class ApprovalQueue:
 
     def __init__(self, store: ApprovalStore | None, audit: Audit) -> None:
         self.answers: Answers = {}
-        self.series: list[Series] = []
+        self.series: list[JobSeries] = []
         self._store = store
         self._fault = ""  # why the answers were not read
         self._read = store is None  # whether the answers were read once

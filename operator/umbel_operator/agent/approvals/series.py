@@ -33,7 +33,7 @@ _IDENTITY = ("name", "job", "uid", "continues_uid", "terms")  # of the job, or c
 Path = tuple[str, ...]
 
 
-class Series(BaseModel):
+class JobSeries(BaseModel):
     """An administrator's approval of the ``first`` job and of others like it.
 
     ``vary``: the names of the values that may differ. ``jobs``: their largest number, with the first. ``until``: the
@@ -158,14 +158,14 @@ def _names(path: Path) -> Iterator[str]:
     return (".".join(path[:length]) for length in range(1, len(path) + 1))
 
 
-_STORED = TypeAdapter(list[Series])
+_STORED = TypeAdapter(list[JobSeries])
 
 
-def series_text(known: Iterable[Series]) -> str:
+def series_text(known: Iterable[JobSeries]) -> str:
     return _STORED.dump_json(list(known), indent=1, exclude_defaults=True).decode()
 
 
-def read_series(text: str) -> list[Series]:
+def read_series(text: str) -> list[JobSeries]:
     """Raises ValueError. Series that cannot be read approve nothing."""
     try:
         return _STORED.validate_json(text or "[]")

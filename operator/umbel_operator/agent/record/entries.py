@@ -13,7 +13,7 @@ from typing import Any
 
 from umbel_operator.agent.approvals.answers import ApprovalAnswer
 from umbel_operator.agent.approvals.request import ApprovalRequest
-from umbel_operator.agent.approvals.series import Series, job_key
+from umbel_operator.agent.approvals.series import JobSeries, job_key
 from umbel_operator.agent.policy import Decision
 from umbel_operator.agent.privacy.ledger import Debit, Grants, Ledger
 from umbel_operator.agent.record.chain import Entry
@@ -53,13 +53,13 @@ def decided(
     return entry if answer is None else {**entry, "answer": asdict(answer)}
 
 
-def counted(request: ApprovalRequest, series: Series) -> Entry:
+def counted(request: ApprovalRequest, series: JobSeries) -> Entry:
     """Gives a job one of the places in a series. It keeps that place also after the series' last day."""
     place = {"series": series.name, "key": job_key(request), "limits": series.limits}
     return {"audit": COUNTED, **_job(request.stored()), **place}
 
 
-def counted_jobs(entries: Iterable[Entry], series: Series) -> set[str]:
+def counted_jobs(entries: Iterable[Entry], series: JobSeries) -> set[str]:
     """Returns the `job_key` of each job that has a place in the series."""
     return {entry["key"] for entry in entries if entry["audit"] == COUNTED and entry["series"] == series.name}
 

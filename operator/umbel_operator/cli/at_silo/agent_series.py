@@ -16,7 +16,7 @@ from umbel_operator import kube
 from umbel_operator.agent.approvals.answers import approval_state
 from umbel_operator.agent.approvals.counting import today
 from umbel_operator.agent.approvals.request import ApprovalRequest
-from umbel_operator.agent.approvals.series import Series, check_present, obstacle, series_text, variable_name
+from umbel_operator.agent.approvals.series import JobSeries, check_present, obstacle, series_text, variable_name
 from umbel_operator.agent.approvals.store import SERIES, ApprovalStore
 from umbel_operator.agent.record import chain, entries
 from umbel_operator.cli.at_silo.agent_audit import printable, record_store, user_name
@@ -33,7 +33,7 @@ class SeriesOptions:
     until: datetime.date | None
     vary: tuple[str, ...]
 
-    def series_of(self, request: ApprovalRequest) -> Series:
+    def series_of(self, request: ApprovalRequest) -> JobSeries:
         """Raises CliError."""
         if self.jobs is None and self.until is None:
             raise CliError("--vary: is for a series, which needs an end; add --jobs or --until")
@@ -45,7 +45,7 @@ class SeriesOptions:
             except ValueError as error:
                 raise CliError(f"--vary {given}: {error}") from None
         name, first = f"series-{secrets.token_hex(4)}", replace(request, series="")
-        return Series(
+        return JobSeries(
             name=name, first=first, vary=self.vary, jobs=self.jobs, until=self.until, by=user_name(), at=now()
         )
 
@@ -53,7 +53,7 @@ class SeriesOptions:
 def approve_series(name: str, digest: str | None, options: SeriesOptions, state: AgentState) -> None:
     """Raises CliError."""
 
-    async def work(stores: Sequence[ApprovalStore]) -> Series:
+    async def work(stores: Sequence[ApprovalStore]) -> JobSeries:
         stored, request = chosen(name, [await StoredApprovals.read(store) for store in stores], state, digest)
         if fault := obstacle(request, state.site):
             raise CliError(f"{name}: {fault}")
@@ -82,7 +82,7 @@ def series_command(revoke: str, **where: Any) -> None:
     """List the series of jobs that you have approved with `approve --jobs` or `--until`, or revoke one."""
     state = AgentState.of(**where)
 
-    async def work(stores: Sequence[ApprovalStore]) -> list[Series]:
+    async def work(stores: Sequence[ApprovalStore]) -> list[JobSeries]:
         found = [(store, series) for store in stores for series in (await StoredApprovals.read(store)).series]
         for store, series in found:
             if series.name == revoke:
@@ -113,7 +113,7 @@ def series_lines(request: ApprovalRequest, stored: StoredApprovals, state: Agent
                 yield f"{series.name} would cover it, but has expired, is used up, or the agent has not read it."
 
 
-def _added(known: list[Series], series: Series) -> list[Series]:
+def _added(known: list[JobSeries], series: JobSeries) -> list[JobSeries]:
     """A command that is repeated must not double the number of jobs."""
     for other in known:
         if other.first.fingerprint == series.first.fingerprint:
@@ -122,7 +122,7 @@ def _added(known: list[Series], series: Series) -> list[Series]:
     return [*known, series]
 
 
-async def _change(store: ApprovalStore, change: Callable[[list[Series]], list[Series]]) -> None:
+async def _change(store: ApprovalStore, change: Callable[[list[JobSeries]], list[JobSeries]]) -> None:
     for _ in range(TRIES):
         stored = await StoredApprovals.read(store)
         if await store.write_answers(series_text(change(stored.series)), stored.documents.series, SERIES):
@@ -140,7 +140,7 @@ async def _recorded(silo: str, place: Path | SiloNamespace) -> list[chain.Entry]
         return None
 
 
-def _list(known: Sequence[Series], recorded: Sequence[chain.Entry] | None) -> None:
+def _list(known: Sequence[JobSeries], recorded: Sequence[chain.Entry] | None) -> None:
     rows = [["SERIES", "NAMESPACE", "FIRST JOB", "DATASET", "JOBS", "UNTIL", "VARY", "BY", "STATUS"]]
     for series in known:
         counted = entries.counted_jobs(recorded or (), series)

@@ -14,7 +14,7 @@ from umbel.errors import CliError
 from umbel_operator.agent.approvals.answers import Answers, read_answers
 from umbel_operator.agent.approvals.counting import covering
 from umbel_operator.agent.approvals.request import ApprovalRequest, read_requests
-from umbel_operator.agent.approvals.series import Series, read_series
+from umbel_operator.agent.approvals.series import JobSeries, read_series
 from umbel_operator.agent.approvals.shown import ShownRequests
 from umbel_operator.agent.approvals.store import ApprovalStore, Documents, FolderStore, stores_of
 from umbel_operator.agent.settings.site import SiteFile
@@ -48,7 +48,7 @@ class StoredApprovals:
         return _given(read_answers, self.documents.answers, "answers")
 
     @property
-    def series(self) -> list[Series]:
+    def series(self) -> list[JobSeries]:
         return _given(read_series, self.documents.series, "series")
 
     def answers_for(self, request: ApprovalRequest, site: SiteFile) -> Answers:

@@ -19,7 +19,7 @@ from umbel.privacy.terms import JobTerms
 from umbel_operator.agent import worker
 from umbel_operator.agent.approvals import counting, store
 from umbel_operator.agent.approvals.request import ApprovalRequest, request_of
-from umbel_operator.agent.approvals.series import Series, read_series, series_text
+from umbel_operator.agent.approvals.series import JobSeries, read_series, series_text
 from umbel_operator.agent.record import writer
 
 ALLOWED, PENDING = "PolicyAllows", "ApprovalPending"
@@ -38,8 +38,8 @@ def request(terms: JobTerms | None = TERMS, **spec: Any) -> ApprovalRequest:
     return request_of(client(terms=terms and terms.text, **spec))
 
 
-def series_of(first: ApprovalRequest, *vary: str) -> Series:
-    (stored,) = read_series(series_text([Series(name="s", first=first, vary=vary, jobs=3, by="ada", at="t")]))
+def series_of(first: ApprovalRequest, *vary: str) -> JobSeries:
+    (stored,) = read_series(series_text([JobSeries(name="s", first=first, vary=vary, jobs=3, by="ada", at="t")]))
     return stored
 
 
