@@ -59,10 +59,18 @@ validation:
 
 # Monitoring links each runbook.
 not_in_nav: /runbooks/
+# Messages of earlier releases name these files, which only say where their page is now.
+exclude_docs: |
+  /large-models.md
+  /model.md
+  /platforms.md
+  /site.md
+  /tables.md
 
 nav:
   - Home:
       - index.md
+      - how-it-works.md
       - tutorial.md
       - demo.md
       - troubleshooting.md
@@ -115,12 +123,15 @@ nav:
       - reference/python.md
       - reference/conditions.md
       - reference/algorithms.md
+      - reference/algorithm-interface.md
       - reference/client-reference.md
+      - reference/simulation.md
       - reference/server.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md
       - reference/sizing.md
       - reference/performance.md
+      - reference/published-results.md
       - reference/support.md
       - reference/glossary.md
       - Clients in other languages:

@@ -133,18 +133,12 @@ settings of `app.config`. Settings cannot change once the job runs, but a silo t
 All settings of a job together may take at most 16 KiB as JSON. The one exception is a job whose only settings are up to
 64 numbers, strings and booleans directly in `app.config`: these may be longer.
 
-## Metrics and divergence
+## The range of a metric
 
 A metric is used as it was measured, unless its entry has a `min` or a `max`. A value outside that range is clipped to
 it, which also limits how far one silo can move the mean. Clipping is reported in the silo's log and on the console of
 `umbel run`, and counted as `clipped` in the round's record. A value that is not a finite number is dropped, and
 reported in the same log and console. The silo's other metrics still count.
-
-A job fails with `Diverged` when the new model is not finite, or when the loss was infinite or far above the best one in
-ten evaluations in a row. A loss is far above the best one if both of these hold:
-
-- It exceeds the best loss by more than ten times that loss, or it has reached the `max` of `loss`.
-- It is higher than the loss of the first evaluation.
 
 ## Fields for clusters only
 

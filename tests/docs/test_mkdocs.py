@@ -11,6 +11,8 @@ from python_examples import DEFINITIONS
 from .copy import shell
 from .text import ROOT, links
 
+# Messages and charts of released versions name these pages, so a file there leads to the new place.
+MOVED = ("large-models.md", "model.md", "platforms.md", "site.md", "tables.md")
 FORGE = "https://forge.example.org/umbel/blob/main"
 
 
@@ -40,4 +42,4 @@ def test_the_site_builds_and_loads_nothing_from_elsewhere(tmp_path: Path) -> Non
 def test_the_index_links_every_page() -> None:
     indexed = {link.partition("#")[0] for link in links(ROOT / "docs/index.md")}
     manual = {page.relative_to(ROOT / "docs").as_posix() for page in (ROOT / "docs").rglob("*.md")}
-    assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md"}
+    assert {page for page in manual if not page.startswith("runbooks/")} - indexed == {"index.md", *MOVED}

@@ -1,4 +1,4 @@
-"""The page of the resulting model: every way of loading it, and the rule, as they stand there."""
+"""The page of the resulting model: every way of loading it, as it stands there."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-import yaml
 
-from .copy import ENVIRONMENT, PATIENCE, shell
+from .copy import ENVIRONMENT, PATIENCE
 from .text import ROOT, blocks
 
 pytestmark = pytest.mark.process
@@ -81,16 +80,4 @@ def test_a_plain_pipeline_takes_the_model(tmp_path: Path) -> None:
 
 
 def test_every_block_is_tried() -> None:
-    assert len(BLOCKS) == sum(len(under(heading)) for heading in LOADING) + 1
-
-
-def test_a_rule_of_ones_own(tmp_path: Path) -> None:
-    """In a new job, which it is added to as the page says."""
-    shell("umbel new my-job", tmp_path)
-    job = tmp_path / "my-job/job.yaml"
-    (tmp_path / "my-job/rules.py").write_text(BLOCKS[-1])
-    (strategy,) = [block.text for block in blocks("yaml") if block.page == PAGE and "strategy:" in block.text]
-    manifest = yaml.safe_load(job.read_text())
-    manifest["spec"] |= yaml.safe_load(strategy)
-    job.write_text(yaml.safe_dump(manifest))
-    assert "\nComplete: 10 rounds" in shell("umbel run my-job/job.yaml", tmp_path)
+    assert len(BLOCKS) == sum(len(under(heading)) for heading in LOADING)

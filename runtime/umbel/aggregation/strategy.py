@@ -185,7 +185,7 @@ class Strategy(ABC):
     @abstractmethod
     def admit(self, facts: UpdateFacts) -> Admission:
         """Returns the weight and the scale of one update. It must not change the strategy, since the update may still
-        be rejected.
+        be rejected. To add up a number over the updates, return it in ``sums``, and read ``aggregate.sums`` in `step`.
 
         Args:
             facts: The update's examples, steps, norm and metrics. They do not say from which silo it comes.

@@ -52,7 +52,7 @@ def equivalent(strategy: object) -> EquivalentStrategy:
     if refused := sorted(changed - allowed):
         raise FlowerError(
             f"the strategy {own} overrides {', '.join(refused)} of {base}, which Umbel's server cannot call; "
-            "remove that if it only logs or saves, or else write an Umbel strategy (docs/train/model.md)"
+            "remove that if it only logs or saves, or else write an Umbel strategy (docs/train/custom-algorithms.md)"
         )
     name, attributes = STRATEGIES[base]
     return EquivalentStrategy(name, {key: float(getattr(strategy, attribute)) for key, attribute in attributes.items()})

@@ -1,0 +1,57 @@
+"""The examples with which the guides begin run as they stand there."""
+
+from __future__ import annotations
+
+import runpy
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+from commands import umbel
+from safetensors.numpy import load_file
+from sklearn.metrics import precision_score, roc_auc_score
+
+import umbel as api
+
+from .text import ROOT, blocks
+
+SYNTHETIC = ROOT / "examples/synthetic"
+
+
+def first(language: str, page: str) -> str:
+    return next(block.text for block in blocks(language) if block.page == ROOT / "docs" / page)
+
+
+def test_the_strategy_limits_each_step(tmp_path: Path) -> None:
+    for module in SYNTHETIC.glob("*.py"):
+        shutil.copy(module, tmp_path)
+    (tmp_path / "rules.py").write_text(first("python", "train/custom-algorithms.md"))
+    manifest = yaml.safe_load((SYNTHETIC / "job.yaml").read_text())
+    manifest["spec"] |= yaml.safe_load(first("yaml", "train/custom-algorithms.md").replace("0.5", "0.001"))
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    models = []
+    for rounds in ("1", "2"):
+        umbel("simulate", tmp_path, "--rounds", rounds, "-o", tmp_path / rounds)
+        tensors = load_file(tmp_path / rounds / "model.safetensors")
+        models.append(np.concatenate([tensors[name].ravel() for name in sorted(tensors)]))
+    assert 0 < np.linalg.norm(models[1] - models[0]) <= 0.001
+
+
+def test_the_job_of_a_pool(tmp_path: Path) -> None:
+    shutil.copytree(SYNTHETIC, tmp_path, dirs_exist_ok=True)
+    manifest = yaml.safe_load(first("yaml", "hub/devices.md"))
+    manifest["spec"]["app"]["config"] = yaml.safe_load((SYNTHETIC / "job.yaml").read_text())["spec"]["app"]["config"]
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(manifest))
+    assert "Complete: 2 rounds" in umbel("simulate", tmp_path, "--cohort", 300, "--rounds", 2, "-o", tmp_path / "run")
+
+
+def test_the_metrics_are_those_of_the_pooled_data(tmp_path: Path) -> None:
+    (tmp_path / "screening.py").write_text(first("python", "train/metrics.md"))
+    (tmp_path / "job.yaml").write_text(first("yaml", "train/metrics.md"))
+    (row,) = api.simulate(tmp_path, out=tmp_path / "run", quiet=True).history
+    patients = runpy.run_path(str(tmp_path / "screening.py"))["patients"]
+    labels, scores = map(np.concatenate, zip(*map(patients, ("1", "10", "40")), strict=True))
+    assert row["auc"] == pytest.approx(roc_auc_score(labels, scores), abs=0.001)
+    assert row["precision"] == pytest.approx(precision_score(labels, scores > 1))
