@@ -11,6 +11,7 @@ from safetensors.numpy import load_file
 
 import umbel
 from umbel.report import records
+from umbel.runner import final_rows
 from umbel.runner.directory import RunDirectory
 
 from .harness import PATIENCE
@@ -64,3 +65,4 @@ def test_momentum_and_private_parameters_go_on(tmp_path: Path) -> None:
     assert load_file(directory.silo_state("silo-1") / "model.safetensors")["calls"] == 4
     assert [record.round for record in records.read(directory.history)] == [1, 2, 3, 4]
     assert "4 of 4" in directory.report.read_text()
+    assert [row.rounds for row in final_rows.read(directory)] == ["All"], "over two processes of the server"

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import umbel
+from umbel.runner import final_rows
 
 pytestmark = pytest.mark.process
 
@@ -33,11 +34,15 @@ app = App()
 REPORT_ROW = "<td>silo-5</td><td>Ended</td><td>None</td><td>Code</td><td>FileNotFoundError in client.py, line 12</td>"
 
 
-def test_a_complete_run_names_the_silos_that_failed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_complete_run_names_the_silos_that_failed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """No silo has an `evaluate`, which is not a failure."""
+    monkeypatch.setattr(final_rows, "failure_of", lambda *_: None)  # so each reason has to reach the server
     (tmp_path / "client.py").write_text(CLIENT)
     silos = [{"name": f"silo-{n}", "dataset": "d"} for n in range(1, 7)]
     spec = {"app": {"client": "client:app"}, "silos": silos, "rounds": {"total": 3, "quorum": 3}}
+    spec["server"] = {"transports": ["http"]}
     manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
     (tmp_path / "job.yaml").write_text(json.dumps(manifest))
     run = umbel.run(tmp_path / "job.yaml", out=tmp_path / "run", quiet=True)

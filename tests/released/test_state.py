@@ -31,6 +31,8 @@ def test_a_stopped_run_goes_on(file: Path, tmp_path: Path) -> None:
     records = [json.loads(line) for line in history.read_text().splitlines()]
     assert [record["round"] for record in records] == list(range(1, 127))
     assert all(record["outcome"] == "Committed" and record["full"] >= QUORUM for record in records)
+    rows = json.loads((run / "server/state/silos.json").read_text())["silos"]
+    assert {row.get("rounds") for row in rows} == {None}, "the release has not noted who was in its rounds"
     last, *new = records[122:]
     for record in new:
         assert record["train"]["loss"] == pytest.approx(last["train"]["loss"], rel=0.2)

@@ -136,6 +136,17 @@ def test_the_final_rows_are_written_once(table: SiloTable, tmp_path: Path) -> No
     assert not list(tmp_path.iterdir()), "a run that is extended has not ended"
 
 
+def test_no_exception_is_shown_under_differential_privacy() -> None:
+    plain = job()
+    privacy = plain.spec.privacy.model_copy(update={"differential_privacy": object()})
+    table = SiloTable(plain.model_copy(update={"spec": plain.spec.model_copy(update={"privacy": privacy})}), {})
+    table.gave_up(A, KEY_ERROR)
+    for _ in range(3):
+        play(table, C, failing=B)
+    assert [(row.failure, row.exception) for row in table.rows("Training")] == [("Code", ""), ("Code", ""), ("", "")]
+    assert "KeyError" not in str(table.state())
+
+
 def test_nothing_is_kept_about_the_devices_of_a_pool() -> None:
     listed = job()
     table = SiloTable(listed.model_copy(update={"spec": listed.spec.model_copy(update={"pool": object()})}), {})

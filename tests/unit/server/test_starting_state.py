@@ -114,6 +114,10 @@ async def test_local_parameters_are_left_out_of_the_model(tmp_path: Path) -> Non
             "spec.app.client: `initial` returned 'w' as complex64; use one of float32, float64",
         ),
         ("import os; os._exit(3)", "spec.app.client: the process that ran `initial` ended with status 3"),
+        (
+            "import os; os.kill(os.getpid(), 9)",
+            "spec.app.client: the process that ran `initial` was killed by SIGKILL; the machine may be out of memory",
+        ),
     ],
 )
 async def test_an_app_without_a_model_is_one_line(tmp_path: Path, initial: str, fault: str) -> None:

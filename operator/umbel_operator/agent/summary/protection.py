@@ -64,6 +64,10 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         "The hub learns the names of the silo and its datasets, its network address, when it takes part, how long it "
         "takes, and why it refuses or fails. Logs stay in the silo. All connections are encrypted.",
     )
+    if site.policy.share_exceptions and noise is None:
+        yield Statement(
+            "Errors", "If the job's code fails, its author learns the error's type and line, but not its text."
+        )
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)

@@ -61,7 +61,7 @@ class SiloTable:
 
     def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
         self._listed = [] if job is None or job.spec.pool else [silo.name for silo in job.spec.silos]
-        self._hides_exceptions = job is not None and job.spec.privacy.differential_privacy is not None
+        self._takes_exceptions = job is not None and job.spec.privacy.differential_privacy is None
         given = saved or {}
         every = frozenset(given["all"]) if "all" in given else None
         known = saved is not None and given.get("known", True)
@@ -91,12 +91,12 @@ class SiloTable:
     def gave_up(self, silo: str, failure: Failure) -> None:
         """The silo's client has ended, because it cannot take part. That holds until the silo joins again."""
         if self._listed:
-            self._gave_up[silo] = failure
+            self._gave_up[silo] = failure.shared(self._takes_exceptions)
 
     def failed(self, silo: str, kind: str, failure: Failure) -> None:
         if self._listed:
             streak = self._streak(silo, kind)
-            streak.last, streak.failed, streak.good = failure, streak.failed + 1, 0
+            streak.last, streak.failed, streak.good = failure.shared(self._takes_exceptions), streak.failed + 1, 0
 
     def succeeded(self, silo: str, kind: str) -> None:
         if self._listed:
@@ -158,7 +158,7 @@ class SiloTable:
 
     def _live_row(self, silo: str) -> SiloRow:
         state = silo_rows.CONNECTED if silo in self._sessions else silo_rows.STARTING
-        return self._row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
+        return _row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
 
     def _final_row(self, silo: str, *, job_failed: bool) -> SiloRow:
         """A short job ends before a silo can fail often, so it counts too if no task of a kind has succeeded."""
@@ -166,13 +166,8 @@ class SiloTable:
         last = (it.last for it in streaks if it.last and not it.good and (job_failed or not it.ever_good))
         refusal = self._refused.get(silo) if job_failed else None
         failure = self._gave_up.get(silo) or refusal or next(last, None) or self._kept_failing.get(silo)
-        row = self._row(silo, silo_rows.ENDED, failure)
+        row = _row(silo, silo_rows.ENDED, failure)
         return replace(row, rounds=self.attendance.of(silo, joined=silo in self._joined))
-
-    def _row(self, silo: str, state: str, failure: Failure | None) -> SiloRow:
-        if failure is None:
-            return SiloRow(silo, state)
-        return SiloRow(silo, state, failure.reason, "" if self._hides_exceptions else failure.exception)
 
     # ---- the file of the final rows
 
@@ -187,3 +182,7 @@ class SiloTable:
         if rows := self.rows(outcome):
             with contextlib.suppress(OSError):  # the status has them too, and a full disk is reported elsewhere
                 files.replace(folder / silo_rows.FILE, silo_rows.as_text(rows).encode(), durable=True)
+
+
+def _row(silo: str, state: str, failure: Failure | None) -> SiloRow:
+    return SiloRow(silo, state, failure.reason, failure.exception) if failure else SiloRow(silo, state)
