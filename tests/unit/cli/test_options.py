@@ -64,12 +64,7 @@ def test_the_help_has_each_command_once_under_its_role() -> None:
 
 
 def test_every_command_takes_each_spelling_of_its_output() -> None:
-    options = [
-        (command.name, set(option.opts))
-        for command in commands(main.umbel)
-        if command.name not in ("service", "model")
-        for option in command.params
-    ]
+    options = [(command.name, set(option.opts)) for command in commands(main.umbel) for option in command.params]
     assert [name for name, spellings in options if spellings & set(OUT) and spellings != set(OUT)] == []
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from umbel.common import files
 from umbel.errors import CliError
 from umbel_operator import kube
 from umbel_operator.access import Access
@@ -25,6 +26,8 @@ from umbel_operator.agent.record.store import RecordFolder, RecordSecrets
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile
 from umbel_operator.names import short_hash
+
+SITE_NOTE = "site-file"  # in the state directory: the path of the site file, for the administrator's commands
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +60,11 @@ async def open_backend(
     namespace: str,
     hub_secret: str,
     state_dir: Path | None,
+    site_file: Path | None = None,
 ) -> AsyncIterator[OpenBackend]:
     """Raises CliError or AccessError. ``site`` was checked for this backend, so it has the sections that the backend
-    needs. ``hub_secret``: the Secret with the access to the hub, which no other agent of the namespace uses."""
+    needs. ``hub_secret``: the Secret with the access to the hub, which no other agent of the namespace uses.
+    ``site_file``: the absolute path of ``site``."""
     if name == "kubernetes":
         silo = kube.Kube.from_kubeconfig(kubeconfig) if kubeconfig else kube.Kube.in_cluster()
         try:
@@ -77,6 +82,9 @@ async def open_backend(
     except DirectoryError as error:
         raise CliError(str(error)) from error
     try:
+        if site_file is not None:
+            with suppress(OSError):  # without the note, the commands ask for --site
+                files.write_private(directory.path / SITE_NOTE, bytes(site_file))
         async with _local(site, directory) as local:
             record = AuditRecord(RecordFolder(directory.path))
             yield OpenBackend(local, FolderStore(directory.path), PrivacyFolder(directory.path), record=record)
@@ -91,9 +99,9 @@ def default_directory(silo: str) -> Path:
 
 def check_options(name: BackendName, given: Mapping[str, object]) -> None:
     """Raises CliError for an option that the backend does not use."""
-    own = ("--state-dir", "--kubeconfig", "--namespace", "--hub-secret") if name == "kubernetes" else ("--state-dir",)
+    of_clusters = ("--kubeconfig", "--context", "--namespace", "--hub-secret")
     for option, value in given.items():
-        if value and option not in own:
+        if value and option in of_clusters and name != "kubernetes":
             raise CliError(f"{option}: does not apply to the backend {name}; leave it out")
 
 

@@ -113,7 +113,13 @@ def run(
     logs.set_up()
     audit = _audit(audit_log)
     opening = selection.open_backend(
-        backend, found, kubeconfig=kubeconfig, namespace=namespace, hub_secret=hub_secret, state_dir=state_dir
+        backend,
+        found,
+        kubeconfig=kubeconfig,
+        namespace=namespace,
+        hub_secret=hub_secret,
+        state_dir=state_dir,
+        site_file=site_file.absolute(),
     )
     try:
         asyncio.run(serve(found, HubOptions(hub, join, hub_secret, state_dir), opening, audit, address))

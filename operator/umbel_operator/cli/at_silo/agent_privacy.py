@@ -55,7 +55,7 @@ def ledger_command(opened: str | None, spent: float | None, rebuild: bool, **whe
     state = AgentState.of(**where)
     budgets = {name: dataset.budget for name, dataset in state.site.datasets.items() if dataset.budget is not None}
     if not budgets or (opened is not None and opened not in budgets):
-        raise CliError(f"{where['site_file']}: has no datasets.{opened or 'NAME'}.budget; add one")
+        raise CliError(f"{where['site_file'] or 'the site file'}: has no datasets.{opened or 'NAME'}.budget; add one")
 
     if opened is not None:
         state.run(lambda silo, place: _open(silo, place, opened, budgets[opened], spent or 0.0))

@@ -13,14 +13,14 @@ from typing import Any, BinaryIO, TypeVar
 
 import click
 
+from umbel.cli.options import OUT
 from umbel.common import kept_log
 from umbel.errors import CliError
 from umbel_operator import access, kube, names
-from umbel_operator.agent.backends import selection
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.federatedclient import CLIENT
 from umbel_operator.agent.settings import site
-from umbel_operator.cli.at_silo.agent_state import silo_options
+from umbel_operator.cli.at_silo.agent_state import AgentState, silo_options
 from umbel_operator.cli.output import is_special, writing
 from umbel_operator.cli.results import volume_reader
 
@@ -35,9 +35,9 @@ T = TypeVar("T")
 @UID
 @IMAGE
 @silo_options
-def logs(**asked: Any) -> None:
+def logs(job: str, uid: str, image: str, **where: Any) -> None:
     """Print the log of this silo's client of JOB, from all its starts, also after the job has ended."""
-    state, text = StoredClientState(**asked), io.BytesIO()
+    state, text = StoredClientState(job, uid, image, AgentState.of(**where)), io.BytesIO()
     if not state.copy(text, on_volume=kept_log.parts(kept_log.CLIENT), in_folder=kept_log.parts(directory.LOG)):
         raise CliError(f"{state.job}: has no log; its client has not started, or has a version before Umbel 0.2")
     click.echo(text.getvalue().decode(errors="replace"), nl=False)
@@ -45,13 +45,13 @@ def logs(**asked: Any) -> None:
 
 @click.command("model")
 @click.argument("job")
-@click.option("-o", "--output", type=click.Path(path_type=Path), help="File to write; <job>.safetensors by default.")
+@click.option(*OUT, "output", type=click.Path(path_type=Path), help="File to write; <job>.safetensors by default.")
 @UID
 @IMAGE
 @silo_options
-def model(output: Path | None, **asked: Any) -> None:
+def model(job: str, output: Path | None, uid: str, image: str, **where: Any) -> None:
     """Copy this silo's final model of JOB into a file. It includes the silo's private parameters."""
-    state = StoredClientState(**asked)
+    state = StoredClientState(job, uid, image, AgentState.of(**where))
     out = output or Path(f"{state.job}.safetensors")
     try:
         with writing(out, 0o600) as file:
@@ -70,43 +70,38 @@ class StoredClientState:
     job: str
     uid: str
     image: str
-    site_file: Path
-    backend: site.BackendName
-    state_dir: Path | None
-    kubeconfig: Path | None
-    namespace: str
+    agent: AgentState
 
     def copy(self, into: BinaryIO, *, on_volume: Sequence[str], in_folder: Sequence[str]) -> int:
         """Copies those of the files that exist, and returns their size. Raises CliError."""
-        silo = site.load(self.site_file, self.backend)
-        selection.check_options(self.backend, {"--kubeconfig": self.kubeconfig, "--namespace": self.namespace})
-        if self.backend != "kubernetes":
-            folder = self._folder(silo)
+        if self.agent.backend != "kubernetes":
+            folder = self._folder()
             return sum(_copy_file(folder / name, into) for name in in_folder)
         try:
-            return asyncio.run(self._from_volume(silo, on_volume, into))
+            return asyncio.run(self._from_volume(on_volume, into))
         except (access.AccessError, kube.ApiError) as error:
             raise CliError(f"the silo's cluster: {error}") from None
 
-    def _folder(self, silo: site.SiteFile) -> Path:
-        state = directory.StateDirectory(self.state_dir or selection.default_directory(silo.silo))
+    def _folder(self) -> Path:
+        state = directory.StateDirectory(self.agent.folder)
         try:
             found = {kept.owner.job_uid: kept.folder for kept in state.all() if kept.owner.job == self.job}
         except OSError as error:
             raise CliError(f"{state.path}: cannot be read ({error.strerror}); name the agent's --state-dir") from None
         return self._one(found, str(state.path))
 
-    async def _from_volume(self, silo: site.SiteFile, paths: Sequence[str], into: BinaryIO) -> int:
-        api = kube.Kube.from_kubeconfig(self.kubeconfig or access.default_kubeconfig())
+    async def _from_volume(self, paths: Sequence[str], into: BinaryIO) -> int:
+        api = self.agent.connect()
         try:
-            claim = await self._claim(api, silo)
+            claim = await self._claim(api, self.agent.site)
             async with volume_reader.output(api, claim, volume_reader.printing(*paths)) as blocks:
                 return sum([into.write(block) async for block in blocks])
         finally:
             await api.close()
 
     async def _claim(self, api: kube.Kube, silo: site.SiteFile) -> volume_reader.VolumeClaim:
-        namespace, own = self.namespace or api.access.namespace, f"{names.SILO}={silo.silo},{names.JOB}={self.job}"
+        namespace = self.agent.namespace or api.access.namespace
+        own = f"{names.SILO}={silo.silo},{names.JOB}={self.job}"
         claims = [item["metadata"] for item in await api.list(kube.PVC, namespace, selector=own)]
         meta = self._one({each["labels"][names.JOB_UID]: each for each in claims}, f"namespace {namespace}")
         own += f",{names.JOB_UID}={meta['labels'][names.JOB_UID]}"

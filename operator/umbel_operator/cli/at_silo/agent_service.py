@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from umbel.cli.options import OUT
 from umbel.errors import CliError
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.settings import site
@@ -29,7 +30,7 @@ def command(run: click.Command) -> click.Command:
     own = [
         click.Option(["--cron"], is_flag=True, help="Use cron, for a machine on which systemd runs no user services."),
         click.Option(
-            ["-o", "--output"], type=click.Path(path_type=Path), help="File to write. Default: where systemd looks."
+            [*OUT, "output"], type=click.Path(path_type=Path), help="File to write. Default: where systemd looks."
         ),
     ]
 

@@ -42,7 +42,7 @@ def show_command(job: str | None, manifest: Path | None, html: bool, **where: An
     """Say in plain words what a job reads, what leaves this silo, and what protects it.
 
     JOB is the NAME that `pending` shows, the job's name, or NAMESPACE/JOB. To get a page for the data's owner, write:
-    umbel agent show JOB --site site.yaml --html > job.html
+    umbel agent show JOB --html > job.html
     """
     if (job is None) == (manifest is None):
         raise CliError("name either a JOB or a --manifest")

@@ -9,12 +9,15 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, get_args
 
 import click
+from click.core import ParameterSource
 
 from umbel.errors import CliError
 from umbel_operator import access, kube
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.privacy.store import DamagedRecord
-from umbel_operator.agent.settings.site import BackendName, SiteFile, load
+from umbel_operator.agent.settings.site import BackendName, SiteFile, check_backend, load
+from umbel_operator.cli.at_silo import finding
+from umbel_operator.cli.options import CONTEXT
 
 Result = TypeVar("Result")
 
@@ -26,26 +29,45 @@ class SiloNamespace(NamedTuple):
     name: str
 
 
+def _if_given(ctx: click.Context, option: click.Parameter, value: str) -> str | None:
+    return None if ctx.get_parameter_source(str(option.name)) is ParameterSource.DEFAULT else value
+
+
+OPTIONS = (
+    click.option(
+        "--site",
+        "site_file",
+        type=click.Path(path_type=Path),
+        envvar="UMBEL_SITE",
+        help="The silo's site file. Default: $UMBEL_SITE, or that of the agent on this machine or in the cluster.",
+    ),
+    click.option(
+        "--backend",
+        type=click.Choice(get_args(BackendName)),
+        default="kubernetes",
+        callback=_if_given,
+        help="The agent's --backend. Default: the one that the site file has a section for, or kubernetes.",
+    ),
+    click.option(
+        "--state-dir",
+        type=click.Path(path_type=Path),
+        envvar="UMBEL_STATE_DIR",
+        help="The agent's --state-dir. Default: $UMBEL_STATE_DIR, or the agent's default.",
+    ),
+    click.option("--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the silo's own cluster."),
+    CONTEXT,
+    click.option(
+        "-n",
+        "--namespace",
+        default="",
+        metavar="NAME",
+        help="Where the clients run. Default: the agent's; with --site, the kubeconfig's.",
+    ),
+)
+
+
 def silo_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    for option in reversed(
-        (
-            click.option(
-                "--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file."
-            ),
-            click.option(
-                "--backend",
-                type=click.Choice(get_args(BackendName)),
-                default="kubernetes",
-                show_default=True,
-                help="The agent's --backend.",
-            ),
-            click.option("--state-dir", type=click.Path(path_type=Path), help="The agent's --state-dir."),
-            click.option(
-                "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the silo's own cluster."
-            ),
-            click.option("--namespace", default="", metavar="NAME", help="Where the clients run."),
-        )
-    ):
+    for option in reversed(OPTIONS):
         command = option(command)
     return command
 
@@ -59,15 +81,36 @@ class AgentState:
     state_dir: Path | None
     kubeconfig: Path | None
     namespace: str
+    context: str | None = None
 
     @classmethod
-    def of(cls, site_file: Path, backend: BackendName, **where: Any) -> AgentState:
-        """Raises SiteError or CliError."""
-        state = cls(load(site_file, backend), backend, **where)
-        selection.check_options(backend, {"--kubeconfig": state.kubeconfig, "--namespace": state.namespace})
-        if backend == "kubernetes" and state.state_dir is not None:
+    def of(
+        cls,
+        site_file: Path | None = None,
+        backend: BackendName | None = None,
+        state_dir: Path | None = None,
+        kubeconfig: Path | None = None,
+        namespace: str = "",
+        context: str | None = None,
+    ) -> AgentState:
+        """Takes the options, and without a site file looks for the agent. Raises SiteError or CliError."""
+        of_clusters = {"--kubeconfig": kubeconfig, "--context": context, "--namespace": namespace}
+        if site_file is not None:
+            site = load(site_file)
+        else:
+            found = _find(backend, state_dir, kubeconfig, namespace, context)
+            site, state_dir, namespace = found.site, found.state_dir or state_dir, found.namespace
+            click.echo(f"silo {site.silo}, in {found.state_dir or f'the namespace {namespace}'}", err=True)
+        backend = backend or ("slurm" if site.slurm else "process" if site.process else "kubernetes")
+        check_backend(site, backend)
+        selection.check_options(backend, of_clusters)
+        if backend == "kubernetes" and state_dir is not None:
             raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
-        return state
+        return cls(site, backend, state_dir, kubeconfig, namespace, context)
+
+    def connect(self) -> kube.Kube:
+        """Returns a connection to the silo's cluster. Raises AccessError."""
+        return _connect(self.kubeconfig, self.context)
 
     @property
     def folder(self) -> Path:
@@ -87,8 +130,36 @@ class AgentState:
     async def _run(self, work: Callable[[str, Path | SiloNamespace], Awaitable[Result]]) -> Result:
         if self.backend != "kubernetes":
             return await work(self.site.silo, self.folder)
-        api = kube.Kube.from_kubeconfig(self.kubeconfig or access.default_kubeconfig())
+        api = self.connect()
         try:
             return await work(self.site.silo, SiloNamespace(api, self.namespace or api.access.namespace))
         finally:
             await api.close()
+
+
+def _connect(kubeconfig: Path | None, context: str | None) -> kube.Kube:
+    return kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig(), context)
+
+
+def _find(
+    backend: BackendName | None, state_dir: Path | None, kubeconfig: Path | None, namespace: str, context: str | None
+) -> finding.FoundAgent:
+    """Looks on this machine and then in the cluster, unless an option rules out one of them. Raises CliError."""
+    if not (backend == "kubernetes" or kubeconfig or namespace or context):
+        if (found := finding.on_this_machine(state_dir)) is not None:
+            return found
+        if backend or state_dir:
+            place = state_dir or "a default state directory"
+            raise CliError(f"no agent has run in {place} since Umbel 0.4; give the agent's --site and --state-dir")
+
+    async def in_cluster() -> finding.FoundAgent:
+        api = _connect(kubeconfig, context)
+        try:
+            return await finding.in_cluster(api, namespace)
+        finally:
+            await api.close()
+
+    try:
+        return asyncio.run(in_cluster())
+    except (access.AccessError, kube.ApiError) as error:
+        raise CliError(f"found no agent ({error}); give the agent's --site, or its --state-dir") from None

@@ -13,12 +13,13 @@ import click
 from umbel.errors import CliError
 from umbel.manifest.stored import warn_of_changes
 from umbel_operator import kube
-from umbel_operator.access import AccessError
+from umbel_operator.access import AccessError, default_kubeconfig
 from umbel_operator.agent import credentials
 from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 from umbel_operator.agent.upkeep import check, uninstall
+from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
 
 BACKENDS = get_args(BackendName)
@@ -46,6 +47,7 @@ NAMESPACE = click.option(
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the agent's access to the hub.")
 @click.option("--volumes", is_flag=True, help="Check whether the datasets' volumes exist.")
 @KUBECONFIG
+@CONTEXT
 @NAMESPACE
 def check_command(
     site_file: Path,
@@ -54,6 +56,7 @@ def check_command(
     hub_secret: str,
     volumes: bool,
     kubeconfig: Path | None,
+    context: str | None,
     namespace: str,
 ) -> int:
     """Check a site file, and the silo that it describes."""
@@ -93,7 +96,7 @@ def check_command(
             async for look in check.secrets(silo, namespace or silo.access.namespace, site):
                 show(look)
 
-    _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret))
+    _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret), context=context)
     return 1 if faults else 0
 
 
@@ -146,7 +149,11 @@ def uninstall_command(
 
 
 def _with_cluster(
-    kubeconfig: Path | None, work: Callable[[kube.Kube | None], Awaitable[None]], *, needed: bool
+    kubeconfig: Path | None,
+    work: Callable[[kube.Kube | None], Awaitable[None]],
+    *,
+    needed: bool,
+    context: str | None = None,
 ) -> None:
     """Runs ``work`` with a connection to the silo's own cluster if one is ``needed``. Raises CliError for its
     errors."""
@@ -155,7 +162,10 @@ def _with_cluster(
         if not needed:
             await work(None)
             return
-        silo = kube.Kube.from_kubeconfig(kubeconfig) if kubeconfig else kube.Kube.in_cluster()
+        given = kubeconfig or context
+        silo = (
+            kube.Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context) if given else kube.Kube.in_cluster()
+        )
         try:
             await work(silo)
         finally:

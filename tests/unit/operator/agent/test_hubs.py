@@ -227,7 +227,7 @@ async def test_the_administrator_answers_each_hubs_requests_where_they_are(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     api = Cluster()
-    monkeypatch.setattr(Kube, "from_kubeconfig", lambda _: api)
+    monkeypatch.setattr(Kube, "from_kubeconfig", lambda *_: api)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     request = request_of(federatedclient.read(federated_client()))
     for hub in ("first", "second"):

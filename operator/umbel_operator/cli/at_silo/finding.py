@@ -1,0 +1,74 @@
+"""Finds the silo's agent, so that its administrator's commands need no options.
+
+An agent outside a cluster notes the path of its site file in its state directory. In a cluster, the chart keeps the
+site file in a ConfigMap. If there are several agents, the commands ask which one is meant, and never pick one.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from http import HTTPStatus
+from pathlib import Path
+
+import yaml
+
+from umbel.errors import CliError
+from umbel.manifest.notation import Loader
+from umbel_operator import kube
+from umbel_operator.agent.backends.selection import SITE_NOTE, default_directory
+from umbel_operator.agent.settings.site import SiteFile, load, parse
+
+OF_CHARTS = "app.kubernetes.io/part-of=umbel,helm.sh/chart"
+KEY = "site.yaml"
+
+
+@dataclass(frozen=True, slots=True)
+class FoundAgent:
+    """An agent's site file, and either its state directory or its namespace."""
+
+    site: SiteFile
+    state_dir: Path | None = None
+    namespace: str = ""
+
+
+def on_this_machine(state_dir: Path | None) -> FoundAgent | None:
+    """Returns the agent that last ran in ``state_dir``, or else in a default one. Raises CliError or SiteError."""
+    folders = [state_dir] if state_dir else default_directory("").expanduser().glob("*")
+    found = sorted(folder.expanduser() for folder in folders if os.path.exists(folder.expanduser() / SITE_NOTE))
+    if len(found) > 1:
+        raise CliError(f"several agents have run here: {', '.join(map(str, found))}; choose one with --state-dir")
+    if not found:
+        return None
+    try:
+        path = Path(os.fsdecode((found[0] / SITE_NOTE).read_bytes()))
+    except OSError as error:
+        raise CliError(f"{found[0] / SITE_NOTE}: cannot be read ({error.strerror}); give --site") from None
+    if not os.path.isfile(path):
+        raise CliError(f"{path}: the site file of the agent in {found[0]} is gone; give --site")
+    return FoundAgent(load(path), state_dir=found[0])
+
+
+async def in_cluster(api: kube.Kube, namespace: str) -> FoundAgent:
+    """Returns the agent that a chart has installed in ``namespace``, or in any. Raises CliError or ApiError."""
+    try:
+        listed = await api.list(kube.CONFIG_MAP, namespace or None, selector=OF_CHARTS)
+    except kube.ApiError as error:
+        if namespace or error.status != HTTPStatus.FORBIDDEN:
+            raise
+        return await in_cluster(api, api.access.namespace)
+    # The two agents of a silo that has joined two hubs count as one, if they have the same site file.
+    found = {(one["metadata"]["namespace"], one["data"][KEY]) for one in listed if KEY in (one.get("data") or {})}
+    places = sorted({place for place, _ in found})
+    if not found:
+        where = f"the namespace {namespace}" if namespace else "the cluster"
+        raise CliError(f"{where} has no agent from the silo's chart; give the agent's --site and --namespace")
+    if len(places) > 1:
+        raise CliError(f"several namespaces have an agent: {', '.join(places)}; choose one with --namespace")
+    if len(found) > 1:
+        raise CliError(f"the agents in the namespace {places[0]} have different site files; give one with --site")
+    ((place, text),) = found
+    try:
+        return FoundAgent(parse(yaml.load(text, Loader)), namespace=place)  # noqa: S506, a safe loader
+    except yaml.YAMLError:
+        raise CliError(f"the agent's ConfigMap in the namespace {place} is not valid YAML; give --site") from None

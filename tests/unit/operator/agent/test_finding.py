@@ -1,0 +1,107 @@
+"""The commands of a silo's administrator find the agent without options. An API in memory stands in for a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import yaml
+from commands import umbel
+from unit.operator.api_fake import Api
+
+from umbel_operator import kube
+from umbel_operator.agent.backends.selection import open_backend
+from umbel_operator.agent.settings.site import load
+from umbel_operator.cli.at_silo.agent_state import AgentState
+
+CHART = {"app.kubernetes.io/part-of": "umbel", "helm.sh/chart": "umbel-silo-0.3.0"}
+
+
+class Cluster(Api):
+    access = SimpleNamespace(namespace="own")
+    only_own = False  # whether RBAC allows the kubeconfig's namespace alone
+    context = ""
+
+    async def list(self, kind: kube.Kind, namespace: str | None = None, **more: Any) -> Any:
+        if self.only_own and namespace != "own":
+            raise kube.ApiError(403, "Forbidden", "no")
+        return await super().list(kind, namespace, **more)
+
+    async def close(self) -> None:
+        pass
+
+    def install(self, release: str, namespace: str, silo: str) -> None:
+        self.put("ConfigMap", f"{release}-agent", namespace, labels=CHART, data={"site.yaml": f'silo: "{silo}"'})
+
+
+@pytest.fixture(autouse=True)
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    def connect(_: object, context: str) -> Cluster:
+        api.context = context
+        return api
+
+    api = Cluster()
+    monkeypatch.setattr(kube.Kube, "from_kubeconfig", connect)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "home"))
+    return api
+
+
+def ran(folder: Path, silo: str, state_dir: Path | None = None) -> Path:
+    """Opens a backend as `umbel agent run` does, and returns the site file."""
+    (path := folder / f"{silo}.yaml").write_text(yaml.safe_dump({"silo": silo, "process": {"python": sys.executable}}))
+
+    async def start() -> None:
+        where: Any = {"kubeconfig": None, "namespace": "", "hub_secret": "", "state_dir": state_dir}
+        async with open_backend("process", load(path), site_file=path, **where):
+            pass
+
+    asyncio.run(start())
+    return path
+
+
+def test_an_agent_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    site = ran(tmp_path, "north")
+    key = umbel("agent", "fingerprint", "--site", site, "--backend", "process")
+    assert umbel("agent", "fingerprint") == umbel("agent", "fingerprint", "--site", site) == key
+    ran(tmp_path, "south")
+    assert "choose one with --state-dir" in umbel("agent", "fingerprint", fails=True)
+    monkeypatch.setenv("UMBEL_SITE", str(site))
+    assert umbel("agent", "fingerprint") == key
+    assert "does not apply to the backend" in umbel("agent", "fingerprint", "--backend", "kubernetes", fails=True)
+
+
+def test_a_state_directory_from_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("UMBEL_STATE_DIR", str(tmp_path / "shared"))
+    assert "no agent has run" in umbel("agent", "pending", fails=True)
+    site = ran(tmp_path, "north", tmp_path / "shared")
+    assert f"no state of this job in {tmp_path / 'shared'}" in umbel("agent", "logs", "ct", fails=True)
+    site.unlink()
+    assert "is gone; give --site" in umbel("agent", "pending", fails=True)
+
+
+def test_an_agent_in_a_cluster(cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert "the cluster has no agent" in umbel("agent", "pending", fails=True)
+    cluster.put("ConfigMap", "dashboards", "grafana", labels=CHART, data={"job.json": "{}"})
+    cluster.install("first-hub", "umbel", "north")
+    cluster.install("second-hub", "umbel", "north")
+    state = AgentState.of()
+    assert (state.site.silo, state.backend, state.namespace) == ("north", "kubernetes", "umbel")
+    assert capsys.readouterr().err == "silo north, in the namespace umbel\n"
+    ran(tmp_path, "local")
+    umbel("agent", "pending", "--context", "ward")
+    assert cluster.context == "ward", "an option of clusters rules out the agent on this machine"
+
+
+def test_of_several_agents_none_is_picked(cluster: Cluster) -> None:
+    cluster.install("a", "own", "north")
+    cluster.install("b", "other", "south")
+    assert "other, own; choose one with --namespace" in umbel("agent", "pending", fails=True)
+    assert AgentState.of(namespace="other").site.silo == "south"
+    cluster.only_own = True
+    assert AgentState.of().site.silo == "north"
+    cluster.install("c", "own", "west")
+    assert "different site files" in umbel("agent", "pending", fails=True)
