@@ -127,6 +127,7 @@ nav:
       - reference/client-reference.md
       - reference/simulation.md
       - reference/server.md
+      - reference/exact-results.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md
       - reference/sizing.md

@@ -80,3 +80,11 @@ def ends(interval: dict) -> tuple[float, float]:
     """Returns the bounds of a bin or of a percentile. An open end, which is null in JSON, becomes infinite."""
     low, high = interval["low"], interval["high"]
     return -math.inf if low is None else low, math.inf if high is None else high
+
+
+def rounded(
+    folder: Path, pooled: pd.DataFrame, columns: dict, *steps: dict, person: str | None = None, **terms: Any
+) -> dict[str, Any]:
+    """Is `analyse` with rounded results. ``person``: the column that identifies a person in every silo."""
+    terms = {"table": {"allowRoundedResults": True, "person": person}} | terms
+    return analyse(folder, pooled, columns, *steps, settings={"results": "Rounded"}, **terms)

@@ -1,4 +1,4 @@
-# A baseline table, two regressions and boosted trees, without client code. Each silo holds the penguins of one season.
+# A summary table and two regressions, without client code. Each silo holds the penguins of one season.
 #   python examples/analysis/data.py penguins runs/tables
 #   umbel run examples/analysis/job.yaml --data one=runs/tables/1.csv --data two=runs/tables/2.csv \
 #       --data three=runs/tables/3.csv
@@ -8,18 +8,17 @@ metadata:
   name: analysis
 spec:
   analysis:
+    results: Rounded
     columns:
       species: {levels: [Adelie, Chinstrap, Gentoo]}
-      island: {levels: [Biscoe, Dream, Torgersen]}
       sex: {levels: [female, male]}
       bill: {from: bill_length_mm, label: Bill length (mm)}
       flipper: {from: flipper_length_mm, label: Flipper length (mm)}
       mass: {from: body_mass_g, label: Body mass (g)}
     steps:
-      - describe: {by: species, correlations: true}
+      - describe: {by: species, columns: [bill, flipper, mass], correlations: true}
       - glm: {formula: mass ~ flipper + species + sex, family: Gaussian, adjustForSilo: true}
       - glm: {formula: sex ~ bill + flipper + species, family: Binomial}
-      - trees: {target: sex, trees: 30, depth: 2, learningRate: 0.3, earlyStopping: {heldOut: 0.3}}
   silos:
     - {name: season-2007, dataset: one}
     - {name: season-2008, dataset: two}

@@ -8,6 +8,7 @@ metadata:
   name: survival
 spec:
   analysis:
+    results: Rounded
     columns:
       days: {from: time}
       died: {from: status, levels: [0, 1]}

@@ -8,8 +8,8 @@ metadata:
 spec:
   privacy:
     secureAggregation: Everyone
-    minExamples: 1  # the smallest cell: every event shows in the curves, which is acceptable for public data
   analysis:
+    results: Rounded
     rulesApplyTo: Sum
     minSiloRows: 4  # the smallest center
     columns:

@@ -71,6 +71,10 @@ site: {}
   #   notes.
   # datasets.NAME.table.allowTrees: Whether jobs may train boosted trees, whose sums often reveal single rows to the
   #   hub. Default: false
+  # datasets.NAME.table.allowRoundedResults: Whether analyses may round their results, in place of the checks between
+  #   their steps.
+  # datasets.NAME.table.person: The file's column that identifies a person, if one can have several rows. Analyses
+  #   then count persons, and must have rounded results. Default: each row counts as a person.
   # datasets.NAME.env: Environment variables of the dataset's clients, merged into the site's.
   # datasets.NAME.secretEnv: Environment variables of the dataset's clients whose values come from Secrets or files.
   #   Default: []

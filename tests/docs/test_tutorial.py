@@ -25,8 +25,10 @@ def test_the_steps_on_one_machine(tmp_path: Path) -> None:
     rows = pd.concat(map(pd.read_csv, (tmp_path / "tables").iterdir())).dropna(subset="body_mass_g")
     slope, _ = np.polyfit(rows["flipper_length_mm"], rows["body_mass_g"], 1)
     _, regression = json.loads((tmp_path / "runs/birds/result.json").read_text())["steps"]
-    assert regression["coefficients"][1]["estimate"] == pytest.approx(slope)
-    assert f"finds {slope:.1f} g" in PAGE
+    found = regression["coefficients"][1]["estimate"]
+    assert found == pytest.approx(slope, rel=0.006)
+    assert f"finds {found:.1f} g" in PAGE
+    assert f"pooled rows give {slope:.1f}" in PAGE
 
     simulated, masked = map(float, re.findall(r"^Complete: 5 rounds.* accuracy ([\d.]+)", said, re.MULTILINE))
     assert simulated == masked > 0.95

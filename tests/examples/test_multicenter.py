@@ -66,10 +66,11 @@ class Trial:
     result: dict
 
 
-def result_of(name: str, folder: Path, without: tuple[str, ...] = ()) -> dict:
+def result_of(name: str, folder: Path, without: tuple[str, ...] = (), **privacy: int) -> dict:
     job = yaml.safe_load((FOLDER / f"{name}.yaml").read_text("utf-8"))
-    for part, field in (path.split(".") for path in without):
-        del job["spec"][part][field]
+    job["spec"].setdefault("privacy", {}).update(privacy)
+    for field in without:
+        del job["spec"]["analysis"][field]
     (folder / "job.yaml").write_text(yaml.safe_dump(job, sort_keys=False), "utf-8")
     data = runpy.run_path(str(FOLDER / "data.py"))["write"](name, folder)
     return umbel.simulate(folder / "job.yaml", data=data, out=folder / "run", quiet=True).result
@@ -77,12 +78,13 @@ def result_of(name: str, folder: Path, without: tuple[str, ...] = ()) -> dict:
 
 @pytest.fixture(
     scope="module",
-    params=[(cgd, ()), (cgd, ("privacy.minExamples",)), (colon, ())],
+    params=[(cgd, 1), (cgd, 11), (colon, 11)],
     ids=["cgd", "cgd with the default cell", "colon"],
 )
 def trial(request, tmp_path_factory) -> Trial:
-    pooled, without = request.param
-    return Trial(pooled(), result_of(pooled.__name__, tmp_path_factory.mktemp("trial"), without))
+    """Has exact results, which can be compared in all digits."""
+    (pooled, least), folder = request.param, tmp_path_factory.mktemp("trial")
+    return Trial(pooled(), result_of(pooled.__name__, folder, ("results",), minExamples=least))
 
 
 def assert_coefficients(model: dict, estimates: pd.Series, errors: pd.Series) -> None:
@@ -154,6 +156,17 @@ def test_the_curves(trial: Trial) -> None:
 
 
 def test_the_defaults_say_that_they_lose_nine_centers(tmp_path: Path) -> None:
-    result = result_of("cgd", tmp_path, ("privacy.minExamples", "analysis.rulesApplyTo", "analysis.minSiloRows"))
+    result = result_of("cgd", tmp_path, ("results", "rulesApplyTo", "minSiloRows"))
     assert (result["steps"][0]["silos"], result["steps"][0]["rows"]) == (4, 77)
     assert "leaves out 9 silos with at most 90 rows." in page("trial", result)
+
+
+@pytest.mark.parametrize("pooled", [cgd, colon])
+def test_the_manifests_give_rounded_results_for_all_patients(pooled, tmp_path: Path) -> None:
+    """That of cgd has secure aggregation, and applies the rules to the sum."""
+    patients, steps = pooled(), result_of(pooled.__name__, tmp_path)["steps"]
+    bases = {(step["silos"], step["rows"]) for step in (*steps, steps[2]["cox"])}
+    assert bases == {(patients.silo.nunique(), 5 * round(len(patients) / 5))}
+    expected = CoxPHFitter().fit(patients, "days", "event", strata="silo", formula=steps[2]["cox"]["formula"])
+    arm = steps[2]["cox"]["coefficients"][0]
+    assert abs(arm["estimate"] - expected.params_[arm["term"]]) < expected.standard_errors_[arm["term"]] / 2

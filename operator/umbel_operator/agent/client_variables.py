@@ -43,7 +43,8 @@ def table(client: FederatedClient, site: SiteFile) -> dict[str, str]:
     """Returns the variable that says how the dataset's table is read. It has its own digest; see `table_changed`."""
     if (settings := site.datasets[client.dataset].table) is None:
         return {}
-    offer = {"columns", "allow_trees"}  # binds only analyses and programs, which get it with their terms
+    # These bind only analyses and programs, which get them with their terms.
+    offer = {"columns", "allow_trees", "allow_rounded_results", "person"}
     return table_variable.encode(settings.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=offer))
 
 

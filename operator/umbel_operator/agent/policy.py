@@ -62,7 +62,7 @@ WORDS = {
     PRIVACY_TOO_WEAK: "the silo's policy asks for stronger spec.privacy, or stricter thresholds in spec.analysis",
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos are not those whose keys the silo's policy has pinned",
-    ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees",
+    ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees or rules",
     BUDGET_SPENT: "the dataset's privacy budget has no room for this job, or its ledger is not open",
     STATE_LOST: "the client's state is lost, and with it the record of what it has sent; start a new job",
     CONTINUING_NOT_ALLOWED: "the earlier job could use data that this job may not see",

@@ -18,20 +18,7 @@ def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any
     in each silo, or in the sum if the rules apply to that.
     """
     count, of_each = int(found["silos"]), silo_minimum(ctx, needed)
-    if count < ctx.min_cohort:
-        fault = (
-            f"only {count} of the silos {'has' if count == 1 else 'have'} at least {of_each} usable rows, and "
-            f"spec.privacy.minCohort is {ctx.min_cohort}"
-        )
-        if of_each > silo_minimum(ctx):
-            raise ProgramError(f"TooManyParameters: {fault}; use fewer terms, so that fewer rows are needed")
-        raise ProgramError(f"{fault}; leave out columns that are often missing, or widen `where`")
-    if found["rows"] < ctx.min_examples:
-        fault = f"all silos together have fewer than {ctx.min_examples} usable rows"
-        raise ProgramError(f"{fault}; leave out columns that are often missing, or widen `where`")
-    if found["rows"] < needed:
-        fault = f"all silos together have fewer than the {needed} usable rows that the model needs"
-        raise ProgramError(f"TooManyParameters: {fault}; use fewer terms")
+    check_enough(ctx, count, int(found["rows"]), needed)
     result = {"silos": count, "rows": int(found["rows"]), "dropped": published(found["dropped"], ctx.min_examples)}
     if count < len(silos):
         result["rowsNeeded"] = of_each
@@ -41,6 +28,24 @@ def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any
             if everyone["uncounted"]:
                 result["uncountedSilos"] = int(everyone["uncounted"])
     return result
+
+
+def check_enough(ctx: ProgramContext, silos: int, rows: int, needed: int, unit: str = "rows") -> None:
+    """Raises ProgramError unless enough silos take part, with enough rows. ``unit``: what ``rows`` counts."""
+    of_each, remedy = silo_minimum(ctx, needed), "leave out columns that are often missing, or widen `where`"
+    if silos < ctx.min_cohort:
+        fault = (
+            f"only {silos} of the silos {'has' if silos == 1 else 'have'} at least {of_each} usable {unit}, and "
+            f"spec.privacy.minCohort is {ctx.min_cohort}"
+        )
+        if of_each > silo_minimum(ctx):
+            raise ProgramError(f"TooManyParameters: {fault}; use fewer terms, so that fewer {unit} are needed")
+        raise ProgramError(f"{fault}; {remedy}")
+    if rows < ctx.min_examples:
+        raise ProgramError(f"all silos together have fewer than {ctx.min_examples} usable {unit}; {remedy}")
+    if rows < needed:
+        fault = f"all silos together have fewer than the {needed} usable {unit} that the model needs"
+        raise ProgramError(f"TooManyParameters: {fault}; use fewer terms")
 
 
 def blur_rows(steps: Sequence[dict[str, Any]], least: int) -> None:

@@ -8,9 +8,9 @@ A question names a step only by its index. The silo takes the columns, the filte
 it has approved, so the server cannot ask about anything else.
 
 Each step has its own outcome. It is published only after it has passed the disclosure checks, both by itself and
-together with the earlier steps (see `umbel.analytics.disclosure`). A step that fails leaves a message and no numbers,
-and the other steps go on. The results are saved after each step, so a restarted server continues with the first
-unfinished one.
+together with the earlier steps (see `umbel.analytics.disclosure`), or else rounded (see `umbel.analytics.rounded`).
+A step that fails leaves a message and no numbers, and the other steps go on. The results are saved after each step,
+so a restarted server continues with the first unfinished one.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from umbel.analytics.disclosure.row_weights import UnionQuestions
 from umbel.analytics.disclosure.steps import check_together
 from umbel.analytics.disclosure.term_tables import TermTableQuestions
 from umbel.analytics.disclosure.union import check_union, withhold_parts
+from umbel.analytics.earlier_results.prediction import FITTED
 from umbel.analytics.earlier_results.receiving import ResultQuestions
 from umbel.analytics.earlier_results.sending import informed, required_results
 from umbel.analytics.models.fit import FitQuestions
@@ -38,7 +39,12 @@ from umbel.analytics.models.glm import glm
 from umbel.analytics.models.glm_questions import GlmQuestions
 from umbel.analytics.models.survival import CUTS, survival
 from umbel.analytics.models.survival_questions import SurvivalQuestions
-from umbel.analytics.thresholds import silo_minimum
+from umbel.analytics.rounded import curves as rounded_curves
+from umbel.analytics.rounded import describe as rounded_describe
+from umbel.analytics.rounded import models as rounded_models
+from umbel.analytics.rounded.describe_questions import RoundedDescribeQuestions
+from umbel.analytics.rounded.questions import RoundedQuestions
+from umbel.analytics.thresholds import is_rounded, silo_minimum
 from umbel.analytics.trees.program import boost
 from umbel.analytics.trees.silo import TreeQuestions
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
@@ -52,6 +58,8 @@ class Questions(
     GlmQuestions,
     PartQuestions,
     ResultQuestions,
+    RoundedDescribeQuestions,
+    RoundedQuestions,
     SurvivalQuestions,
     TermTableQuestions,
     TreeQuestions,
@@ -90,12 +98,14 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     if failures:
         numbers = ", ".join(str(number) for number, outcome in enumerate(done, 1) if "failed" in outcome)
         ctx.warn(f"{len(failures)} of {len(done)} steps failed (step {numbers}): {failures[0]}")
+    labels = {name: column.label for name, column in analysis.columns.items() if column.label}
+    about = {"silos": len(silos), "minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx), "labels": labels}
+    if is_rounded(ctx):
+        return about | {"results": "Rounded", "steps": [{k: v for k, v in own.items() if k != FITTED} for own in done]}
     blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
     suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
     withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
-    labels = {name: column.label for name, column in analysis.columns.items() if column.label}
-    thresholds = {"minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx)}
-    return {"silos": len(silos), **thresholds, "labels": labels, "steps": done}
+    return about | {"steps": done}
 
 
 def _published(ctx: ProgramContext) -> dict[str, Any]:
@@ -106,19 +116,20 @@ def _published(ctx: ProgramContext) -> dict[str, Any]:
 def _run(silos: Silos, ctx: ProgramContext, analysis: Analysis, done: list[dict[str, Any]]) -> dict[str, Any]:
     """Returns the checked result of the step after those that are ``done``."""
     index, check = len(done), partial(_check, silos, ctx, analysis, done)
-    step = analysis.steps[index].settings
+    step, rounded = analysis.steps[index].settings, is_rounded(ctx)
     match step:
         case Describe():
-            result = describe(silos, ctx, analysis, index, step)
+            result = (rounded_describe.describe if rounded else describe)(silos, ctx, analysis, index, step)
         case Glm():
-            result = glm(silos, ctx, analysis, index, step)
+            result = (rounded_models.glm if rounded else glm)(silos, ctx, analysis, index, step)
         case Survival():
-            result = survival(silos, ctx, analysis, index, step)
+            result = (rounded_curves.survival if rounded else survival)(silos, ctx, analysis, index, step)
         case Trees():
             return boost(silos, ctx, analysis, index, step, check)
         case _:
             assert_never(step)
-    check(result)
+    if not rounded:
+        check(result)
     return result
 
 

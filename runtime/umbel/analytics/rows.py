@@ -12,6 +12,8 @@ from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal
 from umbel.tables.expressions import UndefinedValue, evaluate
+from umbel.tables.persons import PERSON
+from umbel.tables.settings import TableSettings
 from umbel.tables.table import table_of
 
 Floats = NDArray[np.float64]
@@ -21,10 +23,11 @@ Kind = TypeVar("Kind", bound=Step)
 
 
 def analysis_of(ctx: QuestionContext) -> Analysis:
-    """Returns the approved analysis. Raises Refusal if there is none."""
+    """Returns the approved analysis. Raises Refusal if there is none, or if the site does not allow its rules."""
     if ctx.analysis is None:
         raise Refusal("NotApproved", "the job has no spec.analysis")
     if Analysis not in ctx.cache:
+        TableSettings.model_validate(ctx.table).check_rules(ctx.analysis)
         ctx.cache[Analysis] = Analysis.model_validate(ctx.analysis)
     analysis: Analysis = ctx.cache[Analysis]
     return analysis
@@ -48,12 +51,12 @@ def checked(values: object, shape: tuple[int, ...]) -> Floats:
 
 
 def selected(ctx: QuestionContext, analysis: Analysis, step: Step, names: Iterable[str]) -> Iterator[Batch]:
-    """Yields the columns ``names`` of the rows that pass the step's filter."""
+    """Yields the columns ``names`` of the rows that pass the step's filter, and their persons if the site has them."""
     names = list(names)
-    for batch in table_of(ctx).batches(dict.fromkeys([*names, *filtered_by(step)])):
+    for batch in table_of(ctx).batches_with_persons(dict.fromkeys([*names, *filtered_by(step)])):
         if step.where:
             kept = passing(analysis, step, batch)
-            yield {name: batch[name][kept] for name in names}
+            yield {name: batch[name][kept] for name in (*names, PERSON) if name in batch}
         else:
             yield batch
 

@@ -31,6 +31,10 @@ def rules_on_sum(terms: AnalysisTerms) -> bool:
     return (terms.analysis or {}).get("rulesApplyTo") == "Sum"
 
 
+def is_rounded(terms: AnalysisTerms) -> bool:
+    return (terms.analysis or {}).get("results") == "Rounded"
+
+
 def silo_minimum(terms: AnalysisTerms, needed: int = 0) -> int:
     """Returns the fewest rows that a silo contributes to a step or a column. ``needed``: what a model needs."""
     declared = int((terms.analysis or {}).get("minSiloRows") or 1)

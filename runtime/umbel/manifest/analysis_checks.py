@@ -119,6 +119,8 @@ class _StepChecks:
                 check_filter(step.where, self.analysis.columns)
         except NotationError as error:
             yield self._fault("where", error.fault, error.remedy)
+        if self.analysis.precision == "Rounded":
+            yield from self._not_roundable(step)
         match step:
             case Describe():
                 yield from self._describe(step)
@@ -128,6 +130,12 @@ class _StepChecks:
                 yield from self._survival(step)
             case Trees():
                 yield from self._trees(step)
+
+    def _not_roundable(self, step: Describe | Glm | Survival | Trees) -> Iterator[Fault]:
+        if isinstance(step, Trees):
+            yield Fault(self.path, "cannot have rounded results", "give the trees a job with results: Exact")
+        elif isinstance(step, Glm | Survival) and step.covariance:
+            yield self._fault("covariance", "cannot be rounded", "leave it out, or set spec.analysis.results: Exact")
 
     def _fault(self, field: str, fault: str, remedy: str, *values: str) -> Fault:
         return Fault(f"{self.path}.{field}", fault % values if values else fault, remedy)

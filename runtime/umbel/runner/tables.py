@@ -74,7 +74,7 @@ def _offering(job: FederatedJob, tables: Tables) -> Tables:
         from umbel.tables.settings import TableSettings  # other runs do not need the package
 
         for dataset in tables:
-            if refusal := TableSettings.model_validate(tables[dataset]).refusal({"columns": analysis["columns"]}):
+            if refusal := TableSettings.model_validate(of_dataset(tables, dataset)).refusal(analysis | {"steps": []}):
                 raise CliError(f"the table of {dataset}: {refusal}")
     return tables
 
@@ -88,8 +88,8 @@ def write_for_silos(run: RunDirectory, job: FederatedJob) -> None:
 
 
 def of_dataset(tables: Tables, dataset: str) -> dict[str, Any]:
-    """Returns a dataset's table settings. Trees are allowed by default, since a local user has all the rows."""
-    return {"allowTrees": True, **tables.get(dataset, {})}
+    """Returns a dataset's table settings. All analyses are allowed by default, since a local user has all the rows."""
+    return {"allowTrees": True, "allowRoundedResults": True, **tables.get(dataset, {})}
 
 
 def check_given(job: FederatedJob, paths: Mapping[str, object], option: str = "--data {}=PATH") -> None:

@@ -20,6 +20,8 @@ Reason = Literal[
     "TableChanged",
     "TableTooLarge",
     "TreesNotAllowed",
+    "RulesNotAllowed",
+    "PersonMissing",
 ]
 HIDDEN_ZERO = "=… (0)"  # stands for a formula that stores 0 and displays nothing
 NO_RESULT = "=…"  # stands for a workbook's formula that was never calculated

@@ -100,6 +100,15 @@ class TableSettings(BaseModel):
     allow_trees: bool = Field(
         False, description="Whether jobs may train boosted trees, whose sums often reveal single rows to the hub."
     )
+    allow_rounded_results: bool | None = Field(
+        None, description="Whether analyses may round their results, in place of the checks between their steps."
+    )
+    person: str | None = Field(
+        None,
+        min_length=1,
+        description="The file's column that identifies a person, if one can have several rows. Analyses then count "
+        "persons, and must have rounded results. Default: each row counts as a person.",
+    )
 
     @field_validator("delimiter")
     @classmethod
@@ -127,6 +136,22 @@ class TableSettings(BaseModel):
                 raise ValueError(f"localValues has {name}, which is not on offer; use the name by which jobs know it")
         return self
 
+    @model_validator(mode="after")
+    def _person_stays_private(self) -> Self:
+        if self.person and any(map(self._is_person, columns_of(dict.fromkeys(self.columns or ())).values())):
+            raise ValueError(f"person is {self.person}, which is on offer; take it out of columns")
+        return self
+
+    def _is_person(self, column: DeclaredColumn) -> bool:
+        return self.person is not None and not column.compute and key(self.local_name(column)) == key(self.person)
+
+    def for_client(self, analysis: Mapping[str, Any] | None) -> dict[str, Any]:
+        """Returns the settings as JSON, without those that do not bind this job: an older client would refuse them."""
+        unused = {"person"} if analysis is None else set()
+        if (analysis or {}).get("results") != "Rounded":
+            unused.add("allow_rounded_results")
+        return self.model_dump(mode="json", by_alias=True, exclude_defaults=True, exclude=unused)
+
     @property
     def facts(self) -> dict[str, str]:
         return {"last row": f"{self.last_row}, as `lastRow` says"} if self.last_row else {}
@@ -147,6 +172,9 @@ class TableSettings(BaseModel):
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
         """A computed column can use only declared columns, so it is enough to check those that are read."""
+        columns = list(columns)
+        if named := next((column.source for column in columns if self._is_person(column)), None):
+            raise TableError("ColumnNotOffered", f"{named} identifies a person, so no job may use it", named)
         if self.columns is None:
             return
         offered = {key(name) for name in self.columns}
@@ -165,10 +193,24 @@ class TableSettings(BaseModel):
             text = "this silo does not allow trees on its table; its administrator can set `allowTrees: true`"
             raise TableError("TreesNotAllowed", text, "the site must set allowTrees")
 
+    def check_rules(self, analysis: Mapping[str, Any]) -> None:
+        """The client checks this too, because an older agent would start it for rules that it does not know."""
+        fault = ""
+        if analysis.get("results") != "Rounded":
+            if self.person:
+                fault = "this silo counts persons, which only rounded results do; set spec.analysis.results: Rounded"
+        elif not self.allow_rounded_results:
+            fault = "this silo does not allow rounded results; its administrator can set `allowRoundedResults: true`"
+        elif self.person and analysis.get("rulesApplyTo") == "Sum":
+            fault = "this silo counts persons, which rulesApplyTo: Sum cannot do; leave that field out"
+        if fault:
+            raise TableError("RulesNotAllowed", fault, fault)
+
     def refusal(self, analysis: Mapping[str, Any]) -> str | None:
         """Returns why the site does not allow an analysis, or None. ``analysis``: spec.analysis as plain JSON."""
         try:
             self.check_offered(columns_of(analysis.get("columns") or {}).values())
+            self.check_rules(analysis)
             if any(step.get("trees") is not None for step in analysis.get("steps") or ()):
                 self.check_trees()
         except TableError as error:

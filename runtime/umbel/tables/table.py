@@ -30,6 +30,7 @@ from umbel.tables.expressions import UndefinedValue, evaluate
 from umbel.tables.later_columns import LaterColumns
 from umbel.tables.local_values import check_mapped_columns, converter_of
 from umbel.tables.parquet import ParquetFile, is_one_table, parts_of
+from umbel.tables.persons import PERSON, PersonNumbers
 from umbel.tables.readstat import ReadstatFile, readstat_format
 from umbel.tables.settings import TableSettings
 from umbel.tables.source import TableFile
@@ -66,7 +67,8 @@ class Table:
             self._stamp, self.digest = _stamps(self.path), _digest_of(self.path)
             if digest not in (None, self.digest):
                 raise TableError("TableChanged", CHANGED)
-        self._store = Store(list(self.columns))
+        self.persons = 0  # their number, if the site names the column that identifies them
+        self._store = Store([*self.columns, *[PERSON] * bool(settings.person)])
         self.close = weakref.finalize(self, self._store.close)
         try:
             with reading(self.path):
@@ -95,6 +97,14 @@ class Table:
         self.check_unchanged()
         return self.later.batches(self._store, list(self.columns if names is None else names))
 
+    def batches_with_persons(self, names: Iterable[str]) -> Iterator[Batch]:
+        """Is `batches`, with the number of each row's person under `PERSON` if the site identifies them."""
+        if not self.settings.person:
+            return self.batches(names)
+        return (
+            batch | persons for batch, persons in zip(self.batches(names), self._store.batches([PERSON]), strict=True)
+        )
+
     def check_unchanged(self) -> None:
         """Raises TableError if the file's content has changed. Touching it, or replacing it by a copy, is no change."""
         with reading(self.path):
@@ -115,18 +125,27 @@ class Table:
             return local.converts_unit
         return not (column.declared or column.date)
 
-    def _parse(self) -> dict[str, str]:
-        read = {name: column for name, column in self.columns.items() if not column.compute}
-        local = {name: self.settings.local_name(column) for name, column in read.items()}
+    def _source(self, read: Mapping[str, DeclaredColumn], local: Mapping[str, str]) -> TableFile:
+        """Opens the file for the columns ``read``, which it knows by the names ``local``."""
+        wanted = list(dict.fromkeys(filter(None, [*local.values(), self.settings.person])))
         try:
-            source = source_of(self.path, list(dict.fromkeys(local.values())), self.settings)
+            source = source_of(self.path, wanted, self.settings)
         except AbsentColumns as error:
             absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
+            if not absent:
+                text = f"there is no column {self.settings.person!r}; set `person` to the one that identifies a person"
+                raise TableError("PersonMissing", text) from None
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
         check_mapped_columns(self.settings, source.header)
         if isinstance(source, ReadstatFile):
             for column in read.values():
                 source.check_labels(column, self.settings)
+        return source
+
+    def _parse(self) -> dict[str, str]:
+        read = {name: column for name, column in self.columns.items() if not column.compute}
+        local = {name: self.settings.local_name(column) for name, column in read.items()}
+        source = self._source(read, local)
         numeric = {local[name]: column.source for name, column in read.items() if self._is_stored_as_numbers(column)}
         marks = marks_of(self.path, source, self.settings, list(numeric))
         totals = TotalsRowCheck()
@@ -137,18 +156,22 @@ class Table:
         for name in (name for name, column in read.items() if column.date):
             cells = (block.cells[local[name]] for block in source.blocks())
             converters[name].choose_date_order(self.settings.date_order, cells)
-        computed = _ComputedColumns(self.columns)
+        computed, persons = _ComputedColumns(self.columns), PersonNumbers(self.settings.person or "")
         for block in source.blocks():
             values = {name: convert(block.cells[local[name]], block.rows) for name, convert in converters.items()}
             computed.add_to(values, block.rows)
+            if self.settings.person:
+                values[PERSON] = persons(block.cells[self.settings.person], block.rows)
             with _storing():
                 self._store.append(values, len(block.rows))
+        self.persons = len(persons)
         marks.check(numeric)
         if not self.settings.all_records:
             totals.check()
         with _storing():
             self._store.finish()
-        return source.facts | self.settings.facts | marks.facts
+        counted = {"persons": f"{self.persons:,}"} if self.settings.person else {}
+        return source.facts | self.settings.facts | marks.facts | counted
 
 
 class _ComputedColumns:

@@ -104,7 +104,7 @@ class Converter:
         return pc.replace_substring(cells, ",", ".") if self._notation.mark == "," else cells
 
     def _each_distinct(self, cells: Cells, rows: Sequence[int]) -> Values:
-        distinct, indices = _distinct(cells)
+        distinct, indices = distinct_cells(cells)
         found = np.empty(len(distinct))
         for index, cell in enumerate(distinct):
             try:
@@ -275,7 +275,7 @@ def _number_of(label: Label) -> float | None:
     return None if "," in label else readings(tidy(label)).get(".", TRUTH.get(label.casefold()))
 
 
-def _distinct(cells: Cells) -> tuple[list[Any], NDArray[Any]]:
+def distinct_cells(cells: Cells) -> tuple[list[Any], NDArray[Any]]:
     """Returns the distinct cells in the order of their first rows, and for each row the index of its own."""
     if isinstance(cells, list):
         seen: dict[Any, int] = {}

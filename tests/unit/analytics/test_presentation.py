@@ -96,13 +96,13 @@ def test_survival(tmp_path):
     ]
 
 
-def test_curves_are_steps_above_their_numbers_at_risk(tmp_path):
+def test_curves_are_drawn_above_their_numbers_at_risk(tmp_path):
     step = {"time": "time", "event": "status", "by": "sex", "interval": 1, "times": [200, 360]}
     result = analyse(tmp_path, lung(), LUNG, {"survival": step})
     drawn = figures(page("lung", result))["Survival with 95% confidence bands"]
     for line in drawn.findall("polyline"):
         corners = [corner.split(",") for corner in line.get("points").split()]
-        assert all(one[0] == other[0] or one[1] == other[1] for one, other in itertools.pairwise(corners))
+        assert all(one[1] != other[1] for one, other in itertools.pairwise(corners)), "no stretch is known to be flat"
     texts = [node.text for node in drawn.findall("text")]
     women = lung().query("sex == 2")
     deaths = women.query("time <= 200").status.sum()

@@ -1400,6 +1400,12 @@ spec:
                       site''s consent. Default: EachSilo.'
                     type: string
                     enum: [EachSilo, Sum]
+                  results:
+                    description: 'How results protect patients. Rounded hides small counts and rounds
+                      all other numbers, and needs each site''s consent. Exact refuses steps that would
+                      reveal a few rows together. Default: Exact.'
+                    type: string
+                    enum: [Exact, Rounded]
               seed:
                 description: Seed of the initial model, of the selection of members and of the clients.
                 type: integer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -11,8 +11,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.analytics.grid import snapped
+from umbel.analytics.persons import PERSONS, ROWS, Headcount
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
-from umbel.analytics.thresholds import silo_minimum
+from umbel.analytics.suppression import Counts
+from umbel.analytics.thresholds import is_rounded, silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import QuestionContext, Refusal, question
 
@@ -52,36 +54,66 @@ class AnswerLayout:
 
 
 class DescribedRows:
-    """The rows that a silo contributes. A column of which it has too few values counts as missing."""
+    """The rows that a silo contributes. A column of which too few persons have a value counts as missing.
+
+    ``heads`` is a `Headcount` of the rows with a group and without one. ``present`` has each column's persons.
+    """
 
     def __init__(self, ctx: QuestionContext, index: int) -> None:
         self._ctx = ctx
         self.layout = AnswerLayout(*step_of(ctx, index, Describe))
         if ("describe", index) not in ctx.cache:
             ctx.cache["describe", index] = self._counted()
-        self.rows, self.dropped, self.present = ctx.cache["describe", index]
+        self.heads, self.present = ctx.cache["describe", index]
+        self.rows, self.dropped = map(int, self.heads[ROWS])
         self.enough = self.present >= silo_minimum(ctx)
 
-    def _read(self) -> Iterator[tuple[Batch, Floats]]:
-        step, names = self.layout.step, self.layout.columns
+    def _read(self, names: Sequence[str]) -> Iterator[tuple[Batch, Floats]]:
+        step = self.layout.step
         for batch in selected(self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by])]):
             yield batch, batch[step.by] if step.by else np.zeros(len(batch[names[0]]))
 
-    def _counted(self) -> tuple[int, int, NDArray[np.int64]]:
-        rows, dropped, present = 0, 0, np.zeros(len(self.layout.columns), np.int64)
-        for batch, group in self._read():
-            known = ~np.isnan(group)
-            rows, dropped = rows + int(known.sum()), dropped + int((~known).sum())
-            present += np.array([(known & ~np.isnan(batch[name])).sum() for name in self.layout.columns], np.int64)
-        return (rows, dropped, present) if rows >= silo_minimum(self._ctx) else (0, 0, present * 0)
+    def _counted(self) -> tuple[Counts, Counts]:
+        heads, present = Headcount(2), Headcount(len(self.layout.columns))
+        for batch, group in self._read(self.layout.columns):
+            heads.add(batch, np.isnan(group))
+            for at, name in enumerate(self.layout.columns):
+                present.add(batch, at, where=~np.isnan(group + batch[name]))
+        counts = heads.counts
+        takes_part = counts[PERSONS, 0] >= silo_minimum(self._ctx)
+        return counts * takes_part, present.counts[PERSONS] * takes_part
+
+    def columns(self, *names: str) -> Iterator[tuple[Batch, Floats]]:
+        """Yields batches of these columns, with each row's group."""
+        withheld = [name for name in names if not self.enough[self.layout.columns.index(name)]]
+        for batch, groups in self._read(names) if self.rows else ():
+            known = ~np.isnan(groups)
+            kept = batch if known.all() else {name: values[known] for name, values in batch.items()}
+            yield kept | {name: np.full(known.sum(), np.nan) for name in withheld}, groups[known]
 
     def __iter__(self) -> Iterator[tuple[int, Batch]]:
         """Yields batches of one group each."""
-        for batch, groups in self._read() if self.rows else ():
+        for batch, groups in self.columns(*self.layout.columns):
             for group in range(self.layout.groups):
                 chosen = np.flatnonzero(groups == group)
-                columns = zip(self.layout.columns, self.enough, strict=True)
-                yield group, {name: batch[name][chosen] if ok else np.full(len(chosen), np.nan) for name, ok in columns}
+                yield group, {name: batch[name][chosen] for name in self.layout.columns}
+
+    def products(self, centres: Floats, persons: Counts | None = None) -> dict[str, Any]:
+        """Returns sums for each pair of columns. ``persons``: those of each pair, if they are not its rows."""
+        if not self.layout.step.correlations:
+            raise Refusal("NotApproved", "the step has no correlations")
+        names = self.layout.numbers
+        centres = checked(centres, (len(names),))
+        sums = np.zeros((4, len(names), len(names)))
+        for _, batch in self:
+            deviations = np.stack([batch[name] for name in names]) - centres[:, None]
+            known = (~np.isnan(deviations)).astype(np.float64)
+            deviations[known == 0] = 0
+            sums += [known @ known.T, deviations @ known.T, deviations**2 @ known.T, deviations @ deviations.T]
+        enough = (sums[0] if persons is None else persons) >= silo_minimum(self._ctx)
+        pairs, first, second, products = sums * enough
+        answer = {"silos": enough, "rows": pairs.astype(np.int64), "first": first, "second": second}
+        return answer | {"products": products} | ({} if persons is None else {"persons": persons * enough})
 
 
 class DescribeQuestions:
@@ -151,17 +183,6 @@ class DescribeQuestions:
     @question
     def describe_products(self, ctx: QuestionContext, *, step: int, centres: Floats) -> dict[str, Any]:
         """For each pair of columns, sums over the rows that have both."""
-        rows = DescribedRows(ctx, step)
-        if not rows.layout.step.correlations:
-            raise Refusal("NotApproved", "the step has no correlations")
-        names = rows.layout.numbers
-        centres = checked(centres, (len(names),))
-        sums = np.zeros((4, len(names), len(names)))
-        for _, batch in rows:
-            deviations = np.stack([batch[name] for name in names]) - centres[:, None]
-            known = (~np.isnan(deviations)).astype(np.float64)
-            deviations[known == 0] = 0
-            sums += [known @ known.T, deviations @ known.T, deviations**2 @ known.T, deviations @ deviations.T]
-        enough = sums[0] >= silo_minimum(ctx)
-        pairs, first, second, products = sums * enough
-        return {"silos": enough, "rows": pairs.astype(np.int64), "first": first, "second": second, "products": products}
+        if is_rounded(ctx):
+            raise Refusal("NotApproved", "rounded results count the persons of each pair")
+        return DescribedRows(ctx, step).products(centres)

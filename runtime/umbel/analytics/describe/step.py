@@ -28,7 +28,7 @@ ROUNDING = 4 * float(np.finfo(np.float64).eps)  # a deviation below this share o
 
 
 @dataclass
-class _Numbers:
+class Numbers:
     """The statistics of one numeric column.
 
     Each list has the entry for all rows first, and then one for each group. ``shown`` has the positions of the entries
@@ -51,8 +51,8 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         groups = [{"level": level, "rows": rows} for level, rows in zip(layout.levels(step.by), sizes, strict=True)]
         result |= {"by": step.by, "groups": groups}
     percents = sorted({*PERCENTS, *step.percentiles})
-    numbers = _moments(silos, ctx, layout, index, found) if layout.numbers else {}
-    _distributions(silos, layout, index, list(numbers.values()), percents)
+    numbers = moments(silos, ctx, layout, index, found) if layout.numbers else {}
+    find_distributions(silos, layout, index, list(numbers.values()), percents)
     telling = [_hide_telling_means(column, least) for column in numbers.values()]
     is_whole = not found["dropped"] and found["silos"] == len(silos)  # `by` has cost no row
     population = json.dumps([step.where, None if is_whole else step.by])
@@ -68,13 +68,13 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     if step.correlations:
         centres = np.array([column.means[0] for column in numbers.values()])
         products = silos.sum("describe_products", step=index, centres=centres)
-        values = _correlations(products, ctx.min_cohort, ctx.min_examples)
+        values = correlations(products, ctx.min_cohort, ctx.min_examples)
         values[telling] = values[:, telling] = np.nan  # they would give the other columns of the few rows
         result["correlations"] = {"columns": layout.numbers, "values": values}
     return result
 
 
-def _hide_telling_means(numbers: _Numbers, least: int) -> bool:
+def _hide_telling_means(numbers: Numbers, least: int) -> bool:
     """Hides the means that reveal a few rows, and returns whether the mean of all rows is among them."""
     hidden = telling_means(numbers.distributions, numbers.means[0], numbers.deviations[0], least)
     if hidden[numbers.shown].any():  # the other groups and all rows must not add up to the hidden ones
@@ -85,9 +85,9 @@ def _hide_telling_means(numbers: _Numbers, least: int) -> bool:
     return bool(hidden[0])
 
 
-def _moments(
+def moments(
     silos: Silos, ctx: ProgramContext, layout: AnswerLayout, index: int, found: Mapping[str, Any]
-) -> dict[str, _Numbers]:
+) -> dict[str, Numbers]:
     """Returns the means and standard deviations of the numeric columns.
 
     The squared deviations are asked for in a second question, because subtracting the squared mean from a sum of
@@ -115,12 +115,12 @@ def _moments(
         shown = [0, *(visible.tolist() if layout.step.by else ())]
         distributions = [Distribution(int(size), ctx.min_examples, layout.analysis.digits) for size in sizes]
         enough = found["contributing"][places[column]] >= ctx.min_cohort and rows.sum() >= ctx.min_examples
-        numbers[name] = _Numbers(means, deviations, distributions, shown if enough else [])
+        numbers[name] = Numbers(means, deviations, distributions, shown if enough else [])
     return numbers
 
 
-def _distributions(
-    silos: Silos, layout: AnswerLayout, index: int, numbers: list[_Numbers], percents: list[float]
+def find_distributions(
+    silos: Silos, layout: AnswerLayout, index: int, numbers: list[Numbers], percents: list[float]
 ) -> None:
     def ask(wanted: Sequence[Sequence[float]]) -> bool:
         edges = [sorted({float(edge) for edge in own}) for own in wanted]
@@ -162,7 +162,7 @@ def _column(
     tables: LinkedTables,
     name: str,
     found: Mapping[str, Any],
-    numbers: _Numbers | None,
+    numbers: Numbers | None,
     percents: list[float],
 ) -> dict[str, Any]:
     place = layout.columns.index(name)
@@ -192,7 +192,7 @@ def _column(
     return result | {"all": summaries[0]} | ({"groups": summaries[1:]} if layout.step.by else {})
 
 
-def _statistics(numbers: _Numbers, at: int, percents: list[float]) -> dict[str, Any]:
+def _statistics(numbers: Numbers, at: int, percents: list[float]) -> dict[str, Any]:
     distribution = numbers.distributions[at]
     return {
         "mean": numbers.means[at],
@@ -201,26 +201,26 @@ def _statistics(numbers: _Numbers, at: int, percents: list[float]) -> dict[str, 
     }
 
 
+def empty_crosstab(layout: AnswerLayout, number: int, found: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
+    """Returns a cross table without its counts, and the number of silos that have both of its columns."""
+    crosstab = layout.step.crosstabs[number]
+    silos = min(int(found["contributing"][layout.columns.index(name)]) for name in (crosstab.rows, crosstab.columns))
+    levels = {"rowLevels": layout.levels(crosstab.rows), "columnLevels": layout.levels(crosstab.columns)}
+    return {"rows": crosstab.rows, "columns": crosstab.columns, **levels, "counts": None}, silos
+
+
 def _crosstab(
     ctx: ProgramContext, layout: AnswerLayout, tables: LinkedTables, number: int, found: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Returns one cross table. Its last row and its last column count missing values."""
-    crosstab = layout.step.crosstabs[number]
-    silos = min(int(found["contributing"][layout.columns.index(name)]) for name in (crosstab.rows, crosstab.columns))
-    result = {
-        "rows": crosstab.rows,
-        "columns": crosstab.columns,
-        "rowLevels": layout.levels(crosstab.rows),
-        "columnLevels": layout.levels(crosstab.columns),
-        "counts": None,
-    }
+    result, silos = empty_crosstab(layout, number, found)
     if silos < ctx.min_cohort:
         return result
-    table = tables.publish((crosstab.rows, crosstab.columns), found[f"crosstab{number}"])
+    table = tables.publish((result["rows"], result["columns"]), found[f"crosstab{number}"])
     return result | {"counts": table.cells, "rowTotals": table.row_totals, "columnTotals": table.column_totals}
 
 
-def _correlations(sums: Mapping[str, Any], cohort: int, least: int) -> Floats:
+def correlations(sums: Mapping[str, Any], cohort: int, least: int) -> Floats:
     rows, first = np.maximum(sums["rows"], 1), sums["first"]
     squares = sums["second"] - first**2 / rows
     varies = squares > 1e-12 * sums["second"]

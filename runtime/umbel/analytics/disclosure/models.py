@@ -5,7 +5,7 @@ It asks about a matrix with these columns: the constant 1, those of the design, 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -41,17 +41,21 @@ class ModelCheck:
         self._columns[1:-1] = parameters.combinations @ self._columns[1:-1]
         self._columns /= np.array([1, *parameters.magnitudes, response[1]])[:, None]
 
-    def terms(self, *, weighted: bool = False) -> None:
-        """Checks the right side of the formula."""
+    def terms(self, *, weighted: bool = False, hidden: Collection[str] = (), persons: bool = False) -> None:
+        """Checks the right side of the formula, without ``hidden`` terms. With ``persons``, one can have many rows."""
         if self._least == 1:
             return
-        columns = list(range(len(self._names) - 1))
+        columns = [at for at, name in enumerate(self._names[:-1]) if name not in hidden]
         found, terms = self._exposure(FITTED, columns)
         if found.few is not None:
             fault = f"fewer than {self._least} rows are set apart by {terms}, and the model would reveal them"
             raise ProgramError(f"{fault}; remove a term, or leave these rows out with `where`")
-        if found.lone or (weighted and self._exposure(WEIGHTED, columns)[0].lone):
-            fault = f"a row has a leverage of {span.NEAR_ONE} or more, so the model would reveal its outcome"
+        lone = found.lone or (weighted and self._exposure(WEIGHTED, columns)[0].lone)
+        if lone or (
+            persons and any(self._has_lone_person(view, columns) for view in (FITTED, WEIGHTED)[: 1 + weighted])
+        ):
+            who = "row" if lone else "person"
+            fault = f"a {who} has a leverage of {span.NEAR_ONE} or more, so the model would reveal its outcome"
             remedy = "declare a code as `missing`, take a logarithm, or leave extreme values out with `where`"
             raise ProgramError(f"{fault}; {remedy}")
 
@@ -88,6 +92,13 @@ class ModelCheck:
         if found.few is not None:
             fault = f"one outcome of {event} has fewer than {self._least} rows at a level of {terms}"
             raise ProgramError(f"{fault}, and the Cox model would reveal them; join levels, or remove the term")
+
+    def _has_lone_person(self, view: str, columns: Sequence[int]) -> bool:
+        chosen = self._columns[list(columns)]
+        basis = span.orthonormal(self._products(view, chosen)["products"]) @ chosen
+        return bool(
+            self._silos.sum("lone_persons", step=self._index, view=view, centres=self._centres, basis=basis)["lone"]
+        )
 
     def _products(self, view: str, basis: Floats) -> Mapping[str, Any]:
         return self._silos.sum("model_products", step=self._index, view=view, centres=self._centres, basis=basis)

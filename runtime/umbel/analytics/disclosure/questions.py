@@ -17,6 +17,7 @@ from umbel.analytics.disclosure.moments import row_sets
 from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.persons import Headcount
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.thresholds import counts_small_silos, rules_on_sum, silo_minimum
 from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
@@ -35,7 +36,7 @@ class RowMatrix(Protocol):
     def __iter__(self) -> Iterator[Floats]: ...
 
 
-class _ModelMatrix:
+class ModelMatrix:
     """A silo's rows in a model, with the columns 1, those of the design, and the response (or the event).
 
     ``stratum``: their number, if the model compares them only with each other.
@@ -62,22 +63,26 @@ class _ModelMatrix:
             self._centres[:-1] = 1, *(self._survey["total"] / self.stratum)
 
     def __iter__(self) -> Iterator[Floats]:
-        idle = rules_on_sum(self._ctx) and not self._survey.get("events", True)  # it adds nothing to a Cox model
-        for design, response, weights in self._batches() if self._survey["silos"] and not idle else ():
-            block = np.vstack([np.ones(len(response)), design, response]) - self._centres[:, None]
-            if self._view in (ABOVE, BELOW):
-                block = block[:, (block[-1] > 0) == (self._view == ABOVE)]
-            yield block * np.sqrt(weights) if self._view == WEIGHTED else block
+        for _, block in self.blocks():
+            yield block[:, (block[-1] > 0) == (self._view == ABOVE)] if self._view in (ABOVE, BELOW) else block
 
-    def _batches(self) -> Iterator[tuple[Floats, Floats, Floats]]:
-        ctx, analysis, step, design = self._ctx, self._analysis, self._step, self._design
+    def blocks(self) -> Iterator[tuple[Batch, Floats]]:
+        """Yields each batch with its block, whatever the side of the response's mean."""
+        idle = rules_on_sum(self._ctx) and not self._survey.get("events", True)  # it adds nothing to a Cox model
+        for batch, response, weights in self._batches() if self._survey["silos"] and not idle else ():
+            design = self._design.matrix(batch, len(response))
+            block = np.vstack([np.ones(len(response)), design, response]) - self._centres[:, None]
+            yield batch, block * np.sqrt(weights) if self._view == WEIGHTED else block
+
+    def _batches(self) -> Iterator[tuple[Batch, Floats, Floats]]:
+        ctx, analysis, step = self._ctx, self._analysis, self._step
         if isinstance(step, Glm):
             model = GlmSpec(analysis, step)
-            for batch, rows, _ in model.batches(ctx):
-                yield design.matrix(batch, rows), *model.outcomes(batch)[:2]
+            for batch, _, _ in model.batches(ctx):
+                yield batch, *model.outcomes(batch)[:2]
         else:
-            for batch, rows, _ in survival_questions.cox_batches(ctx, analysis, step):
-                yield design.matrix(batch, rows), batch[step.event], survival_questions.weights_of(step, batch)
+            for batch, _, _ in survival_questions.cox_batches(ctx, analysis, step):
+                yield batch, batch[step.event], survival_questions.weights_of(step, batch)
 
 
 class _CellMatrix:
@@ -218,14 +223,14 @@ class DisclosureQuestions:
     def model_products(
         self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats
     ) -> dict[str, Any]:
-        matrix = _ModelMatrix(ctx, step, view, centres)
+        matrix = ModelMatrix(ctx, step, view, centres)
         return span.products(matrix, checked_basis(basis, matrix.width))
 
     @question
     def model_leverages(
         self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
-        return secret_leverages(ctx, _ModelMatrix(ctx, step, view, centres), basis, measures)
+        return secret_leverages(ctx, ModelMatrix(ctx, step, view, centres), basis, measures)
 
     @question
     def event_products(self, ctx: QuestionContext, *, step: int, centres: Floats, basis: Floats) -> dict[str, Any]:
@@ -280,7 +285,9 @@ class DisclosureQuestions:
         A silo with fewer than `minExamples` of them says only that, unless the analysis counts small silos.
         """
         analysis, own = step_of(ctx, step, Describe, Glm, Survival, Trees)
-        first = next(iter(table_of(ctx).columns))
-        rows = sum(len(batch[first]) for batch in selected(ctx, analysis, own, [first]))
-        counted = rows >= ctx.min_examples or counts_small_silos(ctx)
+        heads = Headcount()
+        for batch in selected(ctx, analysis, own, [next(iter(table_of(ctx).columns))]):
+            heads.add(batch)
+        rows, persons = map(int, heads.counts)
+        counted = persons >= ctx.min_examples or counts_small_silos(ctx)
         return {"rows": rows * counted, "uncounted": not counted and ctx.min_examples > 1}

@@ -17,6 +17,8 @@ from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal
 from umbel.tables.later_columns import KnownResult
 
+FITTED = "fitted"  # where a step with rounded results keeps its `fitted_model`, until the driver takes it out
+
 
 def fitted_model(analysis: Analysis, step: Glm, result: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the intercept and a coefficient for each column of the design, and the levels that the model has seen."""

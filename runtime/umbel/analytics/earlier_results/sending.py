@@ -9,7 +9,7 @@ from typing import Any
 
 from numpy.typing import NDArray
 
-from umbel.analytics.earlier_results.prediction import fitted_model
+from umbel.analytics.earlier_results.prediction import FITTED, fitted_model
 from umbel.manifest.expressions.earlier_steps import all_results, results_used
 from umbel.manifest.expressions.grammar import EarlierResult
 from umbel.manifest.fields.analysis import Analysis
@@ -60,7 +60,7 @@ def _value(analysis: Analysis, done: Outcomes, result: EarlierResult) -> float |
     if index >= len(done) or "failed" in done[index]:
         return None
     if model := analysis.steps[index].glm:
-        return fitted_model(analysis, model, done[index])
+        return done[index].get(FITTED) or fitted_model(analysis, model, done[index])
     summary = next(column["all"] for column in done[index]["columns"] if column["name"] == result.column)
     value = (summary or {}).get("mean" if result.function == "mean" else "std")
     return float(value) if value is not None and math.isfinite(value) else None

@@ -134,7 +134,7 @@ def _candidates(
     preferred = preferred[:: -(len(preferred) // (2 * COMPARED_STEPS) + 1)][::-1]
     count = min(COMPARED_STEPS, int(events.sum()) // least + 1)
     quantiles = np.searchsorted(events.cumsum(), np.linspace(0, events.sum(), count + 1)[1:])
-    medians = [np.argmax(_product_limit(own[EVENT], at_risk_of(own))[0] <= 0.5 + 1e-12) for own in counts]
+    medians = [np.argmax(product_limit(own[EVENT], at_risk_of(own))[0] <= 0.5 + 1e-12) for own in counts]
     spaced = grid.steps(np.bincount([*quantiles, *medians]))
     if joint := others.joint([grid.time(at) for at in (*tabled, *preferred, *spaced) if at < len(events)]):
         return preferred, spaced, joint
@@ -162,6 +162,12 @@ def shows_events(curve: Mapping[str, Any]) -> bool:
     times = curve.get("times", ())  # a step that Umbel 0.2 has saved has none
     estimated = any(entry["survival"] is not None for entry in times)
     return bool(curve["points"] or curve["events"] or curve["median"] or estimated)
+
+
+def tabled_moments(counts: Counts, grid: TimeGrid, least: int) -> list[int]:
+    """Returns the default moments of the table under the figure, with a fixed follow-up's end even off the grid."""
+    ends = _end_of_follow_up(counts, TimeGrid(grid.unit, 1, grid.exact), least)
+    return _ending_with(ends, _default_moments(counts, grid, least))
 
 
 def _default_moments(counts: Counts, grid: TimeGrid, least: int) -> range:
@@ -244,13 +250,13 @@ class _Cuts:
         return int(following - 1 - count) if small(following - count, self._least) else None
 
 
-def _product_limit(events: Counts, at_risk: Counts) -> tuple[Floats, Floats]:
+def product_limit(events: Counts, at_risk: Counts) -> tuple[Floats, Floats]:
     """Returns the survival after each moment, and Greenwood's variance of its logarithm."""
     hazard: Floats = events / np.maximum(at_risk, 1)
     return np.cumprod(1 - hazard, dtype=np.float64), np.cumsum(hazard / np.maximum(at_risk - events, 1))
 
 
-def _band(survival: Floats, variance: Floats) -> tuple[Floats, Floats]:
+def band(survival: Floats, variance: Floats) -> tuple[Floats, Floats]:
     """Returns the 95% confidence limits, which are symmetric on the scale of log(-log(survival))."""
     logarithm = np.log(np.where((survival > 0) & (survival < 1), survival, 0.5))  # 0 and 1 are their own limits
     factor = np.exp(np.minimum(-NORMAL_95 * np.sqrt(variance) / logarithm, 100))
@@ -271,8 +277,8 @@ class _KaplanMeier:
         self._last = int(np.count_nonzero(followed)) - 1
         if least == 1:
             self._last = max(grid.steps(counts.sum(axis=0)), default=-1)
-        self._survival, variance = _product_limit(self._events, self._at_risk)
-        self._low, self._high = _band(self._survival, variance)
+        self._survival, variance = product_limit(self._events, self._at_risk)
+        self._low, self._high = band(self._survival, variance)
         censored, self._so_far = counts.cumsum(axis=1)
         self._censored_cuts = _Cuts(censored, least, joint, lambda moment: (group, CENSORED, grid.time(moment)))
         self._event_cuts = _Cuts(self._so_far, least, joint, lambda moment: (group, EVENT, grid.time(moment)))
@@ -307,12 +313,12 @@ class _KaplanMeier:
         events, and lowest if they leave before them. So the median of the exact times lies between those of these two
         curves, and the confidence interval is widened to cover both.
         """
-        lowest, variance = _product_limit(self._events, self._at_risk - self._censored * (not self.grid.exact))
+        lowest, variance = product_limit(self._events, self._at_risk - self._censored * (not self.grid.exact))
         found = (
             self._latest_crossing(self._survival),
             self._earliest_crossing(lowest),
-            self._earliest_crossing(np.minimum(self._low, _band(lowest, variance)[0])),
-            self._latest_crossing(_band(self._survival, variance)[1]),
+            self._earliest_crossing(np.minimum(self._low, band(lowest, variance)[0])),
+            self._latest_crossing(band(self._survival, variance)[1]),
         )
         return dict(zip(MEDIAN, found, strict=True))
 

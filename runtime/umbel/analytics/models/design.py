@@ -46,7 +46,10 @@ class Design:
                 self.parameters += [product[::-1] for product in itertools.product(*parts[::-1])]
             self.terms += [term] * (len(self.parameters) - len(self.terms))
         singles = [(name,) for name in self.columns if self.levels[name]]
-        self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self._categorical, formula.terms))]))
+        self.crossings = list(dict.fromkeys([*singles, *filter(None, map(self.categorical, formula.terms))]))
+        self.with_numbers = [  # the parameters that are no mere indicators of levels
+            at for at, parts in enumerate(self.parameters) if not all(self.levels[part.factor.column] for part in parts)
+        ]
         self.names = [":".join(map(self._name, parts)) for parts in self.parameters]
 
     def _codings(self, term: Term, spanned: set[frozenset[Factor]]) -> list[dict[Factor, bool]]:
@@ -67,7 +70,7 @@ class Design:
             pair[1].update(dict.fromkeys(pair[1].keys() - pair[0].keys(), False))
         return codings
 
-    def _categorical(self, term: Term) -> tuple[str, ...]:
+    def categorical(self, term: Term) -> tuple[str, ...]:
         return tuple(factor.column for factor in term if self.levels[factor.column])
 
     def _parts(self, factor: Factor, contrast: bool) -> list[FactorPart]:

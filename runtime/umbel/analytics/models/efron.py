@@ -23,11 +23,19 @@ def constant(width: int, deviance: float, *, robust: bool) -> dict[str, Any]:
 
 
 def derivatives(
-    times: Floats, events: Floats, weights: Floats, matrix: Floats, coefficients: Floats, *, robust: bool
+    times: Floats,
+    events: Floats,
+    weights: Floats,
+    matrix: Floats,
+    coefficients: Floats,
+    *,
+    robust: bool,
+    persons: Floats | None = None,
 ) -> dict[str, Any]:
     """Returns the deviance and the log-likelihood's derivatives. ``times`` are sorted.
 
     With ``robust``, it adds the products of the weighted score residuals, for the sandwich of Lin and Wei (1989).
+    They are first summed by ``persons``, if these are given.
     """
     predictor = coefficients @ matrix
     predictor -= predictor.max()
@@ -61,5 +69,7 @@ def derivatives(
         residuals = matrix * (observed - expected)
         for line, mean in zip(residuals, means, strict=True):
             line += accumulated(mean) - observed * np.bincount(when, mean / ties, len(starts))[moment]
+        if persons is not None:
+            residuals = np.array([np.bincount(persons.astype(np.intp), line) for line in residuals])
         answer["scores"] = residuals @ residuals.T
     return answer

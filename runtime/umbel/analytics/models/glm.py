@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -16,7 +16,7 @@ from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.fit import fit_of
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.newton import INTERCEPT, Iterate, inverse, maximum
-from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
+from umbel.analytics.models.survey import FittedModel, Parameters, parameters_of, rows_needed
 from umbel.analytics.models.terms import estimated
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import small
@@ -28,17 +28,44 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     model = GlmSpec(analysis, step)
     found = silos.sum("glm_survey", step=index)
     result = basis(silos, ctx, index, found, rows_needed(model.design, ctx.min_examples, intercept=model.intercept))
-    _check_response(model, found, ctx.min_examples)
+    check_response(model, found, ctx.min_examples)
     parameters = parameters_of(model.design, found, ctx.min_examples)
+    exact = fitted(silos, index, model, found, parameters)
+    mean = float(found["response"] / found["weight"])
+    magnitude = max(abs(mean), exact.result["dispersion"] ** 0.5) or 1
+    check = ModelCheck(silos, index, exact.parameters, ctx.min_examples, (mean, magnitude))
+    with checking(result):
+        check.terms(weighted=bool(step.weights))
+        check.outcome(str(model.response))
+    result |= exact.result
+    return result | fit_of(silos, index, model, result, center_of(found), ctx.min_examples)
+
+
+def center_of(found: Mapping[str, Any]) -> float:
+    """Returns the mean of the response less the offset."""
+    return float(found["response"] / found["weight"]) - float(found["offset"] / found["weight"])
+
+
+def fitted(
+    silos: Silos,
+    index: int,
+    model: GlmSpec,
+    found: Mapping[str, Any],
+    parameters: Parameters,
+    hidden: Collection[str] = (),
+    clusters: int = 0,
+) -> FittedModel:
+    """Fits the model. ``found``: its survey. ``clusters``: the number of persons, if the errors are to be clustered."""
+    step, rows = model.step, int(found["rows"])
     shared = model.intercept and not step.adjust_for_silo  # the model has one intercept for all silos
     active, names = np.array([shared, *parameters.active]), [INTERCEPT] * shared + parameters.names
     # Centred columns keep their digits in the information matrix even if they are years or timestamps.
-    centres = found["total"] / result["rows"] * shared
+    centres = found["total"] / rows * shared
 
-    def ask(coefficients: Floats, chosen: Parameters) -> Iterate:
+    def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
         full = np.zeros(len(active))
         full[active] = coefficients
-        sums = silos.sum("glm_derivatives", step=index, coefficients=full, centres=centres, **chosen.payload)
+        sums = silos.sum("glm_derivatives", step=index, coefficients=full, centres=centres, **chosen.payload, **further)
         return Iterate.of(coefficients, sums, active)
 
     start, uncentre = np.zeros(len(names)), np.eye(len(names))
@@ -49,36 +76,40 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         partial(ask, start), parameters, [INTERCEPT] * shared, within_silos=step.adjust_for_silo
     )
     uncentre[:, int(shared) :] = uncentre[:, int(shared) :] @ parameters.combinations.T
-    best = maximum(partial(ask, chosen=parameters), first, names, quadratic=model.family == "Gaussian")
-    freedom = result["rows"] - len(names) - result["silos"] * step.adjust_for_silo
+    # The intercept of the centred columns goes to infinity with any other coefficient.
+    free = {*hidden, INTERCEPT} if hidden else ()
+    best = maximum(partial(ask, chosen=parameters), first, names, free, quadratic=model.family == "Gaussian")
+    best = ask(best.coefficients, parameters, clustered=True) if clusters else best
+    freedom = rows - len(names) - int(found["silos"]) * step.adjust_for_silo
     dispersion = best.deviance / freedom if model.family == "Gaussian" else 1.0
-    mean = float(found["response"] / found["weight"])
-    check = ModelCheck(silos, index, parameters, ctx.min_examples, (mean, max(abs(mean), dispersion**0.5) or 1))
-    with checking(result):
-        check.terms(weighted=bool(step.weights))
-        check.outcome(str(model.response))
     bread = uncentre @ inverse(best.information)
     covariance = dispersion * bread @ uncentre.T if best.scores is None else bread @ best.scores @ bread.T
-    result |= {
-        "formula": step.formula,
-        "family": model.family,
-        "response": model.response.column,
-        "event": model.levels[1] if model.levels else None,
-        "weights": step.weights,
-        "offset": step.offset,
-        "robust": step.robust,
-        "adjustForSilo": step.adjust_for_silo,
+    if clusters:  # the correction for few clusters, as in Stata and statsmodels
+        covariance *= clusters / max(clusters - 1, 1) * (rows - 1) / freedom
+    result = _about(model) | {
         "references": parameters.references,
         **estimated(model.design, parameters, names, uncentre @ best.coefficients, covariance),
         **({"covariance": (covariance + covariance.T) / 2} if step.covariance else {}),
         "deviance": best.deviance,
         "dispersion": dispersion,
     }
-    center = mean - float(found["offset"] / found["weight"])
-    return result | fit_of(silos, index, model, result, center, ctx.min_examples)
+    return FittedModel(result, parameters)
 
 
-def _check_response(model: GlmSpec, found: Mapping[str, Any], least: int) -> None:
+def _about(model: GlmSpec) -> dict[str, Any]:
+    return {
+        "formula": model.step.formula,
+        "family": model.family,
+        "response": model.response.column,
+        "event": model.levels[1] if model.levels else None,
+        "weights": model.step.weights,
+        "offset": model.step.offset,
+        "robust": model.step.robust,
+        "adjustForSilo": model.step.adjust_for_silo,
+    }
+
+
+def check_response(model: GlmSpec, found: Mapping[str, Any], least: int) -> None:
     nonzero, not_one = int(found["nonzero"]), int(found["notOne"])
     if not nonzero or not not_one:
         raise ProgramError(f"{model.response} is the same in all rows; check its column and `where`")

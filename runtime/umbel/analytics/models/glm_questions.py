@@ -10,7 +10,9 @@ import numpy as np
 from umbel.analytics.models.design import Design, evaluated
 from umbel.analytics.models.families import FAMILIES
 from umbel.analytics.models.survey import ModelSums, complete
+from umbel.analytics.persons import by_person
 from umbel.analytics.rows import Batch, Floats, checked, selected, step_of
+from umbel.analytics.thresholds import is_rounded
 from umbel.manifest.fields.analysis import Analysis, Glm
 from umbel.manifest.formula import parse_factor, parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -77,13 +79,23 @@ class GlmQuestions:
 
     @question
     def glm_derivatives(
-        self, ctx: QuestionContext, *, step: int, coefficients: Floats, centres: Floats, basis: Floats | None = None
+        self,
+        ctx: QuestionContext,
+        *,
+        step: int,
+        coefficients: Floats,
+        centres: Floats,
+        basis: Floats | None = None,
+        clustered: bool = False,
     ) -> dict[str, Any]:
         """The deviance and the log-likelihood's derivatives. The intercept is first; ``centres`` shift the others.
 
-        With a ``basis``, the coefficients are those of these combinations of the shifted columns.
+        With a ``basis``, the coefficients are those of these combinations of the shifted columns. With ``clustered``,
+        the scores are summed by person before they are multiplied.
         """
         model = GlmSpec(*step_of(ctx, step, Glm))
+        if clustered and not is_rounded(ctx):
+            raise Refusal("NotApproved", "only rounded results have clustered errors")
         own, width = surveyed(ctx, step, model), len(model.design.parameters) + 1
         coefficients, centres = checked(coefficients, (width,)), checked(centres, (width - 1,))
         basis = None if basis is None else checked(basis, (width - 1, width - 1))
@@ -92,26 +104,32 @@ class GlmQuestions:
             centres = own["total"] / own["rows"]
             slopes = coefficients[1:] if basis is None else coefficients[1:] @ basis
             coefficients[0] = own_intercept(ctx, model, own, slopes, centres)
-        deviance, gradient = 0.0, np.zeros(width)
-        information, scores = np.zeros((width, width)), np.zeros((width, width))
-        for batch, rows, _ in model.batches(ctx) if own["silos"] else ():
-            shifted = model.design.matrix(batch, rows) - centres[:, None]
-            matrix = np.vstack([np.ones(rows), shifted if basis is None else basis @ shifted])
-            response, weights, offset = model.outcomes(batch)
-            residual, variance, loss = FAMILIES[model.family].terms(coefficients @ matrix + offset, response)
-            deviance += float(weights @ loss)
-            gradient += matrix @ (weights * residual)
-            information += _gram(matrix * np.sqrt(weights * variance))
-            if model.step.robust:
-                scores += _gram(matrix * (weights * residual))
+        deviance, gradient, information = np.zeros(()), np.zeros(width), np.zeros((width, width))
+
+        def scores_of_rows() -> Iterator[tuple[Batch, Floats]]:
+            """Sums the derivatives on the way, so that the rows are read once."""
+            for batch, rows, _ in model.batches(ctx) if own["silos"] else ():
+                shifted = model.design.matrix(batch, rows) - centres[:, None]
+                matrix = np.vstack([np.ones(rows), shifted if basis is None else basis @ shifted])
+                response, weights, offset = model.outcomes(batch)
+                residual, variance, loss = FAMILIES[model.family].terms(coefficients @ matrix + offset, response)
+                deviance[...] += weights @ loss
+                gradient[:] += matrix @ (weights * residual)
+                information[:] += _gram(matrix * np.sqrt(weights * variance))
+                if robust:
+                    yield batch, matrix * (weights * residual)
+
+        robust = model.step.robust or clustered
+        parts = by_person(ctx, scores_of_rows()) if clustered else (part for _, part in scores_of_rows())
+        scores = sum(map(_gram, parts), np.zeros((width, width)))
         weight = information[0, 0]
         if adjusted and weight > 0:  # eliminates the intercept, whose line and column become 0
             reduction = np.eye(width)
             reduction[:, 0] -= information[0] / weight
             gradient = reduction @ gradient
             information, scores = reduction @ information @ reduction.T, reduction @ scores @ reduction.T
-        answer = {"deviance": deviance, "gradient": gradient, "information": information, "weight": weight}
-        return answer | ({"scores": scores} if model.step.robust else {})
+        answer = {"deviance": float(deviance), "gradient": gradient, "information": information, "weight": weight}
+        return answer | ({"scores": scores} if robust else {})
 
 
 def _gram(matrix: Floats) -> Floats:

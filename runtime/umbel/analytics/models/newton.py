@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,6 +17,7 @@ MAX_QUESTIONS = 100
 CONVERGED = 1e-18  # the squared length of a step, in standard errors
 COLLINEAR = 1e-11  # the share of a column's variance that the earlier columns must leave unexplained
 FLATTENED = 1e-8  # a curvature that has fallen to this share of the first one means an optimum at infinity
+DRIFT = 1e-4  # a coefficient that moves by less than this share of a diverging one has converged
 NORMAL_95 = float(ndtri(0.975))
 
 
@@ -66,11 +67,17 @@ def check_rank(first: Iterate, names: Sequence[str], magnitudes: Floats, *, with
 
 
 def maximum(
-    ask: Callable[[Floats], Iterate], first: Iterate, names: Sequence[str], *, quadratic: bool = False
+    ask: Callable[[Floats], Iterate],
+    first: Iterate,
+    names: Sequence[str],
+    hidden: Collection[str] = (),
+    *,
+    quadratic: bool = False,
 ) -> Iterate:
     """Returns the maximum of the likelihood, by Newton's method with step halving. Raises ProgramError.
 
     If the log-likelihood is ``quadratic``, one step reaches the maximum, and a second one removes the rounding error.
+    ``hidden`` coefficients are not published, so they may go to infinity while the others converge.
     """
     point, before, asked = first, np.inf, 0
     while asked < MAX_QUESTIONS:
@@ -79,6 +86,9 @@ def maximum(
         if length < CONVERGED or before <= length < 1e-9 or (quadratic and asked == 2):
             return point
         if length < FLATTENED * (step @ first.information @ step):
+            moves = abs(step) * np.sqrt(np.diag(first.information))
+            if all(names[at] in hidden for at in np.flatnonzero(moves > DRIFT * moves.max()).tolist()):
+                return point
             raise _separation(step, first, names)
         before = length
         while asked < MAX_QUESTIONS:

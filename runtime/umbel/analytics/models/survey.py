@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from umbel.analytics.disclosure.variation import ROWS_PER_PARAMETER, TermVariation, check_variation
 from umbel.analytics.models.design import Design
+from umbel.analytics.persons import PERSONS, Headcount
 from umbel.analytics.rows import Batch, Floats
 from umbel.analytics.suppression import small
 from umbel.analytics.thresholds import rules_on_sum, silo_minimum
@@ -23,15 +24,18 @@ def rows_needed(design: Design, least: int, *, intercept: bool) -> int:
     return max(least, ROWS_PER_PARAMETER * (len(design.parameters) + intercept))
 
 
+def is_complete(batch: Batch, positive: str | None) -> NDArray[np.bool_]:
+    kept = np.logical_and.reduce([~np.isnan(values) for values in batch.values()])
+    return np.asarray(kept & (batch[positive] != 0) if positive else kept)
+
+
 def complete(batches: Iterator[Batch], positive: str | None = None) -> Iterator[tuple[Batch, int, int]]:
     """Yields the rows without missing values, their number, and how many others there were.
 
     ``positive``: a column of weights, whose 0 drops a row too.
     """
     for batch in batches:
-        kept = np.logical_and.reduce([~np.isnan(values) for values in batch.values()])
-        if positive:
-            kept &= batch[positive] != 0
+        kept = is_complete(batch, positive)
         rows = int(kept.sum())
         yield batch if kept.all() else {name: values[kept] for name, values in batch.items()}, rows, len(kept) - rows
 
@@ -45,7 +49,7 @@ class ModelSums:
     def __init__(self, design: Design, further: Sequence[str]) -> None:
         self._design = design
         width = len(design.parameters)
-        self._variation = TermVariation(width)
+        self._variation, self._heads = TermVariation(width), Headcount()
         self.sums: dict[str, Any] = {
             "rows": 0,
             "dropped": 0,
@@ -60,6 +64,7 @@ class ModelSums:
     def add(self, batch: Batch, rows: int, dropped: int, **further: float) -> None:
         matrix = self._design.matrix(batch, rows)
         self._variation.add(matrix)
+        self._heads.add(batch)
         terms = {"rows": rows, "dropped": dropped, "total": matrix.sum(axis=1), "magnitude": abs(matrix).sum(axis=1)}
         terms |= {"zeros": (matrix == 0).sum(axis=1), "ones": (matrix == 1).sum(axis=1)}
         for number, crossing in enumerate(self._design.crossings):
@@ -81,7 +86,7 @@ class ModelSums:
             compares = bool(sums.get("events", True))  # a Cox model compares rows only at events
             sums |= {name: counts * compares for name, counts in self._variation.answer().items()}
         needed = silo_minimum(ctx, rows_needed(self._design, ctx.min_examples, intercept=intercept))
-        if sums["rows"] < needed or not informative:
+        if self._heads.counts[PERSONS] < needed or not informative:
             return {"silos": 0} | {name: value * 0 for name, value in sums.items()}
         return {"silos": 1} | sums
 
@@ -121,9 +126,20 @@ class Parameters:
         return {"basis": full}
 
 
-def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Parameters:
-    """Leaves out levels that no row has. Raises ProgramError if a coefficient would describe too few rows."""
-    present = {}
+@dataclass(frozen=True, slots=True)
+class FittedModel:
+    """The exact results of a model, and its parameters with the basis in which they were fitted."""
+
+    result: dict[str, Any]
+    parameters: Parameters
+
+
+def parameters_of(design: Design, found: Mapping[str, Any], least: int, *, rounded: bool = False) -> Parameters:
+    """Leaves out levels that no row has. Raises ProgramError if a coefficient would describe too few rows.
+
+    ``rounded`` results hide such a coefficient instead.
+    """
+    present, least = {}, 1 if rounded else least
     for number, crossing in enumerate(design.crossings):
         cells = found[f"cells{number}"]
         for cell in np.argwhere(small(cells, least)):
@@ -142,7 +158,7 @@ def parameters_of(design: Design, found: Mapping[str, Any], least: int) -> Param
     active = np.array(
         [all(part.index in present[part.factor.column][part.contrast :] for part in own) for own in parts], bool
     )
-    if "apart" in found:
+    if "apart" in found and not rounded:
         check_variation(found, active, design.names, least)
     compared = [part.factor.column for own in parts for part in own if part.contrast]
     return Parameters(

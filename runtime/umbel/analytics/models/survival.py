@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from copy import deepcopy
 from functools import partial
 from typing import Any
@@ -17,9 +17,10 @@ from umbel.analytics.disclosure.models import ModelCheck
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.models.conditioning import first_iterate
 from umbel.analytics.models.curves import OtherCurves, TimeGrid, at_risk_of, curves_of
+from umbel.analytics.models.design import Design
 from umbel.analytics.models.newton import Iterate, inverse, maximum
 from umbel.analytics.models.overlap import JointCuts, joint_cuts, published_times
-from umbel.analytics.models.survey import Parameters, parameters_of, rows_needed
+from umbel.analytics.models.survey import FittedModel, Parameters, parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import MAX_INTERVALS, MAX_PAGES, design_of
 from umbel.analytics.models.terms import estimated
 from umbel.analytics.rows import Floats
@@ -35,21 +36,35 @@ CROWDED = 0.1  # a share of the events in one interval
 def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     found = silos.sum("survival_rows", step=index)
     result = basis(silos, ctx, index, found)
-    if step.resolution:
-        grid, counts = _counted_finely(silos, index, step.resolution, step.interval or step.resolution)
-    else:
-        interval, counts = _counted(silos, index, step, found["time"] / found["rows"], ctx.min_examples)
-        grid = TimeGrid(interval)
-    result |= {"time": step.time, "event": step.event, "by": step.by}
+    grid, counts = counted(silos, index, step, found, ctx.min_examples)
+    result |= about_curves(analysis, step, grid, counts, ctx.min_examples)
     result |= _curves(silos, ctx, analysis, index, counts, grid)
-    result |= {"interval": grid.time(grid.stride), "resolution": grid.unit, "exact": grid.exact}
-    result["eventLevel"] = (analysis.columns[step.event].categories or (0, 1))[1]
-    result["crowded"] = not grid.exact and _crowded(counts, 2 * CROWDED, ctx.min_examples)
-    result["logRank"] = _log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
+    result["logRank"] = log_rank(counts) if counts[:, 1].sum() >= ctx.min_examples else None
     result["cox"] = _cox(silos, ctx, analysis, index, step, counts.sum(axis=(0, 2))) if step.formula else None
     if result["cox"] and any(curve["events"] is None for curve in result["curves"]):
         result["cox"]["events"] = None
     return result
+
+
+def counted(silos: Silos, index: int, step: Survival, found: Mapping[str, Any], least: int) -> tuple[TimeGrid, Counts]:
+    """Returns the grid, and the rows by group, censoring or event, and time. ``found``: the sum of `survival_rows`."""
+    if step.resolution:
+        return _counted_finely(silos, index, step.resolution, step.interval or step.resolution)
+    interval, counts = _counted(silos, index, step, found["time"] / found["rows"], least)
+    return TimeGrid(interval), counts
+
+
+def about_curves(analysis: Analysis, step: Survival, grid: TimeGrid, counts: Counts, least: int) -> dict[str, Any]:
+    return {
+        "time": step.time,
+        "event": step.event,
+        "by": step.by,
+        "interval": grid.time(grid.stride),
+        "resolution": grid.unit,
+        "exact": grid.exact,
+        "eventLevel": (analysis.columns[step.event].categories or (0, 1))[1],
+        "crowded": not grid.exact and _crowded(counts, 2 * CROWDED, least),
+    }
 
 
 def _curves(
@@ -124,7 +139,7 @@ def _crowded(counts: Counts, share: float, least: int) -> bool:
     return bool(events[1:].max() >= max(least, share * events.sum()))
 
 
-def _log_rank(counts: Counts) -> dict[str, Any] | None:
+def log_rank(counts: Counts) -> dict[str, Any] | None:
     counts = counts[counts.any(axis=(1, 2))]
     moments = counts[:, 1].any(axis=0)
     at_risk, events = at_risk_of(counts)[:, moments], counts[:, 1, moments]
@@ -151,31 +166,47 @@ def _cox(
     found = silos.sum("cox_survey", step=index)
     design, events = design_of(analysis, step), int(found["events"])
     result = basis(silos, ctx, index, found, rows_needed(design, ctx.min_examples, intercept=False))
-    if events < ctx.min_examples:
-        fault = f"the Cox model has fewer than {ctx.min_examples} events, which it would reveal"
-        raise ProgramError(f"{fault}; use more rows, or leave out `formula`")
-    parameters = parameters_of(design, found, ctx.min_examples)
-
-    def ask(coefficients: Floats, chosen: Parameters) -> Iterate:
-        full = np.zeros(len(chosen.active))
-        full[chosen.active] = coefficients
-        sums = silos.sum("cox_derivatives", step=index, coefficients=full, **chosen.payload)
-        return Iterate.of(coefficients, sums, chosen.active)
-
-    first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
-    best = maximum(partial(ask, chosen=parameters), first, parameters.names)
-    to_terms = parameters.combinations.T
-    estimates, bread = to_terms @ best.coefficients, to_terms @ inverse(best.information)
-    covariance = bread @ to_terms.T if best.scores is None else bread @ best.scores @ bread.T
+    check_events(events, ctx.min_examples)
+    exact = fitted_cox(silos, index, step, design, parameters_of(design, found, ctx.min_examples))
     with checking(result):
-        check = ModelCheck(silos, index, parameters, ctx.min_examples)
+        check = ModelCheck(silos, index, exact.parameters, ctx.min_examples)
         check.terms(weighted=bool(step.weights))
         check.events(step.event)
     own = np.array([result["rows"] - events, events])
     telling = small(own, ctx.min_examples) | small(abs(totals - own), ctx.min_examples)
-    return result | {
+    return result | {"events": None if telling.any() else events} | exact.result
+
+
+def check_events(events: int, least: int) -> None:
+    if events < least:
+        fault = f"the Cox model has fewer than {least} events, which it would reveal"
+        raise ProgramError(f"{fault}; use more rows, or leave out `formula`")
+
+
+def fitted_cox(
+    silos: Silos,
+    index: int,
+    step: Survival,
+    design: Design,
+    parameters: Parameters,
+    hidden: Collection[str] = (),
+    *,
+    clustered: bool = False,
+) -> FittedModel:
+    def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
+        full = np.zeros(len(chosen.active))
+        full[chosen.active] = coefficients
+        sums = silos.sum("cox_derivatives", step=index, coefficients=full, **chosen.payload, **further)
+        return Iterate.of(coefficients, sums, chosen.active)
+
+    first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
+    best = maximum(partial(ask, chosen=parameters), first, parameters.names, hidden)
+    best = ask(best.coefficients, parameters, clustered=True) if clustered else best
+    to_terms = parameters.combinations.T
+    estimates, bread = to_terms @ best.coefficients, to_terms @ inverse(best.information)
+    covariance = bread @ to_terms.T if best.scores is None else bread @ best.scores @ bread.T
+    result = {
         "formula": step.formula,
-        "events": None if telling.any() else events,
         "references": parameters.references,
         "weights": step.weights,
         "robust": step.has_robust_errors,
@@ -184,3 +215,4 @@ def _cox(
         "logLikelihood": -best.deviance / 2,
         **({} if step.weights else {"aic": best.deviance + 2 * len(estimates)}),
     }
+    return FittedModel(result, parameters)

@@ -12,12 +12,14 @@ from umbel.analytics.grid import snapped
 from umbel.analytics.models import efron
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.survey import ModelSums, complete
+from umbel.analytics.persons import PERSONS, Headcount
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.suppression import Counts
-from umbel.analytics.thresholds import silo_minimum
+from umbel.analytics.thresholds import is_rounded, silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Survival
 from umbel.manifest.formula import parse_formula
 from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.persons import PERSON
 from umbel.tables.table import table_of
 
 MAX_INTERVALS = 4096
@@ -67,18 +69,23 @@ def cox_surveyed(ctx: QuestionContext, index: int) -> dict[str, Any]:
     return dict(ctx.cache["cox", index])
 
 
-def _pages(step: Survival, interval: float) -> int:
+def pages_of(step: Survival, interval: float) -> int:
     """Returns how many pages of counts the step may have. Raises Refusal if it does not allow this interval."""
     if not interval > 0 or interval != (step.resolution or step.interval or snapped(interval, 1)):
         raise Refusal("OffGrid", "the interval is neither the step's nor a round number")
     return MAX_PAGES if step.resolution else 1
 
 
+def moments_of(times: Floats, unit: float) -> Floats:
+    """Returns the times in units, rounded up. 0.3 / 0.1 is 3."""
+    return np.ceil(times / unit * (1 - TIME_NOISE))
+
+
 def _approved_times(steps: Sequence[Survival], units: Sequence[float], times: Sequence[float]) -> Floats:
     """Raises Refusal unless each time lies on the grid of one of the steps."""
     ends, approved = np.sort(np.array(times, np.float64)), np.zeros(len(times), bool)
     for step, unit in zip(steps, units, strict=True):
-        last, moments = _pages(step, unit) * (MAX_INTERVALS + 1), ends / unit
+        last, moments = pages_of(step, unit) * (MAX_INTERVALS + 1), ends / unit
         approved |= np.isclose(moments, moments.round(), rtol=1e-12, atol=0) & (moments.round() <= last)
     if not approved.all():
         raise Refusal("OffGrid", "a time is on the grid of none of the steps")
@@ -98,16 +105,34 @@ def _tied(times: Floats) -> Floats:
     return np.maximum.accumulate(np.where(is_new, times, 0))
 
 
+def cox_rows(ctx: QuestionContext, index: int) -> tuple[Floats, Floats, Floats, Floats | None, Floats]:
+    """Returns the times, events, weights, persons and centered design of a Cox model's rows, in the order of time."""
+    analysis, step = step_of(ctx, index, Survival)
+    design, survey, has_persons = design_of(analysis, step), cox_surveyed(ctx, index), table_of(ctx).settings.person
+    names = [step.time, step.event, *[PERSON] * bool(has_persons)]
+    table = np.hstack(
+        [
+            np.vstack([weights_of(step, batch), *(batch[name] for name in names), design.matrix(batch, rows)])
+            for batch, rows, _ in cox_batches(ctx, analysis, step)
+        ]
+    )
+    table = table[:, np.argsort(table[1], kind="stable")]
+    matrix = table[1 + len(names) :]
+    matrix -= (survey["total"] / survey["rows"])[:, None]
+    return _tied(table[1]), table[2], table[0], table[3] if has_persons else None, matrix
+
+
 class SurvivalQuestions:
     """The questions that a silo answers for the step `survival`."""
 
     @question
     def survival_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         analysis, own = step_of(ctx, step, Survival)
-        total, left_out, time = 0, 0, 0.0
+        total, left_out, time, heads = 0, 0, 0.0, Headcount()
         for batch, rows, dropped in batches_of(ctx, analysis, own, [own.by] if own.by else []):
             total, left_out, time = total + rows, left_out + dropped, time + batch[own.time].sum()
-        enough = total >= silo_minimum(ctx)
+            heads.add(batch)
+        enough = bool(heads.counts[PERSONS] >= silo_minimum(ctx))
         return {"silos": enough, "rows": total * enough, "dropped": left_out * enough, "time": time * enough}
 
     @question
@@ -117,20 +142,19 @@ class SurvivalQuestions:
         Only a step that was approved with `resolution` has further pages, and tells whether any time was rounded.
         """
         analysis, own = step_of(ctx, step, Survival)
-        if page not in range(_pages(own, interval)):
+        if page not in range(pages_of(own, interval)):
             raise Refusal("OffGrid", "the step's grid does not have this page")
-        total, rounded = 0, False
+        heads, rounded = Headcount(), False
         groups = len(analysis.columns[own.by].categories) if own.by else 1
         counts = np.zeros((groups, 2, MAX_INTERVALS + 2), np.int64)
         for batch, rows, _ in batches_of(ctx, analysis, own, [own.by] if own.by else []):
-            units = batch[own.time] / interval
-            moments = np.ceil(units * (1 - TIME_NOISE))  # 0.3 / 0.1 is 3
+            units, moments = batch[own.time] / interval, moments_of(batch[own.time], interval)
             rounded |= bool((moments > units * (1 + TIME_NOISE)).any())
             times = moments - page * (MAX_INTERVALS + 1)
             cells = batch[own.by] if own.by else np.zeros(rows), batch[own.event], times.clip(0, MAX_INTERVALS + 1)
             np.add.at(counts, tuple(axis.astype(np.int64) for axis in cells), times >= 0)
-            total += rows
-        enough = total >= silo_minimum(ctx)
+            heads.add(batch)
+        enough = bool(heads.counts[PERSONS] >= silo_minimum(ctx))
         return {"counts": counts * enough} | ({"rounded": rounded and enough} if own.resolution else {})
 
     @question
@@ -168,23 +192,23 @@ class SurvivalQuestions:
 
     @question
     def cox_derivatives(
-        self, ctx: QuestionContext, *, step: int, coefficients: Floats, basis: Floats | None = None
+        self,
+        ctx: QuestionContext,
+        *,
+        step: int,
+        coefficients: Floats,
+        basis: Floats | None = None,
+        clustered: bool = False,
     ) -> dict[str, Any]:
         """The partial likelihood and its derivatives. Each silo is one stratum, so no risk set leaves it."""
         analysis, own = step_of(ctx, step, Survival)
-        design, survey = design_of(analysis, own), cox_surveyed(ctx, step)
-        width = len(design.parameters)
+        if clustered and not is_rounded(ctx):
+            raise Refusal("NotApproved", "only rounded results have clustered errors")
+        width, robust = len(design_of(analysis, own).parameters), own.has_robust_errors or clustered
         coefficients = checked(coefficients, (width,))
-        if not survey["events"]:
-            return efron.constant(width, 0.0, robust=own.has_robust_errors)
-        table = np.hstack(
-            [
-                np.vstack([batch[own.time], batch[own.event], weights_of(own, batch), design.matrix(batch, rows)])
-                for batch, rows, _ in cox_batches(ctx, analysis, own)
-            ]
-        )
-        table = table[:, np.argsort(table[0], kind="stable")]
-        table[0] = _tied(table[0])
-        table[3:] -= (survey["total"] / survey["rows"])[:, None]
-        matrix = table[3:] if basis is None else checked(basis, (width, width)) @ table[3:]
-        return efron.derivatives(table[0], table[1], table[2], matrix, coefficients, robust=own.has_robust_errors)
+        if not cox_surveyed(ctx, step)["events"]:
+            return efron.constant(width, 0.0, robust=robust)
+        times, events, weights, persons, matrix = cox_rows(ctx, step)
+        matrix = matrix if basis is None else checked(basis, (width, width)) @ matrix
+        clusters = persons if clustered else None
+        return efron.derivatives(times, events, weights, matrix, coefficients, robust=robust, persons=clusters)

@@ -24,6 +24,7 @@ def text(result: Json) -> str:
         for table in () if "failed" in step else TABLES[step["step"]](words, step):
             lines += ["", table.title, *_aligned(table)]
             lines += [line for note in table.notes for line in textwrap.wrap(note, WIDTH)]
+    lines += ["", *textwrap.wrap(words.rules(), WIDTH)]
     return "\n".join("".join(cell if cell.isprintable() else " " for cell in line) for line in lines[1:])
 
 

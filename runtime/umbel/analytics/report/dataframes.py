@@ -11,7 +11,17 @@ Records = list[dict[str, Any]]
 Part = tuple[str, list[str], Records]  # the end of a frame's name, its index, its rows
 
 COUNTS = ("count", "missing", "silos", "rows", "events", "atRisk", "atRiskAtLeast", "splits")
-BASIS = ("silos", "rows", "rowsAtLeast", "dropped", "droppedAtLeast", "leftOut", "leftOutAtLeast", "leftOutAtMost")
+BASIS = (
+    "silos",
+    "rows",
+    "persons",
+    "rowsAtLeast",
+    "dropped",
+    "droppedAtLeast",
+    "leftOut",
+    "leftOutAtLeast",
+    "leftOutAtMost",
+)
 OF_CURVE = ("rows", "events", "median", "medianAtLeast", "medianLow", "medianHigh")
 FIT = ("logLikelihood", "aic", "rSquared", "auc", "aucMaxError")
 MATRICES = (".correlations", ".covariance")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 
 from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
 
@@ -47,7 +48,7 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
     rows = [row + [""] * (len(head) - len(row)) for row in rows]
-    title = f"Baseline characteristics by {words.label(step['by'])}" if groups else "Baseline characteristics"
+    title = f"Summary by {words.label(step['by'])}" if groups else "Summary"
     return ReportTable(title, head, rows, [*words.hidden(rows), *notes, *_comparison_notes(words, step)])
 
 
@@ -67,6 +68,8 @@ def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:
         largest = ", the largest between two groups" * (len(step["groups"]) > 2)
         yield f"SMD: absolute standardized mean difference{largest}, without missing values."
     tests = {words.label(column["name"]): column["test"] for column in step["columns"] if column.get("test")}
+    if step.get("testsOmitted"):
+        yield "No tests: they need independent rows, and some persons have several. Compare the groups with a model."
     if tests:
         yield f"p: {' or '.join(dict.fromkeys(TESTS[test['method']] for test in tests.values()))}."
     if sparse := [name for name, test in tests.items() if test.get("leastExpected", LEAST_EXPECTED) < LEAST_EXPECTED]:
@@ -92,6 +95,9 @@ def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
 def _statistics(summary: Json, deviation: float | None) -> dict[str, str]:
     if "mean" not in summary:
         return {}
+    deviation = min(filter(None, (deviation, summary["std"])), default=None)  # a group can be small beside the others
+    if step := summary.get("step"):  # of a rounded mean, whose further decimals would be zeros
+        deviation = 100 * 10.0 ** int(Decimal(f"{step:g}").as_tuple().exponent)
     at = {entry["percent"]: _percentile(entry, deviation) for entry in summary["percentiles"]}
     return {
         "mean (SD)": f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})",

@@ -37,13 +37,11 @@ svg text.ink { fill: var(--ink); font-size: 13px; } svg text.tinted { fill: curr
 def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
     """Returns the report as HTML. ``name`` is the job's name."""
     words = Wording(result)
-    lead = f"{words.extent()} result.json has every number at full precision."
-    state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
-    suppressed = f"Counts below {words.least} are suppressed" if words.least > 1 else "No count is suppressed"
-    footer = (
-        f"{suppressed}. A group, a level or a filter can still cover the rows of a single "
-        "silo, so check that before you share this report."
+    lead = f"{words.extent()} {words.rules()}" + " result.json has every number at full precision." * (
+        not words.is_rounded
     )
+    state = ("Incomplete", "open") if any("failed" in step for step in result["steps"]) else ("Complete", "good")
+    footer = "A group, a level or a filter can still cover the rows of a single silo. Check that before sharing."
     sections = [_section(words, number, step) for number, step in enumerate(result["steps"], 1)]
     return parts.page(name, STYLE + parts.header(name, *state, lead), [*sections, *silos_section(silos)], footer)
 
@@ -54,7 +52,9 @@ def _section(words: Wording, number: int, step: Json) -> str:
     shown, note = exhibits(words, step), ""
     if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
         note = "Bins with an open end are given under the axis."
-        if words.least > 1:
+        if words.is_rounded:
+            note += f" Small bins are merged with their neighbors. {HIDDEN} marks a suppressed bin."
+        elif words.least > 1:
             note += (
                 f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
                 f"{words.least} missing values, they count in the last bin. {HIDDEN} marks a suppressed bin."

@@ -38,7 +38,7 @@ def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
             names, step.get("groups") or [step], column.get("groups") or [column["all"] or {}], strict=False
         )
         series = [
-            (name, color(at), _with_shares(summary["histogram"], group["rows"], column["all"]))
+            (name, color(at), _with_shares(words, summary, group["rows"], column["all"]))
             for at, (name, group, summary) in enumerate(summaries)
             if "histogram" in summary
         ]
@@ -52,9 +52,12 @@ def _is_closed(bar: Json) -> bool:
     return bar["low"] is not None and bar["high"] is not None
 
 
-def _with_shares(bins: Sequence[Json], rows: int, column: Json) -> list[Json]:
+def _with_shares(words: Wording, summary: Json, rows: int, column: Json) -> list[Json]:
     """A suppressed bin is drawn together with the missing values if they are few. Otherwise it has no share, and the
     group is taken to miss values as often as all rows do."""
+    bins = summary["histogram"]
+    if words.is_rounded:
+        return [{**bar, "share": bar["count"] and bar["count"] / summary["count"]} for bar in bins]
     total = sum(bar["count"] or 0 for bar in bins)
     if bins[-1]["count"] is not None:
         last = bins[-1]["count"] / total

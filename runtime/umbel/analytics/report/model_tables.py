@@ -25,16 +25,20 @@ def term(words: Wording, name: str) -> str:
 def effect(row: Json, ratio: str | None) -> str:
     """Writes an estimate with its interval, with enough decimals to tell the ends apart."""
     values = [row[key] for key in ("estimate", "low", "high")]
+    if row["estimate"] is None:
+        return HIDDEN
     if ratio and max(map(abs, values)) > 700:
         return ABSENT
     estimate, low, high = map(math.exp, values) if ratio else values
     scale = min(10 * (high - low), low if ratio else max(abs(low), abs(high)))
-    return f"{number(estimate, scale)} ({number(low, scale)} to {number(high, scale)})"
+    # An end that is tiny beside the other one must still show on which side of 0 it lies.
+    ends = [number(end, 10 * end if 0 < 100 * abs(end) < scale else scale) for end in (low, high)]
+    return f"{number(estimate, scale)} ({ends[0]} to {ends[1]})"
 
 
 def effects(model: Json) -> list[Json]:
     """Returns the rows of a model that can be read as effects. The coefficients of a spline's basis cannot."""
-    return [row for row in _rows(model) if _is_effect(row)]
+    return [row for row in _rows(model) if _is_effect(row) and row["estimate"] is not None]
 
 
 def _is_effect(row: Json) -> bool:
@@ -83,7 +87,9 @@ def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
 def _weighting(words: Wording, model: Json, sandwich: str) -> Iterator[str]:
     if model.get("weights"):
         yield f"Weighted by {words.label(model['weights'])}."
-    if model.get("robust"):
+    if model.get("clustered"):
+        yield "Standard errors are clustered by person."
+    elif model.get("robust"):
         yield f"Robust standard errors ({sandwich})."
     elif model.get("weights"):
         yield "For propensity or sampling weights these standard errors are wrong; set `robust: true`."
@@ -99,8 +105,11 @@ def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, no
             "" if ratio and not _is_effect(row) else effect(row, ratio),
             p_value(row["p"]),
         ]
+        if row["estimate"] is not None
+        else [term(words, row["term"]), *[HIDDEN] * 4]
         for row in _rows(model)
     ]
+    notes = [*notes, *words.hidden(rows)]
     for spline in model.get("splines", ()):
         shown = (
             "its effects at the knots" if spline["effects"] else "the coefficients of its basis, which are no effects"
@@ -142,6 +151,10 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         notes.append(
             f"Times are rounded up to multiples of {unit:g}. For exact estimates, set `resolution` to their unit."
         )
+    if words.is_rounded:
+        notes.append(f"Medians and their limits are rounded to multiples of {step['interval']:g}.")
+    if step.get("repeated"):
+        notes.append("Some persons have several rows, so there are no confidence intervals and no log-rank test.")
     if any(" to " in row[3] for row in rows):
         notes.append("A median that is given as a range contains the median of the exact times.")
     if step["cox"] and step["cox"].get("weights"):
@@ -151,7 +164,9 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         notes.append(f"Many of the events fall into one interval. {remedy}")
     if any(NOT_REACHED in cell for row in rows for cell in row[3:]):
         notes.append(
-            f"{NOT_REACHED}: not reached" + f" while {words.least} rows remain at risk" * (words.least > 1) + "."
+            f"{NOT_REACHED}: not reached"
+            + f" while {words.least} {words.unit} remain at risk" * (words.least > 1)
+            + "."
         )
     if test := step["logRank"]:
         p = p_value(test["p"]).replace("<", "< ") if test["p"] < 0.001 else f"= {p_value(test['p'])}"
@@ -180,6 +195,11 @@ def _median(curve: Json) -> tuple[str, str]:
     return span("medianAtLeast", "median"), span("medianLow", "medianHigh")
 
 
+def survival_at(entry: Json) -> str:
+    limits = "" if entry["low"] is None else " ({low:.1%} to {high:.1%})".format(**entry)
+    return f"{entry['survival']:.1%}{limits}"
+
+
 def at_risk(entry: Json) -> str:
     return f"≥{entry['atRiskAtLeast']:,}" if "atRiskAtLeast" in entry else count(entry["atRisk"])
 
@@ -190,13 +210,8 @@ def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
         if curve["rows"] and curve.get("times"):  # the results of Umbel 0.2 have no times
             rows.append([words.group(step["by"], curve["level"]), "", ""])
             for entry in curve["times"]:
-                known = entry["survival"] is not None
                 estimate = (
-                    "{survival:.1%} ({low:.1%} to {high:.1%})".format(**entry)
-                    if known
-                    else HIDDEN
-                    if words.least > 1
-                    else ABSENT
+                    survival_at(entry) if entry["survival"] is not None else HIDDEN if words.least > 1 else ABSENT
                 )
                 rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
     if rows:

@@ -1,19 +1,23 @@
-"""The Kaplan-Meier figure as journals print it: steps with confidence bands, above the numbers at risk."""
+"""The Kaplan-Meier figure as journals print it: curves with confidence bands, above the numbers at risk.
+
+A step says that nobody had the event until then. Where only the ends of a stretch are published, that would be false.
+So such a stretch is a straight line, and a dashed one if it is longer than the curve's interval.
+"""
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
-from umbel.analytics.report.model_tables import at_risk
+from umbel.analytics.report.model_tables import at_risk, survival_at
 from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_value
 from umbel.report.charts import nice_ticks
 
 WIDTH, LEFT, RIGHT, TOP, BASE = 820, 170, 790, 12, 352  # the figure's width, and the sides of the plot
 ROW, LONGEST_NAME = 20, 20  # pixels of a line of numbers at risk, and characters of its group's name
-START = {"time": 0, "survival": 1, "low": 1, "high": 1}
+START: Json = {"time": 0, "survival": 1, "low": 1, "high": 1}
 
 
 def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
@@ -35,7 +39,7 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
             text(LEFT + 12, BASE - 12, f"Log-rank p = {p_value(test['p'])}".replace("= <", "< "), "start", "ink")
         )
     for name, css, curve in drawn:
-        body += _stepped(x, name, css, curve)
+        body += [*_band_and_line(x, css, curve, step), *_marks(x, name, css, curve)]
     counted = [(name, css, curve) for name, css, curve in groups if curve["rows"]]
     for at, (name, css, curve) in enumerate(counted):
         y, short = BASE + 78 + ROW * at, name if len(name) <= LONGEST_NAME else f"{name[:9]}…{name[-10:]}"
@@ -43,7 +47,8 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
         for entry in ({"time": 0, "atRisk": curve["rows"]}, *(it for it in curve.get("times", ()) if it["time"])):
             body.append(text(x(entry["time"]), y, at_risk(entry), css="ink"))
     legend, height = [(name, css) for name, css, _ in drawn], BASE + 66 + ROW * len(counted)
-    yield ReportFigure("Survival with 95% confidence bands", WIDTH, height, body, legend, _explanation(words))
+    title = "Survival" if step.get("repeated") else "Survival with 95% confidence bands"
+    yield ReportFigure(title, WIDTH, height, body, legend, _explanation(words))
 
 
 def missing_curves(words: Wording, step: Json) -> list[str]:
@@ -52,19 +57,20 @@ def missing_curves(words: Wording, step: Json) -> list[str]:
     said = []
     if names := ", ".join(name for name, curve in named if not _end(curve)):
         said.append(f"No curve for {names}: it would reveal fewer than {words.least} events or rows.")
-    if names := ", ".join(name for name, curve in named if 0 < _end(curve) < (curve["median"] or 0)):
+    early = (name for name, curve in named if 0 < _end(curve) < (curve["median"] or 0) and not words.is_rounded)
+    if names := ", ".join(early):
         said.append(f"The curve of {names} ends before its median, because too few events remain for another step.")
     return said
 
 
 def _explanation(words: Wording) -> str:
-    if words.least == 1:
+    if words.least == 1 and not words.is_rounded:
         return "Ticks mark censored rows. At risk are the rows whose time is later."
+    basis = "The curves are drawn from rounded counts." if words.is_rounded else "The corners of the curves are exact."
     return (
-        f"Each step combines at least {words.least} events and is drawn after the last of them, so between steps the "
-        f"exact curve is lower: compare the groups at the marked times. A curve ends while at least {words.least} rows "
-        f"are still at risk. {HIDDEN} or ≥ replaces a number that would reveal fewer than {words.least} events, "
-        "censored rows or rows at risk. A cross on the 50% line marks a median."
+        f"{basis} Along a dashed line, only the ends are published, and the band covers every course between them. "
+        f"A curve ends while at least {words.least} {words.unit} are still at risk. {HIDDEN} or ≥ replaces a number "
+        "that would reveal a smaller count. A cross on the 50% line marks a median."
     )
 
 
@@ -92,18 +98,42 @@ def _axes(x: Callable[[float], float], times: Sequence[float], label: str) -> It
     yield upright(LEFT - 62, _y(0.5), "Survival", "ink")
 
 
-def _stepped(x: Callable[[float], float], name: str, css: str, curve: Json) -> Iterator[str]:
-    points: list[Json] = sorted([START, *curve["points"], *_known(curve)], key=lambda point: point["time"])
-    points.append({**points[-1], "time": _end(curve)})
+def corners(curve: Json, step: Json) -> list[Json]:
+    """Returns the points between which the curve is drawn straight."""
+    known = {point["time"]: point for point in (*_known(curve), *curve["points"])}
+    points = [START, *(known[time] for time in sorted(known))]
+    if "censoredAt" not in curve:
+        return points
+    # Every interval with an event is published, so the curve is flat up to the start of that interval.
+    width = 0 if step.get("exact") and step["interval"] == step["resolution"] else step["interval"]
+    found = [START]
+    for before, after in pairwise(points):
+        found += [{**before, "time": max(before["time"], after["time"] - width)}, after]
+    return [*found, {**points[-1], "time": _end(curve)}]
 
-    def corners(key: str) -> list[str]:
-        pairs = (
-            (after["time"], level[key]) for before, after in pairwise([START, *points]) for level in (before, after)
-        )
-        return [f"{x(time):.1f},{_y(value):.1f}" for time, value in pairs]
 
-    yield f'<polygon class="band {css}" points="{" ".join(corners("high") + corners("low")[::-1])}"/>'
-    yield f'<polyline class="line {css}" points="{" ".join(corners("survival"))}"/>'
+def _band_and_line(x: Callable[[float], float], css: str, curve: Json, step: Json) -> Iterator[str]:
+    def place(point: Json, key: str, at: Json | None = None) -> str:
+        return f"{x((at or point)['time']):.1f},{_y(point[key]):.1f}"
+
+    def is_gap(stretch: tuple[Json, Json]) -> bool:
+        return "censoredAt" not in curve and stretch[1]["time"] - stretch[0]["time"] > 1.001 * step["interval"]
+
+    stretches, upper, lower = list(pairwise(corners(curve, step))), [place(START, "high")], [place(START, "low")]
+    for before, after in () if step.get("repeated") else stretches:
+        gap = is_gap((before, after))
+        upper += [*[place(before, "high", after)] * gap, place(after, "high")]
+        lower += [*[place(after, "low", before)] * gap, place(after, "low")]
+    if len(upper) > 1:
+        yield f'<polygon class="band {css}" points="{" ".join(upper + lower[::-1])}"/>'
+    for gap, run in groupby(stretches, is_gap):
+        starts, ends = zip(*run, strict=True)
+        points, dashes = (place(point, "survival") for point in (starts[0], *ends)), ' stroke-dasharray="5 4"' * gap
+        yield f'<polyline class="line {css}" points="{" ".join(points)}"{dashes}/>'
+
+
+def _marks(x: Callable[[float], float], name: str, css: str, curve: Json) -> Iterator[str]:
+    points: list[Json] = [START, *curve["points"]]
     for time in curve.get("censoredAt", ()):
         y = _y(points[bisect_right(points, time, key=lambda point: point["time"]) - 1]["survival"])
         yield line(x(time), y - 4, x(time), y + 4, f"mark {css}")
@@ -111,5 +141,5 @@ def _stepped(x: Callable[[float], float], name: str, css: str, curve: Json) -> I
         for slope in (-4, 4):
             yield line(x(curve["median"]) - 4, _y(0.5) - slope, x(curve["median"]) + 4, _y(0.5) + slope, f"mark {css}")
     for entry in () if "censoredAt" in curve else _known(curve):
-        tip = "{0}, {time:.12g}: {survival:.1%} ({low:.1%} to {high:.1%})".format(name, **entry)
+        tip = f"{name}, {entry['time']:.12g}: {survival_at(entry)}"
         yield box(x(entry["time"]) - 2.5, _y(entry["survival"]) - 2.5, 5, 5, css, tip)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -11,6 +12,11 @@ Json = Mapping[str, Any]
 
 HIDDEN = "*"
 ABSENT = "-"
+CHECKS_OFF = "No count is suppressed: minExamples is 1, which switches the disclosure checks off."
+ROUNDED = (
+    "Counts are rounded to multiples of five, so they may not add up, and estimates by a part of their standard error. "
+    "Percentages, intervals and p-values follow from the rounded numbers."
+)
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
 
 
@@ -40,6 +46,25 @@ class Wording:
     @property
     def silo_minimum(self) -> int:
         return int(self.result.get("minSiloRows", self.least))
+
+    @property
+    def is_rounded(self) -> bool:
+        return self.result.get("results") == "Rounded"
+
+    @property
+    def unit(self) -> str:
+        """What the thresholds have counted."""
+        return "persons" if any(step.get("personSilos") for step in self.result["steps"]) else "rows"
+
+    def rules(self) -> str:
+        """Says how the numbers protect patients, and whether patients or rows were counted."""
+        said = f"Counts of fewer than {self.least} {self.unit} are suppressed." if self.least > 1 else CHECKS_OFF
+        steps = [step for step in self.result["steps"] if "failed" not in step]
+        if self.unit == "rows":
+            said += " Rows were counted, and not persons: a person with several rows counts several times."
+        elif any(step.get("personSilos", 0) < step["silos"] for step in steps):
+            said += " Some silos do not identify persons. There, rows were counted."
+        return f"{said} {ROUNDED}" if self.is_rounded else said
 
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
@@ -82,23 +107,29 @@ class Wording:
     def basis(self, step: Json) -> str:
         """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
         if "failed" in step:
-            return f"This step failed. {step['failed']}"
+            fault = re.sub(r"^spec\.analysis\.steps\[\d+\]\.\w+: ", "", step["failed"])  # the headings count from 1
+            return "This step failed: " + re.sub(r"steps\[(\d+)\]", lambda it: f"step {int(it[1]) + 1}", fault)
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
         absent = self.result["silos"] - step["silos"]
-        said = [f"{rows} rows{where}, from {step['silos']} of {self.result['silos']} silos."]
+        persons = f" of {step['persons']:,} persons" if "persons" in step else ""
+        rows = f"About {rows}" if self.is_rounded else rows
+        said = [f"{rows} rows{persons}{where}, from {step['silos']} of {self.result['silos']} silos."]
         if absent:
             adjusted = ", or the same outcome in all" if step.get("adjustForSilo") else ""
             needed = step.get("rowsNeeded", self.least)
             few = f"fewer than {needed}" if needed > 1 else "no"
-            said.append(f"The other{'s' * (absent > 1)} had {few} usable rows{adjusted}.")
+            said.append(f"The other{'s' * (absent > 1)} had {few} usable {self.unit}{adjusted}.")
         if step.get("leftOut", 0) != 0:
             said.append(f"That leaves out {self._left_out(step)}.")
         if (dropped := step.get("dropped", 0)) != 0:
             bound = "At least" if "droppedAtLeast" in step else "Fewer than"
             many = f"{bound} {self.least}" if dropped is None else f"{dropped:,}"
             cause = "missing values" + " or a weight of 0" * bool(step.get("weights"))
-            said.append(f"{many} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}.")
+            if dropped is None and "persons" in step:
+                said.append(f"Rows of fewer than {self.least} persons were dropped for {cause}.")
+            else:
+                said.append(f"{many} further {'row was' if dropped == 1 else 'rows were'} dropped for {cause}.")
         if uses := [f"{use['result']} from step {use['stepIndex'] + 1}" for use in step.get("uses", ())]:
             said.append(f"Uses {', '.join(uses)}.")
         if step.get("unchecked"):
@@ -115,7 +146,11 @@ class Wording:
             yield f"Withheld, since the job's results together could reveal fewer than {self.least} rows: {listed}."
 
     def hidden(self, rows: Sequence[Sequence[str]]) -> Iterator[str]:
-        if any(HIDDEN in row[1:] for row in rows):
+        if not any(HIDDEN in row[1:] for row in rows):
+            return
+        if self.is_rounded:
+            yield f"{HIDDEN} Suppressed: it rests on fewer than {self.least} {self.unit} or events, or on one outlier."
+        else:
             yield f"{HIDDEN} Suppressed: fewer than {self.least} rows, or a value that would give such a cell away."
 
 
@@ -126,7 +161,9 @@ def _range(counts: Sequence[int]) -> str:
 def count(value: int | None, total: int | None = None) -> str:
     if value is None:
         return HIDDEN
-    return f"{value:,} ({100 * value / total:.1f}%)" if total else f"{value:,}"
+    if not total:
+        return f"{value:,}"
+    return f"{value:,} (<0.1%)" if 0 < 2000 * value < total else f"{value:,} ({100 * value / total:.1f}%)"
 
 
 def number(value: float | None, scale: float | None = None) -> str:

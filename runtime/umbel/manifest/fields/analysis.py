@@ -313,6 +313,12 @@ class Analysis(Part):
         description="Whose rows must meet minExamples and the three rows for each parameter of a model. Sum lets small "
         "silos take part, and needs secure aggregation and each site's consent. Default: EachSilo.",
     )
+    precision: Literal["Exact", "Rounded"] | None = Field(
+        default=None,
+        alias="results",
+        description="How results protect patients. Rounded hides small counts and rounds all other numbers, and needs "
+        "each site's consent. Exact refuses steps that would reveal a few rows together. Default: Exact.",
+    )
 
     @property
     def named_steps(self) -> dict[str, int]:

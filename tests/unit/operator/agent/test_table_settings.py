@@ -76,3 +76,16 @@ def test_the_approval_shows_the_mappings(tmp_path) -> None:
         shown = CliRunner().invoke(agent, [*command, *options], catch_exceptions=False).output
         assert 'sex: read from $(Sex) "1"; M becomes 1' in shown
         assert "chol: multiplied by 38.67" in shown
+
+
+def test_a_client_gets_only_the_rules_that_bind_its_job() -> None:
+    """An older client refuses a setting that it does not know, and must do so only if the setting matters."""
+    site = site_file(datasets={"named": {"table": OFFER | {"allowRoundedResults": True, "person": "id"}}})
+    table = site.datasets["named"].table
+    assert client_variables.table(client(), site) == {}
+    assert table.for_client(None) == OFFER
+    assert table.for_client({"results": "Rounded"}) == OFFER | {"allowRoundedResults": True, "person": "id"}
+    assert table.refusal({"results": "Rounded"}) is None
+    assert "counts persons" in table.refusal({})
+    plain = site_file(datasets={"named": {"table": OFFER}}).datasets["named"].table
+    assert "allowRoundedResults" in plain.refusal({"results": "Rounded"})

@@ -1,0 +1,73 @@
+"""Counts and sums by person, in a silo.
+
+One patient with twelve visits must not pass for a group of twelve. If the site names the column that identifies a
+person, every batch has the persons' numbers under the key `PERSON`. Otherwise each row is taken for one person.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from umbel.analytics.rows import Batch, Floats
+from umbel.analytics.suppression import Counts
+from umbel.sdk.questions import QuestionContext
+from umbel.tables.persons import PERSON
+from umbel.tables.table import table_of
+
+ROWS, PERSONS = 0, 1  # the first axis of `Headcount.counts`
+
+
+class Headcount:
+    """The rows and the persons in each cell of an array. A person counts once in every cell with one of their rows."""
+
+    def __init__(self, *shape: int) -> None:
+        self._shape, self._size = shape, math.prod(shape)
+        self._rows = np.zeros(self._size, np.int64)
+        self._pairs: list[pa.Array] = []  # of a person and a cell, as one number
+
+    def add(self, batch: Batch, *cell: Any, where: Any = True) -> None:
+        """Counts the rows that ``where`` marks. ``cell`` has an index for each axis: one for all rows, or one each."""
+        chosen = np.broadcast_to(where, len(next(iter(batch.values()))))
+        cells = np.zeros(np.count_nonzero(chosen), np.int64)
+        for index, length in zip(cell, self._shape, strict=True):
+            cells = cells * length + (index[chosen].astype(np.int64) if np.ndim(index) else index)
+        np.add.at(self._rows, cells, 1)
+        if PERSON in batch:
+            self._pairs.append(pc.unique(pa.array(batch[PERSON][chosen].astype(np.int64) * self._size + cells)))
+
+    def add_with_margins(self, batch: Batch, row: Any, column: Any) -> None:
+        """Counts in a table whose last row and column are its margins, which for persons are no sums of its cells."""
+        for line in row, self._shape[0] - 1:
+            for place in column, self._shape[1] - 1:
+                self.add(batch, line, place)
+
+    @property
+    def counts(self) -> Counts:
+        """The rows of each cell, and then its persons."""
+        persons = self._rows
+        if self._pairs:
+            pairs = pc.unique(pa.chunked_array(self._pairs)).to_numpy()
+            persons = np.bincount(pairs % self._size, minlength=self._size)
+        return np.stack([self._rows, persons]).reshape(2, *self._shape)
+
+
+def by_person(ctx: QuestionContext, parts: Iterable[tuple[Batch, Floats]]) -> Iterator[Floats]:
+    """Takes matrices with a column for each row of their batch, and yields matrices with each person's sum of these."""
+    sums: NDArray[np.float64] | None = None
+    for batch, matrix in parts:
+        if PERSON not in batch:
+            yield matrix
+            continue
+        sums = np.zeros((len(matrix), table_of(ctx).persons)) if sums is None else sums
+        persons = batch[PERSON].astype(np.intp)
+        for total, line in zip(sums, matrix, strict=True):
+            np.add.at(total, persons, line)
+    if sums is not None:
+        yield sums

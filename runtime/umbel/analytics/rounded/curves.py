@@ -1,0 +1,118 @@
+"""The server's side of a rounded `survival`: Kaplan-Meier curves from rounded counts, on a fixed grid of times.
+
+The running totals of events and of censored rows are rounded, and not the counts of each interval. So the errors do not
+add up along the curve: at any time, they amount to a few rows.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.grid import round_step
+from umbel.analytics.models import survival as exact
+from umbel.analytics.models.curves import (
+    MEDIAN,
+    UNKNOWN,
+    TimeGrid,
+    at_risk_of,
+    band,
+    product_limit,
+    tabled_moments,
+)
+from umbel.analytics.models.overlap import CENSORED, EVENT
+from umbel.analytics.rounded.basis import has_repeats, rounded_basis
+from umbel.analytics.rounded.models import cox
+from umbel.analytics.rounded.numbers import rounded_counts, rounded_test, to_five
+from umbel.analytics.rows import Floats
+from umbel.analytics.suppression import Counts, small
+from umbel.manifest.fields.analysis import Analysis, Survival
+from umbel.sdk.questions import ProgramContext, Silos
+
+MOST_POINTS = 80  # of the default grid
+DECIMALS = 3
+
+
+def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
+    heads, least = silos.sum("curve_rows", step=index), ctx.min_examples
+    result, repeats = rounded_basis(silos, ctx, index, heads), has_repeats(heads)
+    grid, counts = exact.counted(silos, index, step, silos.sum("survival_rows", step=index), least)
+    if repeats:
+        persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
+    else:
+        persons = np.stack([counts.sum(axis=1), counts[:, EVENT]], axis=1)
+    groups = [_Curve(own, people, least, has_band=not repeats) for own, people in zip(counts, persons, strict=True)]
+    if not step.interval:
+        grid = _default_grid(grid, max(group.last for group in groups))
+    tabled = [round(time / grid.unit) for time in step.times or ()] or tabled_moments(counts, grid, least)
+    levels = analysis.columns[step.by].categories if step.by else (None,)
+    result |= exact.about_curves(analysis, step, grid, counts, least)
+    result["curves"] = [
+        {"level": level} | own.published(grid, tabled) for level, own in zip(levels, groups, strict=True)
+    ]
+    events = persons[:, EVENT].sum(axis=1)
+    test = None if repeats or small(events, least).any() or not events.any() else exact.log_rank(counts)
+    result["logRank"] = test and rounded_test(test, events[events > 0].min())
+    return result | {"cox": cox(silos, ctx, analysis, index, step) if step.formula else None}
+
+
+def _default_grid(grid: TimeGrid, last: int) -> TimeGrid:
+    """A curve that stepped on any day would give the days of single events."""
+    stride = round_step(max(last, 1) * grid.unit / MOST_POINTS) / grid.unit
+    if not math.isclose(stride, round(stride)):
+        stride = round_step(max(last, 1) / MOST_POINTS)
+    return TimeGrid(grid.unit, max(1, round(stride)), grid.exact)
+
+
+class _Curve:
+    """The estimate for one group, up to the moment ``last``, at which ``least`` persons are still followed.
+
+    ``persons`` counts them by their latest moment, and by that of their first event. Greenwood's band needs
+    independent rows.
+    """
+
+    def __init__(self, counts: Counts, persons: Counts, least: int, *, has_band: bool) -> None:
+        self._counts, self._least, self._has_band = counts, least, has_band
+        self._size = np.array([counts.sum(), persons[0].sum()])
+        self._events = np.stack([counts[EVENT], persons[EVENT]]).cumsum(axis=1)
+        self._remaining = self._size[:, None] - np.stack([counts.sum(axis=0), persons[0]]).cumsum(axis=1)
+        self.last = int(np.count_nonzero(self._remaining[1] + persons[0] >= least)) - 1
+        events = to_five(self._events[0])
+        drops = np.diff(events, prepend=0)
+        uncensored = to_five(counts.sum() - counts[CENSORED].cumsum() + counts[CENSORED])
+        self._survival, variance = product_limit(drops, np.maximum(uncensored - events + drops, drops))
+        self._band = band(self._survival, variance)
+
+    def published(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
+        rows = rounded_counts(self._size, self._least)
+        if not rows:
+            return {"rows": rows, "events": rows, **dict.fromkeys(MEDIAN), "points": [], "times": []}
+        moments = sorted({*range(grid.stride, self.last + 1, grid.stride), *tabled})
+        points = [point for moment in moments if (point := self._at(grid, moment))["survival"] is not None]
+        totals = {"rows": rows, "events": rounded_counts(self._events[:, -1], self._least)}
+        return totals | self._median(grid) | {"points": points, "times": [self._at(grid, moment) for moment in tabled]}
+
+    def _at(self, grid: TimeGrid, moment: int) -> dict[str, Any]:
+        point: dict[str, Any] = {"time": grid.time(moment), **UNKNOWN, "atRisk": None}
+        if moment > self.last:
+            return point
+        point["atRisk"] = rounded_counts(self._remaining[:, moment], self._least)
+        if rounded_counts(self._events[:, moment], self._least) is not None:
+            curves = (self._survival, *self._band) if self._has_band else (self._survival,)
+            point |= {key: round(float(curve[moment]), DECIMALS) for key, curve in zip(UNKNOWN, curves, strict=False)}
+        return point
+
+    def _median(self, grid: TimeGrid) -> dict[str, float | None]:
+        """Rounds the exact curve's median to the grid, and its limits outward. None is "not reached"."""
+        survival, variance = product_limit(self._counts[EVENT], at_risk_of(self._counts))
+
+        def crossing(curve: Floats, rounding: Any) -> float | None:
+            reached = np.flatnonzero(curve[: self.last + 1] <= 0.5 + 1e-12)
+            return grid.time(rounding(reached[0] / grid.stride) * grid.stride) if len(reached) else None
+
+        median, (low, high) = crossing(survival, round), band(survival, variance)
+        limits = {"medianLow": crossing(low, math.floor), "medianHigh": crossing(high, math.ceil)}
+        return {"median": median} | (limits if self._has_band else {})

@@ -1,0 +1,179 @@
+"""The server's side of rounded models. A term that rests on too few persons is hidden, and the rest is published."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.disclosure.models import ModelCheck
+from umbel.analytics.disclosure.variation import check_variation
+from umbel.analytics.earlier_results.prediction import FITTED, fitted_model
+from umbel.analytics.models import glm as exact_glm
+from umbel.analytics.models import survival as exact_survival
+from umbel.analytics.models.design import Design
+from umbel.analytics.models.fit import fit_of
+from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.models.newton import INTERCEPT, coefficient_table
+from umbel.analytics.models.survey import parameters_of, rows_needed
+from umbel.analytics.models.survival_questions import design_of
+from umbel.analytics.persons import PERSONS
+from umbel.analytics.rounded.basis import has_repeats, rounded_basis
+from umbel.analytics.rounded.numbers import (
+    COUNT_STEP,
+    nearest,
+    rounded_counts,
+    rounded_error,
+    rounded_estimate,
+    rounded_test,
+    step_above,
+)
+from umbel.analytics.rounded.questions import ANY, NOT_ONE, NOT_ZERO
+from umbel.analytics.suppression import Counts
+from umbel.manifest.fields.analysis import Analysis, Glm, Survival
+from umbel.sdk.questions import ProgramContext, Silos
+
+HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high"))
+
+
+def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
+    model, least = GlmSpec(analysis, step), ctx.min_examples
+    found, heads = (silos.sum(name, step=index) for name in ("glm_survey", "model_persons"))
+    result = rounded_basis(silos, ctx, index, heads, rows_needed(model.design, least, intercept=model.intercept))
+    persons = heads["outcomes"][PERSONS]
+    exact_glm.check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, least)
+    terms = _Terms(model.design, found, heads, least, model.family)
+    clusters = int(persons[ANY]) * has_repeats(heads)
+    exact = exact_glm.fitted(silos, index, model, found, terms.parameters, terms.hidden, clusters)
+    terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
+    unrounded = {"rows": int(found["rows"]), "silos": result["silos"]} | exact.result
+    fit = fit_of(silos, index, model, unrounded, exact_glm.center_of(found), least)
+    result |= terms.rounded(exact.result) | {"clustered": bool(clusters)}
+    result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
+    dispersion = rounded_error(math.sqrt(result["dispersion"]), persons[ANY]) ** 2
+    result |= {"deviance": None, "dispersion": dispersion if model.family == "Gaussian" else 1.0}
+    return result | {FITTED: fitted_model(analysis, step, exact.result)}
+
+
+def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
+    design, least = design_of(analysis, step), ctx.min_examples
+    found, heads = (silos.sum(name, step=index) for name in ("cox_survey", "model_persons"))
+    result = rounded_basis(silos, ctx, index, heads, rows_needed(design, least, intercept=False))
+    exact_survival.check_events(int(heads["outcomes"][PERSONS, NOT_ZERO]), least)
+    terms, clustered = _Terms(design, found, heads, least, "Cox"), has_repeats(heads)
+    exact = exact_survival.fitted_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered)
+    terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
+    fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
+    result |= terms.rounded(exact.result) | _rounded_fit(
+        fit, terms.overall, terms.overall, has_likelihood=not clustered
+    )
+    return result | {"events": rounded_counts(heads["outcomes"][:, NOT_ZERO], least), "clustered": clustered}
+
+
+def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likelihood: bool) -> dict[str, Any]:
+    """``rarer``: the persons with the rarer outcome. A likelihood takes the rows for independent."""
+    found = {}
+    if "rSquared" in fit:
+        found["rSquared"] = nearest(fit["rSquared"], step_above(max(0.01, 3 / persons)))
+    if "auc" in fit:
+        step = step_above(max(0.01, 1 / rarer))
+        found |= {
+            "auc": min(1, nearest(fit["auc"], step)),
+            "aucMaxError": nearest(fit["aucMaxError"] + step / 2, 0.001),
+        }
+    if "aic" in fit and has_likelihood:
+        likelihood, parameters = nearest(fit["logLikelihood"], COUNT_STEP), round(fit["aic"] / 2 + fit["logLikelihood"])
+        found |= {"logLikelihood": likelihood, "aic": 2 * (parameters - likelihood)}
+    return found
+
+
+class _Terms:
+    """The persons on whom each coefficient of a model rests: those with the rarer outcome, in its smallest cell.
+
+    They decide whether it is ``hidden``, and how far it is rounded. ``overall`` is their number in the whole model.
+    """
+
+    def __init__(
+        self, design: Design, found: Mapping[str, Any], heads: Mapping[str, Any], least: int, family: str
+    ) -> None:
+        self._design, self._found, self._heads, self._family = design, found, heads, family
+        self.parameters = parameters_of(design, found, least, rounded=True)
+        self.overall = self._fewest(heads["outcomes"][PERSONS])
+        places = {INTERCEPT: None} | {name: at for at, name in enumerate(design.names)}
+        self._persons = {
+            name: min([self.overall, *map(self._fewest, self._cells(places[name]))])
+            for name in (INTERCEPT, *self.parameters.names)
+        }
+        self.hidden = {name for name, persons in self._persons.items() if persons < least}
+        if "apart" in found:
+            shown = self.parameters.active & np.array([name not in self.hidden for name in design.names], bool)
+            check_variation(found, shown, design.names, least)
+
+    def _fewest(self, persons: Counts) -> int:
+        """``persons`` has the outcomes on its first axis. Cells without any rows do not count."""
+        fewest = persons[NOT_ZERO]
+        if self._family == "Binomial":
+            fewest = np.minimum(fewest, persons[NOT_ONE])
+        elif self._family != "Cox":  # a count or a number may well be 1 in all rows of a cell
+            fewest = np.where(persons[NOT_ONE] > 0, np.minimum(fewest, persons[NOT_ONE]), fewest)
+        return int(np.min(fewest, where=persons[ANY] > 0, initial=np.iinfo(np.int64).max))
+
+    def _cells(self, place: int | None) -> Iterator[Counts]:
+        """Yields the persons in the cells that a parameter compares. None is the intercept.
+
+        These are its levels and their references, at the reference level of each column with which its term interacts.
+        """
+        design = self._design
+        parts = {} if place is None else {part.factor.column: part for part in design.parameters[place]}
+        for term in dict.fromkeys(design.terms):
+            if (crossing := design.categorical(term)) and parts.keys() <= {factor.column for factor in term}:
+                indices = []
+                for name in crossing:
+                    cells = self._heads[f"cells{design.crossings.index((name,))}"]
+                    reference, part = int(np.flatnonzero(cells[PERSONS, ANY])[0]), parts.get(name)
+                    indices.append([reference] if part is None else [part.index, *[reference] * part.contrast])
+                yield self._heads[f"cells{design.crossings.index(crossing)}"][PERSONS][(slice(None), *np.ix_(*indices))]
+        is_binary, signs = self._found["zeros"] + self._found["ones"] == self._found["rows"], self._heads["signs"]
+        for at in design.with_numbers:  # a number that is 0 or 1 is a level in all but name
+            if at == place:
+                yield signs[PERSONS, :, at, 1]
+            if place in (at, None) and is_binary[at]:
+                yield signs[PERSONS, :, at, 0]
+
+    def check(self, check: ModelCheck, *, weighted: bool) -> None:
+        """Raises ProgramError if the published terms fit a few persons."""
+        check.terms(weighted=weighted, hidden=self.hidden, persons=has_repeats(self._heads))
+
+    def rounded(self, exact: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the model with its estimates and tests rounded."""
+        of_term: dict[str, int] = {}
+        for name, term in zip(self._design.names, self._design.terms, strict=True):
+            if name in self._persons:
+                label = ":".join(map(str, term))
+                of_term[label] = min(of_term.get(label, self.overall), self._persons[name] * (name not in self.hidden))
+        coefficients = [
+            _rounded_row(row, self._persons[row["term"]] * (row["term"] not in self.hidden))
+            for row in exact["coefficients"]
+        ]
+        tests = [
+            rounded_test(test, of_term[test["term"]])
+            if of_term[test["term"]] and test["statistic"] is not None
+            else test | {"statistic": None, "p": None}
+            for test in exact["jointTests"]
+        ]
+        splines = [
+            spline | {"effects": [_rounded_row(row, of_term[spline["term"]]) for row in spline["effects"]]}
+            for spline in exact["splines"]
+        ]
+        return {**exact, "coefficients": coefficients, "jointTests": tests, "splines": splines}
+
+
+def _rounded_row(row: dict[str, Any], persons: int) -> dict[str, Any]:
+    """Computes the test and the interval from the rounded numbers, so that they add nothing. 0 persons hide the row."""
+    if not persons:
+        return row | HIDDEN
+    estimate = rounded_estimate(row["estimate"], row["standardError"], persons)
+    error = rounded_error(row["standardError"], persons)
+    return row | coefficient_table([row["term"]], np.array([estimate]), np.array([[error**2]]))[0]

@@ -1,0 +1,63 @@
+"""How far each kind of number is rounded.
+
+One of n persons moves an estimate by about 1/√n of its standard error. The step is three times that, so the difference
+of two results mostly shows rounding. It is at least a tenth of the standard error, which costs an estimate nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+from scipy.special import chdtrc
+
+from umbel.analytics.grid import snapped
+from umbel.analytics.persons import PERSONS, ROWS
+from umbel.analytics.suppression import Counts, masked, small
+
+COUNT_STEP = 5
+STEPS = (1, 1.5, 2, 3, 4, 5, 6, 8, 10)  # times a power of ten; few, so that a step says little about its data
+DIGITS = 12  # more would show the error of floating point
+
+
+def to_five(counts: Any) -> Any:
+    return (counts + COUNT_STEP // 2) // COUNT_STEP * COUNT_STEP
+
+
+def rounded_counts(counts: Counts, least: int) -> Any:
+    """Returns the rows of a `Headcount` as nested lists. None stands for few persons, and for rows that round to 0."""
+    rows = to_five(counts[ROWS])
+    return masked(np.asarray(rows), small(counts[PERSONS], least) | (rows == 0) & (counts[ROWS] > 0))
+
+
+def step_above(least: float) -> float:
+    """Returns the first round step that is at least ``least``, or 0 for 0."""
+    if not least > 0:
+        return 0.0
+    power = 10.0 ** math.floor(math.log10(least))
+    return next(snapped(factor * power, 2) for factor in (*STEPS, 15) if factor * power >= least)
+
+
+def nearest(value: float, step: float) -> float:
+    return snapped(round(value / step) * step if step else value, DIGITS) + 0.0  # never -0.0
+
+
+def share_of_error(persons: float) -> float:
+    """Returns the least step of an estimate that rests on this many persons, in standard errors."""
+    return max(0.1, 3 / math.sqrt(persons))
+
+
+def rounded_estimate(value: float, error: float, persons: float) -> float:
+    return nearest(value, step_above(error * share_of_error(persons)))
+
+
+def rounded_error(error: float, persons: float) -> float:
+    """A standard error is often 1 over the root of a count, so it is rounded as coarsely as that count."""
+    return nearest(error, step_above(error * min(0.5, max(0.02, COUNT_STEP / 2 / persons))))
+
+
+def rounded_test(test: dict[str, Any], persons: float) -> dict[str, Any]:
+    """Rounds the root of a chi-squared statistic, whose standard error is about 1, and takes p from that."""
+    statistic = snapped(rounded_estimate(math.sqrt(max(test["statistic"], 0)), 1, persons) ** 2, DIGITS)
+    return test | {"statistic": statistic, "p": chdtrc(test["degreesOfFreedom"], statistic)}

@@ -1,0 +1,128 @@
+"""What a silo adds to rounded models and curves: the persons behind each term and each time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.disclosure import span
+from umbel.analytics.disclosure.questions import ModelMatrix, checked_basis
+from umbel.analytics.models import glm_questions, survival_questions
+from umbel.analytics.models.glm_questions import GlmSpec
+from umbel.analytics.models.survey import is_complete
+from umbel.analytics.persons import Headcount, by_person
+from umbel.analytics.rows import Batch, Floats, Step, selected, step_of
+from umbel.analytics.suppression import Counts
+from umbel.analytics.thresholds import is_rounded, silo_minimum
+from umbel.manifest.fields.analysis import Analysis, Glm, Survival
+from umbel.sdk.questions import QuestionContext, Refusal, question
+from umbel.tables.persons import PERSON
+from umbel.tables.table import table_of
+
+ANY, NOT_ZERO, NOT_ONE = OUTCOMES = range(3)  # which rows are counted, by their response or event
+
+
+def check_rounded(ctx: QuestionContext) -> None:
+    if not is_rounded(ctx):
+        raise Refusal("NotApproved", "the analysis has no rounded results")
+
+
+def used_rows(ctx: QuestionContext, heads: Counts, takes_part: bool) -> dict[str, Any]:
+    """Returns what `basis.rounded_basis` needs. ``heads``: a `Headcount` of the rows that are kept, and dropped."""
+    has_persons = takes_part and table_of(ctx).settings.person is not None
+    return {"silos": takes_part, "personSilos": has_persons, "used": heads * takes_part}
+
+
+def _kept_and_dropped(
+    ctx: QuestionContext, analysis: Analysis, step: Step, names: Sequence[str | None], weights: str | None
+) -> Counts:
+    heads = Headcount(2)
+    for batch in selected(ctx, analysis, step, filter(None, [*names, weights])):
+        heads.add(batch, ~is_complete(batch, weights))
+    return heads.counts
+
+
+class RoundedQuestions:
+    """The questions about the persons in a model or a curve."""
+
+    @question
+    def model_persons(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
+        """A `Headcount` by outcome: of all rows, of the design's cells, and of where each parameter is 0 and is not."""
+        check_rounded(ctx)
+        analysis, own = step_of(ctx, step, Glm, Survival)
+        batches: Iterator[tuple[Batch, int, Floats]]
+        if isinstance(own, Glm):
+            model = GlmSpec(analysis, own)
+            design, names, survey = model.design, model.columns, glm_questions.surveyed(ctx, step, model)
+            batches = ((batch, rows, model.outcomes(batch)[0]) for batch, rows, _ in model.batches(ctx))
+        else:
+            assert isinstance(own, Survival)
+            design, survey = survival_questions.design_of(analysis, own), survival_questions.cox_surveyed(ctx, step)
+            names, rows_of = [own.time, own.event, *design.columns], survival_questions.cox_batches(ctx, analysis, own)
+            batches = ((batch, rows, batch[own.event]) for batch, rows, _ in rows_of)
+        total, signs = Headcount(3), Headcount(3, len(design.parameters) + 1, 2)
+        cells = [Headcount(3, *design.shape(crossing)) for crossing in design.crossings]
+        for batch, rows, response in batches if survey["silos"] else ():
+            nonzero = design.matrix(batch, rows) != 0
+            for outcome, chosen in zip(OUTCOMES, (True, response != 0, response != 1), strict=True):
+                total.add(batch, outcome, where=chosen)
+                for heads, crossing in zip(cells, design.crossings, strict=True):
+                    heads.add(batch, outcome, *(batch[name] for name in crossing), where=chosen)
+                for at in design.with_numbers:
+                    signs.add(batch, outcome, at, nonzero[at], where=chosen)
+        answer = used_rows(ctx, _kept_and_dropped(ctx, analysis, own, names, own.weights), bool(survey["silos"]))
+        answer |= {f"cells{number}": heads.counts for number, heads in enumerate(cells)}
+        return answer | {"outcomes": total.counts, "signs": signs.counts}
+
+    @question
+    def lone_persons(
+        self, ctx: QuestionContext, *, step: int, view: str, centres: Floats, basis: Floats
+    ) -> dict[str, Any]:
+        """Counts the persons whose rows together have a leverage near 1 in some direction of the orthonormal basis."""
+        check_rounded(ctx)
+        matrix = ModelMatrix(ctx, step, view, centres)
+        basis = checked_basis(basis, matrix.width)
+        if table_of(ctx).settings.person is None:
+            return {"lone": 0}
+        leverages = ((batch, np.square(basis @ block).sum(axis=0, keepdims=True)) for batch, block in matrix.blocks())
+        # The sum of a person's leverages bounds every direction's, and all sums add up to the number of directions.
+        suspects = [at for sums in by_person(ctx, leverages) for at in np.flatnonzero(sums[0] >= span.NEAR_ONE)]
+        products = np.zeros((len(suspects), len(basis), len(basis)))
+        for batch, block in matrix.blocks() if suspects else ():
+            for total, person in zip(products, suspects, strict=True):
+                values = basis @ block[:, batch[PERSON] == person]
+                total += values @ values.T
+        return {"lone": sum(int(np.linalg.eigvalsh(own)[-1] >= span.NEAR_ONE) for own in products)}
+
+    @question
+    def curve_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
+        check_rounded(ctx)
+        analysis, own = step_of(ctx, step, Survival)
+        heads = _kept_and_dropped(ctx, analysis, own, [own.time, own.event, own.by], None)
+        return used_rows(ctx, heads, bool(heads[-1, 0] >= silo_minimum(ctx)))
+
+    @question
+    def curve_persons(self, ctx: QuestionContext, *, step: int, unit: float, length: int) -> dict[str, Any]:
+        """Persons by group and time, rounded up: by the latest of their times, and by that of their first event."""
+        takes_part = self.curve_rows(ctx, step=step)["silos"]
+        analysis, own = step_of(ctx, step, Survival)
+        if length not in range(1, survival_questions.pages_of(own, unit) * (survival_questions.MAX_INTERVALS + 1) + 2):
+            raise Refusal("OffGrid", "the step's grid does not have these times")
+        groups = len(analysis.columns[own.by].categories) if own.by else 1
+        counts = np.zeros((groups, 2, length + 1), np.int64)  # the last place has those without a row or an event
+        latest, first = (np.full((groups, table_of(ctx).persons), start) for start in (-1, length))
+        for batch, rows, _ in survival_questions.batches_of(ctx, analysis, own, [own.by] if own.by else []):
+            group = batch[own.by].astype(np.intp) if own.by else np.zeros(rows, np.intp)
+            moments = survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1).astype(np.int64)
+            events = np.where(batch[own.event] == 1, moments, length)
+            if PERSON in batch:
+                np.maximum.at(latest, (group, batch[PERSON].astype(np.intp)), moments)
+                np.minimum.at(first, (group, batch[PERSON].astype(np.intp)), events)
+            else:
+                np.add.at(counts[:, 0], (group, moments), 1)
+                np.add.at(counts[:, 1], (group, events), 1)
+        for kind, moments in enumerate((latest, first)):
+            np.add.at(counts[:, kind], (np.arange(groups)[:, None], moments), 1)
+        return {"counts": counts[..., :-1] * takes_part}

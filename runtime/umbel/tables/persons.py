@@ -1,0 +1,46 @@
+"""Numbers the persons of a table, so that an analysis can count them without ever holding their identifiers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from umbel.tables.columns import tidy
+from umbel.tables.errors import TableError
+from umbel.tables.source import Cells
+from umbel.tables.values import MISSING_KEYS, Values, distinct_cells
+
+PERSON = ""  # the key of the persons' numbers in a batch; no declared column can have this name
+
+
+class PersonNumbers:
+    """Gives each identifier the next number from 0, when it first occurs. ``column``: its name in the file."""
+
+    def __init__(self, column: str) -> None:
+        self._column = column
+        self._numbers: dict[str, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
+        """Raises TableError if a row has no identifier."""
+        distinct, indices = distinct_cells(cells)
+        found = np.empty(len(distinct))
+        for index, cell in enumerate(distinct):
+            text = _identifier(cell)
+            if text.casefold() in MISSING_KEYS:
+                place = f"row {rows[int(np.argmax(indices == index))]}, column {self._column}"
+                fault = "the person's identifier is missing; give every row one, or remove the row"
+                raise TableError("PersonMissing", f"{place}: {fault}")
+            found[index] = self._numbers.setdefault(text, len(self._numbers))
+        return found.take(indices)
+
+
+def _identifier(cell: Any) -> str:
+    """A workbook can have the same identifier as the number 12.0 in one row, and as the text 12 in another."""
+    if isinstance(cell, float) and cell.is_integer():
+        return str(int(cell))
+    return "" if cell is None else tidy(str(cell))
