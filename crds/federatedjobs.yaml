@@ -2171,6 +2171,17 @@ spec:
                 default:
                   name: FedAvg
                   parameters: {}
+              preflight:
+                description: Before round 1, each silo loads its data, and tries a few steps and an evaluation.
+                  If that fails in a silo, the job fails at once. It has no effect on a simulation, an
+                  analysis, a program, a pool, or a job that continues another one.
+                type: boolean
+                default: false
+                x-kubernetes-validations:
+                - rule: self == oldSelf
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
               rounds:
                 description: The rounds of the job.
                 type: object

@@ -171,7 +171,6 @@ def client_command(
         click.get_current_context().with_resource(kept_log.copied_to(state / kept_log.CLIENT))
     reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
     giving_up.forget(state)
-    _check_readable(data, state, reports)
     check_state(state)
     if in_pod and ending.MARK.exists():
         return asyncio.run(until_stopped(ending.wait_to_be_stopped()))
@@ -188,6 +187,7 @@ def client_command(
         setup = replace(setup, privacy=str(privacy.absolute()))
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
     connect = _connector(server, credentials, server_name or urlsplit(server).hostname or "")
+    _check_readable(data, state, reports, connect)
     rest = Rest(state, server_name or server)
     options = ClientOptions(
         where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding, ranks, weight or 0
@@ -230,9 +230,10 @@ def _table_settings(file: Path | None) -> dict[str, Any] | None:
     return tables.from_file(file)
 
 
-def _check_readable(data: Path | None, state: Path, reports: list[Path]) -> None:
+def _check_readable(data: Path | None, state: Path, reports: list[Path], connect: Connect) -> None:
     if data is not None and not os.access(data, os.R_OK | (os.X_OK if data.is_dir() else 0)):
         giving_up.note(failure.Failure(failure.DATA), state, reports)
+        asyncio.run(giving_up.tell_server(failure.Failure(failure.DATA), connect))
         raise CliError(f"--data {data}: cannot be read; check that it exists, and its permissions")
 
 

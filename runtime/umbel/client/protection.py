@@ -68,6 +68,11 @@ class Protection:
         differing = (field for field, agrees in _compared(self._terms, self.silo, welcome) if not agrees)
         return next(differing, "")
 
+    @property
+    def has_budget(self) -> bool:
+        """Whether the silo has approved differential privacy, of any unit."""
+        return self._terms is not None and self._terms.noise is not None
+
     def outdated(self, welcome: pb.Welcome) -> str:
         """Returns why this silo does not accept the server's secure aggregation; empty if it does."""
         return self.aggregation.outdated(welcome)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from umbel.aggregation.query import BUFFER_VALUES
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
+from umbel.client import preflight
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.link import Link
@@ -48,6 +49,7 @@ class TrainingMember(Member):
         super().__init__(connect, timing, rest, protection)
         self._code = code
         self._weight = weight
+        self._guard = guard
         self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
 
     async def _begin(self) -> None:
@@ -88,7 +90,7 @@ class TrainingMember(Member):
         if weight := self._site_weight(welcome):
             welcome.weight = weight  # the server could not know it yet, and pooled statistics depend on it
         if not self._code.joined:
-            await self._join(welcome)
+            await self._join(link, welcome)
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
@@ -108,7 +110,7 @@ class TrainingMember(Member):
             "server; remove `weight` (--weight) here, and have the job set spec.strategy.weights"
         )
 
-    async def _join(self, welcome: pb.Welcome) -> None:
+    async def _join(self, link: Link, welcome: pb.Welcome) -> None:
         """Joins the job at the first Welcome: prepares buffers and private parameters, and counts the examples. Raises
         RefusedError and CodeFault."""
         if welcome.protocol_version not in PROTOCOL_VERSIONS:
@@ -119,9 +121,31 @@ class TrainingMember(Member):
             )
         try:
             self._protection.join(welcome.job_uid)
+            held = await self._preflight(link, welcome)
             await self._code.join(welcome, self._protection.noise)
+            self._code.transfer.held, self._code.transfer.sha256 = held
         except LayoutError as error:
             raise RefusedError(f"the server's layouts do not fit this client: {error}") from None
+
+    async def _preflight(self, link: Link, welcome: pb.Welcome) -> tuple[str, bytes]:
+        """Tries the user's code, if the job asks for that. Returns the digests of the model that it has fetched.
+
+        Under differential privacy no training is free of charge. Then, and while the silo's rules allow no work, the
+        preflight is only the count of the examples with which a silo joins.
+        """
+        preflight.remove_files(self._code)
+        task = welcome.preflight.task
+        if not task.round or self._protection.has_budget or (self._guard and await self._guard.objection()):
+            return "", b""
+
+        async def fetch() -> None:
+            try:
+                await self._tasks.fetch(link, task.model_version, task.model_digest)
+            except TransportError as error:  # the next Welcome says whether the model is still the first one
+                raise TransportError(str(error), retry=True) from None
+
+        await preflight.run(self._code, welcome, fetch)
+        return self._code.transfer.held, self._code.transfer.sha256
 
     def _require_same(self, welcome: pb.Welcome) -> None:
         """Raises RefusedError if the server now serves another job. Buffers and private parameters belong to the first

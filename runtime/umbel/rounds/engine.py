@@ -22,7 +22,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import handlers, interlude, transitions
+from umbel.rounds import handlers, interlude, preflight, transitions
 from umbel.rounds.attempt import scale_of_update
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.state import Phase, State
@@ -118,6 +118,9 @@ class Engine:
     @property
     def total(self) -> int:
         return self._state.terms.total
+
+    def preflight_is_due(self) -> bool:
+        return preflight.is_due(self._state)
 
     def is_member(self, silo: str) -> bool:
         """False for every silo until the list of members is known."""

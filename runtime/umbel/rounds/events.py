@@ -215,6 +215,14 @@ class Resumed:
 
 
 @value
+class PreflightChanged:
+    """The silos whose preflight is ``running``, and those in which it has ``failed``, with the reason."""
+
+    running: frozenset[str]
+    failed: Mapping[str, str]
+
+
+@value
 class CannotContinue:
     """The job has to end: the operator has cancelled it, or so many silos failed for good that no quorum is left."""
 
@@ -245,6 +253,7 @@ Event = (
     | MembersChanged
     | QueuedChanged
     | StartingChanged
+    | PreflightChanged
     | TermsChanged
     | Suspended
     | Resumed

@@ -31,6 +31,8 @@ def handle(state: State, event: ev.Event) -> None:
             state.membership.set_queued(event.silos, state.now)
         case ev.StartingChanged():
             state.starting = event.silos
+        case ev.PreflightChanged():
+            state.preflight = event
         case ev.UpdateSpoiled():
             _update_spoiled(state, event)
         case ev.Declined():

@@ -15,6 +15,7 @@ TOO_MANY_ABANDONED: Final = "TooManyAbandoned"
 DIVERGED: Final = "Diverged"
 STRATEGY_FAILED: Final = "StrategyFailed"
 DEADLINE_EXCEEDED: Final = "DeadlineExceeded"
+PREFLIGHT_FAILED: Final = "PreflightFailed"
 PROGRAM_FAILED: Final = "ProgramFailed"
 SILO_REFUSED: Final = "SiloRefused"
 
@@ -36,6 +37,7 @@ WAITING_FOR_MEMBER_LIST: Final = "WaitingForMemberList"
 WAITING_FOR_MEMBERS: Final = "WaitingForMembers"  # during gatherSeconds
 QUORUM_NOT_CONNECTED: Final = "QuorumNotConnected"  # after gatherSeconds
 QUORUM_NOT_ELIGIBLE: Final = "QuorumNotEligible"  # enough are connected, but some are not eligible
+PREFLIGHT: Final = "Preflight"
 ROUND_OPEN: Final = "RoundOpen"
 WAITING_FOR_SURVIVORS: Final = "WaitingForSurvivors"
 UNMASKING: Final = "Unmasking"

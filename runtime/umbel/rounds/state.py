@@ -10,6 +10,7 @@ from umbel.job import FederatedJob
 from umbel.rounds import actions as do
 from umbel.rounds.attempt import Attempt, CohortMember, TrainingTask
 from umbel.rounds.evaluation import EvaluationAttempt
+from umbel.rounds.events import PreflightChanged
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.terms import RoundSettings
@@ -64,6 +65,7 @@ class State:
         self.at_target: set[str] = set()  # the silos of the latest evaluations in a row that met stopWhen's target
         self.starting: frozenset[str] = frozenset()
         self.starting_until = now + STARTING_SECONDS
+        self.preflight = PreflightChanged(frozenset(), {})
         self.masked = masked
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
         self.bound: frozenset[str] = frozenset()  # see `CohortBound`

@@ -9,7 +9,7 @@ released.
 from __future__ import annotations
 
 from umbel.rounds import actions as do
-from umbel.rounds import judging, reasons
+from umbel.rounds import judging, preflight, reasons
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
@@ -67,6 +67,9 @@ def _announce_end(state: State) -> None:
 
 
 def _while_gathering(state: State) -> bool:
+    state.end = state.end or preflight.failure(state)
+    if state.end is None and preflight.awaited(state):
+        return False
     if state.end is not None or state.terms.suspended or state.saved.committed >= state.terms.total:
         _stop_those_that_go_on(state)
     if state.saved.awaiting:

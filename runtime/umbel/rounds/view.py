@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from umbel.rounds import reasons, transitions
+from umbel.rounds import preflight, reasons, transitions
 from umbel.rounds.state import Phase, State
 
 
@@ -98,6 +98,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         return reasons.SUSPENDED, "spec.suspend is true"
     if state.membership.members is None:
         return reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
+    if awaited := preflight.awaited(state):
+        return reasons.PREFLIGHT, awaited
     if missing := sum(not state.membership.is_available(silo) for silo in state.bound):
         why = "a sum over this model was unmasked before, and a second one over other silos would reveal an update"
         return reasons.WAITING_FOR_SURVIVORS, f"{missing} of the {len(state.bound)} silos in it must come back: {why}"

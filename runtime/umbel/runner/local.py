@@ -108,6 +108,7 @@ def run_job(
             awaited=() if "gather_seconds" in job.spec.rounds.model_fields_set else list(silos),
             deadline=math.inf if debugged else job.spec.active_deadline_seconds,
             fork_servers=fork_servers,
+            preflight=job.spec.preflight,
         )
 
     tables.write_for_silos(run, job)

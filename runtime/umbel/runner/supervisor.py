@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 from umbel.common import exit_codes, files
 from umbel.common.failure import Failure
-from umbel.rounds.reasons import DEADLINE_EXCEEDED, PROGRAM_COMPLETE, TOO_FEW_EXAMPLES
+from umbel.rounds.reasons import DEADLINE_EXCEEDED, PREFLIGHT, PROGRAM_COMPLETE, RELEASING, TOO_FEW_EXAMPLES
 from umbel.runner import final_rows, processes
 from umbel.runner import port as ports
 from umbel.runner.forking.servers import ForkServers
@@ -69,6 +69,7 @@ class Supervisor:
         awaited: The silos that the server waits for as long as their first process lives.
         deadline: The job's ``activeDeadlineSeconds``.
         fork_servers: The servers that fork the processes. With None, each is started as a new Python.
+        preflight: The job's ``spec.preflight``.
     """
 
     def __init__(
@@ -83,7 +84,9 @@ class Supervisor:
         awaited: Collection[str] = (),
         deadline: float = math.inf,
         fork_servers: ForkServers | None = None,
+        preflight: bool = False,
     ) -> None:
+        self._preflight = preflight
         self._fork_servers = fork_servers or ForkServers()
         self._deadline = deadline
         self._listens_since = math.inf  # of the newest server process
@@ -196,9 +199,19 @@ class Supervisor:
         said = line.partition("umbel: ")[2] or line  # a library may have left an unfinished line in front of it
         self._failed[name] = f"{ended.reason}: {said}" if said else ended.reason
         self._presenter.note(f"{name} is Failed: it {self._failed[name]}{processes.see(log)}")
+        if self._preflight:
+            await self._after_preflight()
         over = self._status is not None and self._status.phase in TERMINAL  # then the server has decided the outcome
         if not over and (reason := shortfall(len(self._silos), self._failed, self._quorum)):
             self._settle("Failed", reason)
+
+    async def _after_preflight(self) -> None:
+        """Returns at the first new status in which the server is not about to end the job for a failed preflight."""
+        known = self._status
+        while not self._end.done():
+            if self._status and self._status is not known and self._status.reason not in (PREFLIGHT, RELEASING):
+                return
+            await asyncio.wait([self._end], timeout=POLL_SECONDS)
 
     async def _keep(
         self, name: str, restarts: Restarts, command: Callable[[], list[str]], log: Path | None

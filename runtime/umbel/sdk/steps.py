@@ -23,6 +23,8 @@ Batch = TypeVar("Batch", covariant=True)
 # adapter can still send. Any other loop gets every chance to end by itself.
 FEW_EMPTY_PASSES, MANY_EMPTY_PASSES = 3, 100_000
 
+TRIAL_STEPS = 16  # of a training that only shows whether the code runs
+
 NO_PLAN = Remark(
     "no plan",
     "the deadline cut a training whose number of steps is not certain, so its work counts as it is; to have it scaled, "

@@ -19,6 +19,7 @@ from umbel.rounds import events as ev
 from umbel.rounds.reasons import RELEASING
 from umbel.rounds.view import View
 from umbel.server import messages
+from umbel.server.handlers.preflights import Preflights
 from umbel.server.handlers.return_schedule import ReturnSchedule
 from umbel.server.handlers.sessions import Channel, Sessions
 from umbel.server.handlers.uploads import Uploads
@@ -59,6 +60,7 @@ class EngineDriver:
         self.strategy = self.coordinator.model.strategy
         self.model = model
         self.finished = asyncio.Event()
+        self.preflights = Preflights(self.engine.preflight_is_due, self.feed)
         self._job = job
         self._saver = saver
         self._publication = publication
@@ -215,6 +217,14 @@ class EngineDriver:
         message.task.rounds = self.engine.total
         message.task.committed.CopyFrom(messages.committed(self.coordinator, action.silo))
         return message
+
+    def preflight(self, silo: str) -> pb.Preflight:
+        """Returns what a silo should try before round 1."""
+        spec = self._job.spec
+        if spec.privacy.differential_privacy is not None:
+            return pb.Preflight()
+        first = do.SendTask(silo, 0, 1, 0, False, spec.rounds.timeout_seconds, 0.0, True)
+        return pb.Preflight(task=self._task(first).task, evaluates=bool(spec.evaluation.every_rounds))
 
     def queue(self, step: Step) -> None:
         self._loop.call_soon_threadsafe(self._steps.put_nowait, step)

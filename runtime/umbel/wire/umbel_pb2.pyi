@@ -153,7 +153,7 @@ class Failure(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., exception: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program")
+    __slots__ = ("protocol_version", "features", "job", "job_uid", "epoch", "seed", "config_json", "local_parameters", "model_layout", "update_layout", "max_upload_bytes", "metrics", "max_abs", "update_codec", "weight", "single_updates", "algorithm", "noise_json", "program", "preflight")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
@@ -173,6 +173,7 @@ class Welcome(_message.Message):
     ALGORITHM_FIELD_NUMBER: _ClassVar[int]
     NOISE_JSON_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
+    PREFLIGHT_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     features: _containers.RepeatedScalarFieldContainer[str]
     job: str
@@ -192,7 +193,16 @@ class Welcome(_message.Message):
     algorithm: Algorithm
     noise_json: str
     program: Program
-    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ...) -> None: ...
+    preflight: Preflight
+    def __init__(self, protocol_version: _Optional[int] = ..., features: _Optional[_Iterable[str]] = ..., job: _Optional[str] = ..., job_uid: _Optional[str] = ..., epoch: _Optional[int] = ..., seed: _Optional[int] = ..., config_json: _Optional[str] = ..., local_parameters: _Optional[_Iterable[str]] = ..., model_layout: _Optional[_Union[Layout, _Mapping]] = ..., update_layout: _Optional[_Union[Layout, _Mapping]] = ..., max_upload_bytes: _Optional[int] = ..., metrics: _Optional[_Iterable[_Union[Metric, _Mapping]]] = ..., max_abs: _Optional[float] = ..., update_codec: _Optional[str] = ..., weight: _Optional[int] = ..., single_updates: bool = ..., algorithm: _Optional[_Union[Algorithm, _Mapping]] = ..., noise_json: _Optional[str] = ..., program: _Optional[_Union[Program, _Mapping]] = ..., preflight: _Optional[_Union[Preflight, _Mapping]] = ...) -> None: ...
+
+class Preflight(_message.Message):
+    __slots__ = ("task", "evaluates")
+    TASK_FIELD_NUMBER: _ClassVar[int]
+    EVALUATES_FIELD_NUMBER: _ClassVar[int]
+    task: Task
+    evaluates: bool
+    def __init__(self, task: _Optional[_Union[Task, _Mapping]] = ..., evaluates: bool = ...) -> None: ...
 
 class Algorithm(_message.Message):
     __slots__ = ("name", "parameters", "broadcasts", "replies")

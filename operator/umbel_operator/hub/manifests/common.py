@@ -74,6 +74,8 @@ def resolved_manifest(job: FederatedJob) -> str:
         spec["server"]["expose"].pop(name, None)
     if job.spec.server.transports == ("grpc",):
         del spec["server"]["transports"]
+    if not job.spec.preflight:
+        del spec["preflight"]
     if job.spec.rounds.mode == "Synchronous":
         del spec["rounds"]["mode"]
     spec["compression"] = {name: codec for name, codec in spec["compression"].items() if codec != "None"}

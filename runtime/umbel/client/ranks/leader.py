@@ -103,6 +103,10 @@ class Leader:
     def shared(self) -> Shared:
         return self._process.shared
 
+    @property
+    def setup(self) -> ClientSetup:
+        return self._process.setup
+
     async def ask(self, request: Message, *, keep: bool = False) -> Any:
         """Returns the answer of the user's code at rank 0, once every rank has finished. Raises CodeFault, and Died."""
         asking = asyncio.ensure_future(self._ask(request, keep))

@@ -83,7 +83,8 @@ class Process:
     def __init__(self, setup: ClientSetup, start: Start = start) -> None:
         self.shared = Shared.create()
         self.control = Control(self.shared.control)
-        self._setup = setup
+        self.setup = setup
+        self._setup = setup  # that of the current process
         self._start = start
         self._known: list[Message] = []  # requests that a new process gets first
         self._turn = asyncio.Lock()
@@ -130,6 +131,8 @@ class Process:
 
     async def _ask(self, request: Message, body: bytes, keep: bool) -> Any:
         async with self._turn:
+            if request["ask"] == "renew":
+                return await self._renew(request["trial"])
             if self._child is not None and self._child.killed:
                 await self._child.end(END_SECONDS)
                 self._child = None
@@ -142,6 +145,13 @@ class Process:
             if keep:
                 self._known.append(request)
             return answer
+
+    async def _renew(self, trial: bool) -> None:
+        """Ends the process, and forgets what has prepared it. This is a request, so that it reaches every rank."""
+        if self._child is not None:
+            await self._child.end(END_SECONDS)
+        self._child, self._known, self._deaths = None, [], 0
+        self._setup = self.setup.for_trial() if trial else self.setup
 
     async def _exchange(self, child: Child, request: Message, body: bytes = b"") -> Any:
         if self._closed:

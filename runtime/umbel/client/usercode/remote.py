@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from dataclasses import replace
 from pathlib import Path
@@ -15,8 +16,8 @@ from umbel.client.notices import Notices
 from umbel.client.ranks.leader import Leader
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
-from umbel.client.usercode.process import Died, Process
-from umbel.client.usercode.requests import DeclinedReply, Message, to_result
+from umbel.client.usercode.process import Died, DiskFault, Process
+from umbel.client.usercode.requests import TRIAL, DeclinedReply, Message, Result, TaskRequest, to_result
 from umbel.common.failure import Failure
 from umbel.privacy.noise import Noise
 from umbel.sizing.silo import check_silo, silo_needs
@@ -52,6 +53,7 @@ class UserCode:
         self._state = state
         self._shares_exceptions = shares_exceptions
         self._calls = 0
+        self._imported = False
         self._transfer: Transfer | None = None
 
     @property
@@ -67,9 +69,29 @@ class UserCode:
     async def begin(self) -> None:
         """Imports the user's client."""
         await self._ask_until_answered({"ask": "begin"}, keep=True)
+        self._imported = True
+
+    @property
+    def folders(self) -> tuple[Path, Path]:
+        """The silo's state, and the folder that has its working directory."""
+        return self._state, Path(self._process.setup.workdir or self._state)
+
+    async def renew(self, *, trial: bool) -> None:
+        """Ends the user's process, and leaves the job. Until the next call, processes of a ``trial`` have their own
+        state and working directory."""
+        if trial:
+            try:
+                (self._state / TRIAL).mkdir(mode=0o700, exist_ok=True)
+            except OSError as error:
+                raise DiskFault(f"{self._state}: {error.strerror}; make room there") from None
+        with contextlib.suppress(Died):  # a rank is lost, which ends the client
+            await self._process.ask({"ask": "renew", "trial": trial})
+        self.job_uid, self._imported = "", False
 
     async def join(self, welcome: pb.Welcome, noise: Noise | None = None) -> None:
         """Joins a job. Raises LayoutError if the server's layouts do not match, and SiloTooSmall."""
+        if not self._imported:
+            await self.begin()
         job = replace(messages.job(welcome), noise=noise)
         remove_unfinished(self._state)  # or it would count as used space
         needs = silo_needs(job.query, client_side_logic=bool(job.algorithm), codec=job.codec)
@@ -109,6 +131,21 @@ class UserCode:
         if isinstance(reply, pb.UpdateHeader):
             self.receipt, reply.buffer_values = reply.receipt, request.buffer_values
         return reply
+
+    async def attempt(self, task: TaskRequest) -> Result:
+        """Trains or evaluates for a preflight, whose result is not sent."""
+        self._calls += 1
+        try:
+            return to_result(
+                await self._process.ask({"ask": "perform", "call": self._calls, "assignment": task.to_message()})
+            )
+        except Died as error:
+            why = error.why.as_json() if error.why else None
+            return DeclinedReply(f"the process of the client's code {error}", failure=why)
+
+    def stop(self) -> None:
+        """The current call has to return soon."""
+        self._process.stop(self._calls)
 
     async def _end_if_hung(self, running: RunningTask) -> None:
         """Ends a call that goes on long after its deadline. The next one gets twice as long, since code that only

@@ -6,12 +6,15 @@ Layouts and settings are sent once, with `JoinedJob`. Parameters are never sent;
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
 from typing import Any
 
 from umbel.sdk.pooled import Pooled
 
 Message = dict[str, Any]
+
+TRIAL = "umbel-preflight"  # the folder for what a preflight writes, in the state and beside the working directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +44,10 @@ class ClientSetup:
     answers_questions: bool = False
     table: dict[str, Any] | None = None
     shares_exceptions: bool = False
+
+    def for_trial(self) -> ClientSetup:
+        """Returns the setup of a process whose files are kept apart from the job's."""
+        return replace(self, state=str(Path(self.state, TRIAL)), workdir=str(Path(self.workdir or self.state, TRIAL)))
 
     def to_message(self) -> Message:
         return asdict(self)

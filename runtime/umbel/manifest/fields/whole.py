@@ -101,6 +101,12 @@ class Spec(Part):
         "the strategy's state and the silos' private state.",
     )
     strategy: Strategy = Field(default_factory=Strategy, description="The strategy that aggregates the updates.")
+    preflight: Flag = Field(
+        default=False,
+        description="Before round 1, each silo loads its data, and tries a few steps and an evaluation. If that fails "
+        "in a silo, the job fails at once. It has no effect on a simulation, an analysis, a program, a pool, or a job "
+        "that continues another one.",
+    )
     rounds: Rounds = Field(default_factory=Rounds, description="The rounds of the job.")
     evaluation: Evaluation = Field(default_factory=Evaluation, description="Evaluation rounds.")
     metrics: tuple[Metric, ...] = Field(

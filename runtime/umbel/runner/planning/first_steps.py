@@ -18,7 +18,7 @@ from umbel.frameworks.common.adapter import MISCOUNTED
 from umbel.job import FederatedJob
 from umbel.runner.tables import Tables
 from umbel.sdk.api import Client, Unsuitable
-from umbel.sdk.steps import NO_PLAN, Progress
+from umbel.sdk.steps import NO_PLAN, TRIAL_STEPS, Progress
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.executors.machines import Machines
@@ -26,7 +26,7 @@ from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.settings import SimulationPlan, prepare
 from umbel.simulation.simulator import Simulator
 
-STEPS, SECONDS = 16, 10  # a silo stops at the first of these limits
+SECONDS = 10  # after which a silo stops before its TRIAL_STEPS
 OF_A_CUT = (NO_PLAN.about, MISCOUNTED.about, UNCHANGED)  # notices that stopping early may cause
 NOT_TRIED = "`train` was not tried"
 
@@ -42,7 +42,7 @@ class BriefClients(OneByOne):
 
     def progress(self, share: float) -> Progress:
         self.last, end = (progress := Progress()), time.monotonic() + SECONDS
-        progress.ask = lambda: progress.done >= (STEPS if time.monotonic() < end else 1)
+        progress.ask = lambda: progress.done >= (TRIAL_STEPS if time.monotonic() < end else 1)
         return progress
 
     def remark(self, silo: str, kind: str, text: str, about: str) -> None:
@@ -73,7 +73,7 @@ def first_steps(
     assert isinstance(simulator, Simulator)
     clients = simulator.clients
     assert isinstance(clients, BriefClients)
-    yield f"A trial of `train`, with at most {STEPS} steps:"
+    yield f"A trial of `train`, with at most {TRIAL_STEPS} steps:"
     for place, silo in enumerate(clients.plan.names[:2]):
         try:
             trained = clients.train(replace(simulator.newest_for(silo), round=1, shares=[1.0]))

@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Protocol
 
+from umbel.common.failure import Failure
 from umbel.job import FederatedJob
 from umbel.server import messages
 from umbel.server.handlers.member_check import Members
@@ -70,6 +71,9 @@ class MemberSession(ABC):
     def _leave(self, channel: Channel) -> None:
         """Notes that the session has ended."""
 
+    def _gave_up(self, failure: Failure) -> None:
+        self._sessions.silos.gave_up(self._silo, failure)
+
     async def run(self, inbound: AsyncIterator[pb.ClientMessage]) -> AsyncGenerator[pb.ServerMessage, None]:
         """Yields the messages for the client until the session ends."""
         version = await self._greet(inbound)
@@ -110,7 +114,7 @@ class MemberSession(ABC):
         if first.WhichOneof("kind") != "hello":
             return "PROTOCOL_ERROR"
         if failure := failures.from_message(first.hello.failure):
-            self._sessions.silos.gave_up(self._silo, failure)
+            self._gave_up(failure)
             return None
         if reason := self._missing_feature(first.hello):
             return reason

@@ -97,12 +97,21 @@ class TrainingSession(MemberSession):
         aggregation_of(self._job).complete_welcome(message.welcome, self._driver.coordinator.model)
         if message.welcome.update_codec in zstd.COMPRESSIBLE:
             message.welcome.features.append(zstd.FEATURE)
+        if self._driver.preflights.due():
+            message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo))
         return message
 
     def _open(self) -> Channel:
-        return self._sessions.open(self._silo, model_codec=self._driver.model.agree(self._features))
+        channel = self._sessions.open(self._silo, model_codec=self._driver.model.agree(self._features))
+        self._driver.preflights.welcomed(self._silo, channel.number)
+        return channel
+
+    def _gave_up(self, failure: Failure) -> None:
+        super()._gave_up(failure)
+        self._driver.preflights.gave_up(self._silo, failure.reason)
 
     def _leave(self, channel: Channel) -> None:
+        self._driver.preflights.left(self._silo, channel.number)
         self._driver.feed(ev.Left(self._silo, channel.number))
 
     def _is_valid(self, declare: pb.Declare) -> bool:
@@ -115,6 +124,7 @@ class TrainingSession(MemberSession):
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
         self._driver.join(channel, declare.num_examples, declare.receipt, self._features)
+        self._driver.preflights.declared(self._silo)
         return None
 
     def _handle(self, channel: Channel, message: pb.ClientMessage) -> str | None:

@@ -1,0 +1,37 @@
+"""Holds round 1 back while silos run their preflight, and ends the job if one of them has failed it.
+
+The job ends only when the other preflights have ended too, so that its author learns of all failures at once.
+"""
+
+from __future__ import annotations
+
+from umbel.rounds import actions as do
+from umbel.rounds import reasons
+from umbel.rounds.state import State
+
+
+def is_due(state: State) -> bool:
+    """Whether the job has a preflight and has not begun. No single device of a pool may fail a job."""
+    spec, saved = state.job.spec, state.saved
+    begun = saved.attempt or saved.committed or saved.outcome or state.evaluation is not None
+    return spec.preflight and spec.pool is None and not begun
+
+
+def _failed(state: State) -> list[str]:
+    return [reason for silo, reason in state.preflight.failed.items() if state.membership.is_member(silo)]
+
+
+def awaited(state: State) -> str:
+    """Returns what round 1 waits for; empty if the preflight does not hold it back."""
+    if not is_due(state):
+        return ""
+    if running := sum(map(state.membership.is_member, state.preflight.running)):
+        return f"{running} of {state.membership.member_count()} members try the job's code"
+    return "other members are starting" if _failed(state) and state.awaits_starters() else ""
+
+
+def failure(state: State) -> do.Finish | None:
+    if not is_due(state) or awaited(state) or not (failed := _failed(state)):
+        return None
+    where = f"{len(failed)} of {state.membership.member_count()} silos ({', '.join(sorted(set(failed)))})"
+    return do.Finish("Failed", reasons.PREFLIGHT_FAILED, f"the job's code cannot run in {where}; nothing was trained")

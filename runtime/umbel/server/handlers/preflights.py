@@ -1,0 +1,53 @@
+"""Follows the silos through ``spec.preflight``, and tells the round engine whom round 1 has to wait for.
+
+A silo's preflight lies between Welcome and Declare. So a client that knows nothing of it simply passes. One that fails
+ends its session, and says why in another one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from umbel.rounds import events as ev
+
+GRACE_SECONDS = 30.0  # for a silo whose session has ended during its preflight, to come back or to say why
+
+
+class Preflights:
+    """The preflights of one job. ``due``: whether the job has them, and its first round is still to open."""
+
+    def __init__(self, due: Callable[[], bool], feed: Callable[[ev.Event], None]) -> None:
+        self.due = due
+        self._feed = feed
+        self._running: dict[str, int] = {}  # with the silo's newest session
+        self._failed: dict[str, str] = {}
+
+    def welcomed(self, silo: str, session: int) -> None:
+        if self.due():
+            self._running[silo] = session
+            self._tell()
+
+    def declared(self, silo: str) -> None:
+        if self.due():
+            self._running.pop(silo, None)
+            self._failed.pop(silo, None)
+            self._tell()
+
+    def gave_up(self, silo: str, reason: str) -> None:
+        if self.due():
+            self._running.pop(silo, None)
+            self._failed[silo] = reason
+            self._tell()
+
+    def left(self, silo: str, session: int) -> None:
+        if self._running.get(silo) == session:
+            asyncio.get_running_loop().call_later(GRACE_SECONDS, self._forget, silo, session)
+
+    def _forget(self, silo: str, session: int) -> None:
+        if self._running.get(silo) == session:
+            del self._running[silo]
+            self._tell()
+
+    def _tell(self) -> None:
+        self._feed(ev.PreflightChanged(frozenset(self._running.keys() - self._failed.keys()), dict(self._failed)))

@@ -1,0 +1,63 @@
+"""Round 1 waits for the silos' preflights, and does not open if one has failed."""
+
+from __future__ import annotations
+
+import asyncio
+
+from unit.rounds.play import Play, job, of, only
+
+from umbel.rounds import actions as do
+from umbel.rounds import events as ev
+from umbel.server.handlers import preflights
+
+
+def changed(*running: str, **failed: str) -> ev.PreflightChanged:
+    return ev.PreflightChanged(frozenset(running), failed)
+
+
+def waiting_for_s3() -> Play:
+    play = Play(job(preflight=True))
+    play.tell(changed("s3"))
+    play.join("s0", "s1", "s2")
+    play.wait(500)
+    assert (of(play.done, do.OpenRound), play.reason) == ([], "Preflight")
+    return play
+
+
+def test_a_slow_preflight_is_waited_for_beyond_gather_seconds() -> None:
+    play = waiting_for_s3()
+    play.join("s3")
+    assert len(only(play.tell(changed()), do.OpenRound).cohort) == 4
+
+
+def test_a_failure_ends_the_job_once_the_others_have_ended_theirs() -> None:
+    play = Play(job(preflight=True))
+    assert not of(play.tell(changed("s2", s3="Data")), do.Finish)
+    end = only(play.tell(changed(s2="Code", s3="Data")), do.Finish)
+    assert (end.outcome, end.reason) == ("Failed", "PreflightFailed")
+    assert "2 of 4 silos (Code, Data)" in end.message
+
+
+def test_a_silo_that_was_removed_is_not_waited_for() -> None:
+    assert of(waiting_for_s3().tell(ev.MembersChanged(frozenset(["s0", "s1", "s2"]))), do.OpenRound)
+
+
+def test_once_a_round_has_opened_there_is_no_preflight_even_after_a_restart() -> None:
+    play = Play(job(preflight=True))
+    assert play.engine.preflight_is_due()
+    play.join_all()
+    assert not play.engine.preflight_is_due()
+    assert not of(play.restart().tell(changed(s3="Code")), do.Finish)
+    assert not Play().engine.preflight_is_due()
+
+
+async def test_a_silo_that_vanishes_in_its_preflight_is_waited_for_only_briefly(monkeypatch) -> None:
+    monkeypatch.setattr(preflights, "GRACE_SECONDS", 0.0)
+    told: asyncio.Queue[ev.Event] = asyncio.Queue()
+    followed = preflights.Preflights(lambda: True, told.put_nowait)
+    for session, silo in enumerate(("back", "gone")):
+        followed.welcomed(silo, session)
+        followed.left(silo, session)
+    followed.welcomed("back", 2)
+    events = [await told.get() for _ in range(4)]
+    assert events[2:] == [changed("back", "gone"), changed("back")]
