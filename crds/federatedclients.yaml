@@ -183,6 +183,10 @@ spec:
                   the silo approves, in JSON. The client follows them, whatever the server says.
                 type: string
                 maxLength: 262144
+              preflight:
+                description: The job has differential privacy, and its preflight has not passed yet. Until
+                  then the agent does not debit its ledger, and the client only opens the data.
+                type: boolean
               submitter:
                 description: The user who submitted the job. Set only if an admission policy of the hub
                   verifies it.

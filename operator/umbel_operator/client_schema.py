@@ -178,6 +178,12 @@ class SpecModel(HubModel):
         description="The settings of secure aggregation, differential privacy or an analysis that the silo approves, "
         "in JSON. The client follows them, whatever the server says.",
     )
+    preflight: bool = Field(
+        default=False,
+        strict=True,
+        description="The job has differential privacy, and its preflight has not passed yet. Until then the agent "
+        "does not debit its ledger, and the client only opens the data.",
+    )
     submitter: str = Field(
         default="",
         strict=True,

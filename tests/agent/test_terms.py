@@ -61,13 +61,19 @@ def test_dp_sgd_runs_once_the_ledger_is_open_and_is_debited(api: Api, tmp_path: 
     process = {**process_site()["process"], "appPath": [str(example)]}
     silos = [{"name": silo, "dataset": f"digits-{number}-of-3"} for number, silo in enumerate(SILOS, 1)]
     spec = {"rounds": {"total": 2, "timeoutSeconds": 300}, "evaluation": {"everyRounds": 2}, "silos": silos}
-    with federation(api, tmp_path, SILOS, example=example, **spec) as job:
+    with federation(api, tmp_path, SILOS, example=example, preflight=True, **spec) as job:
         for silo in silos:
             datasets = {silo["dataset"]: {"budget": budget} if silo is silos[0] else {}}
             job.add(silo["name"], {"datasets": datasets, "process": process}, "--backend=process")
         careful = job.agents[SILOS[0]]
         job.await_condition(careful.silo, "Accepted", "BudgetSpent")
+        job.change(careful.silo, preflight=True)
         careful.ask("ledger", "--open", "digits-1-of-3", "--spent", "0")
+        for silo in SILOS:
+            job.await_condition(silo, "Ready", "Running")
+        until(lambda: job.connected() == len(SILOS) or None, "the end of the preflight")
+        assert float(careful.ask("ledger").splitlines()[1].split()[-1]) == 0
+        job.change(careful.silo, preflight=False)
         until_complete(job)
         job.await_condition(careful.silo, "Finished", "ModelKept")
         _, total, *_ = careful.ask("ledger").splitlines()

@@ -64,6 +64,7 @@ class FederatedClient:
     algorithm: str = ""  # a user's algorithm whose client half may run here
     terms: str = ""  # the text of the job's `JobTerms`, if it has any
     continues: JobReference | None = None
+    preflight: bool = False  # the hub asks to put off the debit of the ledger
     submitter: str = ""  # who has submitted the job, if the hub checks that
     purpose: str = ""
     contact: str = ""
@@ -114,6 +115,7 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         certificate=spec.certificate,
         status=client_schema.status_of(obj),
         terms=spec.terms,
+        preflight=spec.preflight,
         continues=JobReference(earlier.name, spec.job.namespace, earlier.uid) if earlier is not None else None,
         submitter=spec.submitter,
         purpose=spec.purpose,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
 import logging
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from umbel.client import messages, notices, privacy_file, sent_rounds
@@ -13,6 +15,7 @@ from umbel.client.aggregation import PlainAggregation, SiloAggregation
 from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
+from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
@@ -20,6 +23,8 @@ from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 
 log = logging.getLogger("umbel.client")
+
+LOOK_SECONDS = 1.0  # for the file of a debited job
 
 
 class Protection:
@@ -43,6 +48,7 @@ class Protection:
     ) -> None:
         approved = privacy_file.read(file) if file else None
         self._terms = terms = approved.terms if approved else None
+        self._file, self._approved = file, approved
         self.silo = silo
         self._state = state
         self._notes_rounds, self._pod_messages = notes_rounds, pod_messages
@@ -73,6 +79,21 @@ class Protection:
         """Whether the silo has approved differential privacy, of any unit."""
         return self._terms is not None and self._terms.noise is not None
 
+    @property
+    def undebited(self) -> bool:
+        return self._approved is not None and self._approved.undebited
+
+    async def until_debited(self) -> None:
+        """Returns once the agent has replaced the file by one that differs only in the debit. For any other change it
+        restarts the client."""
+        while self._file and self._approved and self.undebited:
+            debited = replace(self._approved, undebited=False)
+            with contextlib.suppress(UmbelError):
+                if replace(privacy_file.read(self._file), endorsement=debited.endorsement) == debited:
+                    self._approved = debited
+                    return
+            await asyncio.sleep(LOOK_SECONDS)
+
     def outdated(self, welcome: pb.Welcome) -> str:
         """Returns why this silo does not accept the server's secure aggregation; empty if it does."""
         return self.aggregation.outdated(welcome)
@@ -93,6 +114,7 @@ class Protection:
 
     async def admits(self, running: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
+        await self.until_debited()
         await self.aggregation.prepare(running)
         if running.reply is None and self._budget is not None:
             running.reply = self._charge(running, self._budget)

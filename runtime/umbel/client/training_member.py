@@ -50,6 +50,7 @@ class TrainingMember(Member):
         self._code = code
         self._weight = weight
         self._guard = guard
+        self._debiting: asyncio.Task[None] | None = None
         self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
 
     async def _begin(self) -> None:
@@ -58,6 +59,8 @@ class TrainingMember(Member):
 
     def _stop_work(self) -> None:
         self._tasks.close()
+        if self._debiting is not None:
+            self._debiting.cancel()
 
     async def _close(self) -> None:
         await self._code.close()
@@ -95,8 +98,19 @@ class TrainingMember(Member):
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
         self._protection.declares(self._code.examples)
-        await link.send(declare(self._code.examples, self._code.receipt, weight))
+        message = declare(self._code.examples, self._code.receipt, weight)
+        message.declare.undebited = self._protection.undebited
+        if message.declare.undebited and self._debiting is None:
+            self._debiting = asyncio.create_task(self._declare_when_debited())
+        await link.send(message)
         log.info("%s: connected, %d examples declared", welcome.job, self._code.examples)
+
+    async def _declare_when_debited(self) -> None:
+        log.info("preflight: passed; the ledger is debited when the other silos have passed too")
+        await self._protection.until_debited()
+        link = await self._link.get()
+        with contextlib.suppress(TransportError):  # the next session declares it
+            await link.send(declare(self._code.examples))
 
     def _site_weight(self, welcome: pb.Welcome) -> int:
         """Returns the weight to declare, or 0. Raises RefusedError if the server would ignore it."""

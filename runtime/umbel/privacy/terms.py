@@ -225,7 +225,8 @@ class PrivacyFile:
     ``peers``: the fingerprint of each other silo's agent by the silo's name; None: the hub's CA vouches for them.
     ``endorsement``: see `umbel.privacy.endorsement`. ``ledger_order``: an order at which the client has to keep the
     job's allowance too, for the ledger's debit to hold. ``table``: how the data set's table is read, and which of its
-    columns are on offer. ``declared_loss``: DP-SGD has to run in Umbel's own loop.
+    columns are on offer. ``declared_loss``: DP-SGD has to run in Umbel's own loop. ``undebited``: the
+    ledger has not debited the job yet, so the client may only do its preflight until the file is replaced.
     """
 
     terms: JobTerms
@@ -234,6 +235,7 @@ class PrivacyFile:
     ledger_order: float | None = None
     table: Mapping[str, Any] = field(default_factory=dict)
     declared_loss: bool = False
+    undebited: bool = False
 
     @classmethod
     def from_text(cls, text: str) -> PrivacyFile:
@@ -253,4 +255,6 @@ class PrivacyFile:
             fields["declared_loss"] = True
         elif not (self.declared_loss and noise is not None and noise.in_silos):
             del fields["declared_loss"]
+        if not self.undebited:
+            del fields["undebited"]
         return json.dumps(fields, sort_keys=True)

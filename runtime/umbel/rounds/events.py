@@ -216,10 +216,12 @@ class Resumed:
 
 @value
 class PreflightChanged:
-    """The silos whose preflight is ``running``, and those in which it has ``failed``, with the reason."""
+    """The silos whose preflight is ``running``, and those in which it has ``failed``, with the reason. Those that are
+    ``undebited`` have passed it, and wait for their ledgers."""
 
     running: frozenset[str]
     failed: Mapping[str, str]
+    undebited: frozenset[str] = frozenset()
 
 
 @value

@@ -30,6 +30,11 @@ def awaited(state: State) -> str:
     return "other members are starting" if _failed(state) and state.awaits_starters() else ""
 
 
+def awaits_ledgers(state: State) -> bool:
+    """Whether a silo has put off the debit of its privacy budget, which a failed preflight would have wasted."""
+    return is_due(state) and any(map(state.membership.is_member, state.preflight.undebited))
+
+
 def failure(state: State) -> do.Finish | None:
     if not is_due(state) or awaited(state) or not (failed := _failed(state)):
         return None

@@ -38,6 +38,7 @@ WAITING_FOR_MEMBERS: Final = "WaitingForMembers"  # during gatherSeconds
 QUORUM_NOT_CONNECTED: Final = "QuorumNotConnected"  # after gatherSeconds
 QUORUM_NOT_ELIGIBLE: Final = "QuorumNotEligible"  # enough are connected, but some are not eligible
 PREFLIGHT: Final = "Preflight"
+WAITING_FOR_LEDGERS: Final = "WaitingForLedgers"  # the hub then lets the agents debit the job
 ROUND_OPEN: Final = "RoundOpen"
 WAITING_FOR_SURVIVORS: Final = "WaitingForSurvivors"
 UNMASKING: Final = "Unmasking"

@@ -67,7 +67,7 @@ def _announce_end(state: State) -> None:
 
 
 def _while_gathering(state: State) -> bool:
-    state.end = state.end or preflight.failure(state)
+    state.end, state.awaits_ledgers = state.end or preflight.failure(state), False
     if state.end is None and preflight.awaited(state):
         return False
     if state.end is not None or state.terms.suspended or state.saved.committed >= state.terms.total:
@@ -105,7 +105,9 @@ def _has_gathered(state: State, *, wanted: int) -> bool:
     available, examples = state.membership.available_totals()
     if available < state.terms.quorum or examples < state.terms.min_examples or state.awaits_starters():
         return False
-    return available >= min(wanted, state.membership.member_count()) or state.now >= gathering_ends_at(state)
+    gathered = available >= min(wanted, state.membership.member_count()) or state.now >= gathering_ends_at(state)
+    state.awaits_ledgers = gathered and preflight.awaits_ledgers(state)
+    return gathered and not state.awaits_ledgers
 
 
 def gathering_ends_at(state: State) -> float:

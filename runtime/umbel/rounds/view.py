@@ -100,6 +100,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         return reasons.WAITING_FOR_MEMBER_LIST, "the list of members is not known yet"
     if awaited := preflight.awaited(state):
         return reasons.PREFLIGHT, awaited
+    if state.awaits_ledgers:
+        return reasons.WAITING_FOR_LEDGERS, "the preflight has passed, and the silos debit their privacy budgets"
     if missing := sum(not state.membership.is_available(silo) for silo in state.bound):
         why = "a sum over this model was unmasked before, and a second one over other silos would reveal an update"
         return reasons.WAITING_FOR_SURVIVORS, f"{missing} of the {len(state.bound)} silos in it must come back: {why}"

@@ -263,14 +263,16 @@ class Tensor(_message.Message):
     def __init__(self, name: _Optional[str] = ..., dtype: _Optional[str] = ..., shape: _Optional[_Iterable[int]] = ..., offset: _Optional[int] = ..., buffer: bool = ...) -> None: ...
 
 class Declare(_message.Message):
-    __slots__ = ("num_examples", "receipt", "weight")
+    __slots__ = ("num_examples", "receipt", "weight", "undebited")
     NUM_EXAMPLES_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    UNDEBITED_FIELD_NUMBER: _ClassVar[int]
     num_examples: int
     receipt: int
     weight: int
-    def __init__(self, num_examples: _Optional[int] = ..., receipt: _Optional[int] = ..., weight: _Optional[int] = ...) -> None: ...
+    undebited: bool
+    def __init__(self, num_examples: _Optional[int] = ..., receipt: _Optional[int] = ..., weight: _Optional[int] = ..., undebited: bool = ...) -> None: ...
 
 class Heartbeat(_message.Message):
     __slots__ = ()

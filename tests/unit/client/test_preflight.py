@@ -11,6 +11,7 @@ import pytest
 from umbel.client import preflight
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.protection import Protection
+from umbel.client.running_task import RunningTask
 from umbel.client.training_member import TrainingMember
 from umbel.client.usercode.process import CodeFault, Process
 from umbel.client.usercode.remote import UserCode
@@ -75,6 +76,19 @@ async def test_a_process_that_is_killed_for_its_memory_fails(tmp_path: Path) -> 
 
 async def test_nothing_is_trained_while_the_silos_rules_forbid_it(tmp_path: Path) -> None:
     assert await declared(tmp_path, "1 / 0", guard=EligibilityGuard(lambda: "busy", partial=False)) == 20
+
+
+async def test_no_task_begins_before_the_ledger_is_debited(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("umbel.client.protection.LOOK_SECONDS", 0.0)
+    noise = {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}
+    terms, file = JobTerms.of(play.job(privacy={"differentialPrivacy": noise})), tmp_path / "privacy.json"
+    file.write_text(PrivacyFile(terms, undebited=True).text)
+    admitting = Protection(file, "s0", tmp_path).admits(RunningTask(pb.Task(phase=pb.TRAIN, round=1), 0.0))
+    for text in (file.read_text(), "{", PrivacyFile(terms, ledger_order=8.0).text):
+        file.write_text(text)
+        admitting.send(None)  # it looks at the file once, and goes on waiting
+    file.write_text(PrivacyFile(terms).text)
+    assert await asyncio.ensure_future(admitting)
 
 
 async def test_nothing_is_trained_under_differential_privacy_even_if_the_server_asks(tmp_path: Path) -> None:

@@ -61,3 +61,13 @@ async def test_a_silo_that_vanishes_in_its_preflight_is_waited_for_only_briefly(
     followed.welcomed("back", 2)
     events = [await told.get() for _ in range(4)]
     assert events[2:] == [changed("back", "gone"), changed("back")]
+
+
+def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
+    play, undebited = Play(job(preflight=True)), frozenset(["s0"])
+    play.tell(ev.PreflightChanged(frozenset(), {}, undebited))
+    play.join("s0", "s1")
+    assert play.reason == "WaitingForMembers"
+    play.join("s2", "s3")
+    assert (of(play.done, do.OpenRound), play.reason) == ([], "WaitingForLedgers")
+    assert of(play.tell(changed()), do.OpenRound)

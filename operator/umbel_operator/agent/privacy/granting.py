@@ -7,7 +7,7 @@ one state only.
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from umbel.privacy.endorsement import endorse
 from umbel.privacy.terms import JobTerms, NoiseTerms, PrivacyFile
@@ -53,13 +53,21 @@ class PrivacyClaim:
         return Decision(BUDGET_SPENT, f"{self.client.dataset} would be at ε {then}, at most {budget.epsilon:g}")
 
     def granted(self, grants: Grants, now: float) -> Grants:
-        """Changes nothing if the claim is refused, or was granted before."""
-        if self.refusal(grants) is not None:
+        """Changes nothing if the claim is refused, is put off, or was granted before."""
+        if self.refusal(grants) is not None or self.is_put_off(grants):
             return grants
         if (ledger := self.ledger(grants)) is not None and self._debit not in ledger.debits:
             debit = Debit(job=_title(self.client.job), cost=self._cost(ledger), time=now)
             grants = grants.with_ledger(self._ledger_name, ledger.debited(self._debit, debit))
         return grants.with_state(self._job, self.state)
+
+    def is_put_off(self, grants: Grants) -> bool:
+        """Whether the debit waits for the job's preflight. A client older than 0.4 refuses the file that says so, and
+        gives no reason. Then it gets the usual one."""
+        client, ledger = self.client, self.ledger(grants)
+        too_old = client.condition("Ready").get("reason") == "Refused" and "failure" not in client.status
+        asked = client.preflight and not self.terms.program and not too_old
+        return asked and ledger is not None and self._debit not in ledger.debits
 
     def ledger(self, grants: Grants) -> Ledger | None:
         return grants.ledgers.get(self._ledger_name)
@@ -115,6 +123,8 @@ async def grant(
             return Decision(CONTINUING_NOT_ALLOWED, f"{client.continues.name} has used a dataset with a budget"), ""
         if not client.terms:
             return decision, ""
+        if managed.runs and record is not None and not await record.saved():
+            client = replace(client, preflight=True)  # a debit that was put off waits for the record, as a start does
         claim = PrivacyClaim(client, job_terms.read(client.terms), site, managed.state_id)
         starts = decision.allowed and bool(claim.state) and (managed.runs or client.desired == "Running")
 
@@ -157,4 +167,4 @@ async def _file(store: PrivacyStore, claim: PrivacyClaim, grants: Grants, manage
     table = claim.site.datasets[client.dataset].table
     settings = {} if table is None else table.for_client(terms.analysis)
     order, declared_loss = None if ledger is None else claim.order(ledger), claim.site.policy.privacy.declared_loss
-    return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss).text
+    return PrivacyFile(terms, peers, endorsement, order, settings, declared_loss, claim.is_put_off(grants)).text

@@ -37,6 +37,7 @@ def federated_client(
     bundle: str,
     certificate: str | None,
     terms: str = "",
+    preflight: bool = False,
     continues: Mapping[str, str] | None = None,
     annotations: Mapping[str, str] | None = None,
 ) -> Object:
@@ -65,6 +66,7 @@ def federated_client(
         authorities=bundle,
         **_given(
             terms=terms,
+            preflight=preflight,
             continues=earlier,
             submitter=said.get(names.SUBMITTER, "")[:SUBMITTER_CHARACTERS] if settings.submitters_checked else "",
             purpose=_shortened(said.get(names.PURPOSE, ""), PURPOSE_CHARACTERS),

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 
 from umbel.privacy.terms import JobTerms, needs_terms
+from umbel.rounds.reasons import WAITING_FOR_LEDGERS
 from umbel_operator import names
 from umbel_operator.conditions import seconds, timestamp
 from umbel_operator.digest import same, stamped, unless_made_earlier
@@ -143,9 +144,17 @@ def _clients(view: JobView) -> Iterator[Object]:
             bundle=view.observed.bundle,
             certificate=view.observed.certificates.get(name),
             terms=terms.for_silo(silo.participant.name).text if terms else "",
+            preflight=_puts_off_debits(view),
             continues=earlier_job.recorded(view.obj),
             annotations=view.obj["metadata"].get("annotations"),
         )
+
+
+def _puts_off_debits(view: JobView) -> bool:
+    """Whether silos should not debit their ledgers yet, because the job may still fail its preflight."""
+    spec, status = view.job.spec, view.observed.server.status or {}
+    passed = status.get("reason") == WAITING_FOR_LEDGERS or status.get("attempt") or status.get("round", 0) > 1
+    return spec.preflight and spec.privacy.differential_privacy is not None and not passed
 
 
 def _live(view: JobView, each: Object) -> Object | None:

@@ -22,14 +22,17 @@ class Preflights:
         self._feed = feed
         self._running: dict[str, int] = {}  # with the silo's newest session
         self._failed: dict[str, str] = {}
+        self._undebited: dict[str, int] = {}
 
     def welcomed(self, silo: str, session: int) -> None:
         if self.due():
             self._running[silo] = session
             self._tell()
 
-    def declared(self, silo: str) -> None:
+    def declared(self, silo: str, session: int, *, undebited: bool) -> None:
         if self.due():
+            self._undebited.pop(silo, None)
+            self._undebited |= {silo: session} if undebited else {}
             self._running.pop(silo, None)
             self._failed.pop(silo, None)
             self._tell()
@@ -41,6 +44,9 @@ class Preflights:
             self._tell()
 
     def left(self, silo: str, session: int) -> None:
+        if self._undebited.get(silo) == session:
+            del self._undebited[silo]
+            self._tell()
         if self._running.get(silo) == session:
             asyncio.get_running_loop().call_later(GRACE_SECONDS, self._forget, silo, session)
 
@@ -50,4 +56,5 @@ class Preflights:
             self._tell()
 
     def _tell(self) -> None:
-        self._feed(ev.PreflightChanged(frozenset(self._running.keys() - self._failed.keys()), dict(self._failed)))
+        running = frozenset(self._running.keys() - self._failed.keys())
+        self._feed(ev.PreflightChanged(running, dict(self._failed), frozenset(self._undebited)))

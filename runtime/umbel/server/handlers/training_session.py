@@ -111,8 +111,8 @@ class TrainingSession(MemberSession):
         self._driver.preflights.gave_up(self._silo, failure.reason)
 
     def _leave(self, channel: Channel) -> None:
-        self._driver.preflights.left(self._silo, channel.number)
         self._driver.feed(ev.Left(self._silo, channel.number))
+        self._driver.preflights.left(self._silo, channel.number)
 
     def _is_valid(self, declare: pb.Declare) -> bool:
         most = self._job.spec.limits.max_examples
@@ -124,7 +124,7 @@ class TrainingSession(MemberSession):
         self._traffic.joins["accepted"] += 1
         self._driver.coordinator.declare_weight(channel.silo, declare.weight)
         self._driver.join(channel, declare.num_examples, declare.receipt, self._features)
-        self._driver.preflights.declared(self._silo)
+        self._driver.preflights.declared(self._silo, channel.number, undebited=declare.undebited)
         return None
 
     def _handle(self, channel: Channel, message: pb.ClientMessage) -> str | None:
@@ -133,6 +133,7 @@ class TrainingSession(MemberSession):
                 if not self._is_valid(message.declare):
                     return "BAD_EXAMPLE_COUNT"
                 self._driver.feed(ev.Declared(channel.silo, channel.number, message.declare.num_examples))
+                self._driver.preflights.declared(self._silo, channel.number, undebited=message.declare.undebited)
             case "decline":
                 self._declined(message.decline)
             case "stored":

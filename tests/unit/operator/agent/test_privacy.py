@@ -339,3 +339,11 @@ def test_nothing_starts_without_its_debit_or_with_another_state(
     (silo.state / "privacy/ledgers.json").write_text("{")
     with pytest.raises(BackendError, match="ledgers"):
         silo.run("other", noisy(1))
+
+
+def test_the_debit_waits_for_the_preflight_and_is_not_taken_back(tmp_path: Path) -> None:
+    (silo := Silo(tmp_path)).open()
+    for preflight, undebited in ((True, True), (False, False), (True, False)):
+        assert silo.run("job", noisy(2), preflight=preflight) == "PolicyAllows"
+        assert (silo.handed("job").undebited, silo.spent() == 0) == (undebited, undebited)
+    assert silo.run("too-much", noisy(100), preflight=True) != "PolicyAllows"
