@@ -33,6 +33,7 @@ IN_LINE = ("WaitingForApproval", "WaitingForTurn")  # nothing is wrong with such
 WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *IN_LINE)
 FAILURES = (
     "TooManyAbandoned",
+    "PreflightFailed",
     "Diverged",
     "StrategyFailed",
     "DeadlineExceeded",

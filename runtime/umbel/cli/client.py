@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import secrets
@@ -25,7 +26,7 @@ from umbel.client.environment import variables
 from umbel.client.ranks.place import MAX_LOCAL_RANKS, Place, place
 from umbel.client.usercode.requests import ClientSetup
 from umbel.common import failure, kept_log, table_variable
-from umbel.errors import CliError
+from umbel.errors import CliError, UmbelError
 from umbel.wire.credentials import Credentials
 from umbel.wire.registry import transport_for
 from umbel.wire.transport import Connection
@@ -171,6 +172,8 @@ def client_command(
         click.get_current_context().with_resource(kept_log.copied_to(state / kept_log.CLIENT))
     reports = [*((ending.MARK, ending.MESSAGE) if in_pod else ()), *((report,) if report else ())]
     giving_up.forget(state)
+    server_host = server_name or urlsplit(server).hostname or ""
+    _check_readable(data, state, reports, lambda: _connector(server, _credentials(tls), server_host)())
     check_state(state)
     if in_pod and ending.MARK.exists():
         return asyncio.run(until_stopped(ending.wait_to_be_stopped()))
@@ -186,8 +189,7 @@ def client_command(
     if privacy is not None:
         setup = replace(setup, privacy=str(privacy.absolute()))
     scratch = Path(tempfile.gettempdir()) if in_pod else state  # a pod's state volume is small
-    connect = _connector(server, credentials, server_name or urlsplit(server).hostname or "")
-    _check_readable(data, state, reports, connect)
+    connect = _connector(server, credentials, server_host)
     rest = Rest(state, server_name or server)
     options = ClientOptions(
         where, rank_host, reports, token, stop_seconds, guard, rest, allow_old_encoding, ranks, weight or 0
@@ -233,7 +235,8 @@ def _table_settings(file: Path | None) -> dict[str, Any] | None:
 def _check_readable(data: Path | None, state: Path, reports: list[Path], connect: Connect) -> None:
     if data is not None and not os.access(data, os.R_OK | (os.X_OK if data.is_dir() else 0)):
         giving_up.note(failure.Failure(failure.DATA), state, reports)
-        asyncio.run(giving_up.tell_server(failure.Failure(failure.DATA), connect))
+        with contextlib.suppress(UmbelError):  # of other options
+            asyncio.run(giving_up.tell_server(failure.Failure(failure.DATA), connect))
         raise CliError(f"--data {data}: cannot be read; check that it exists, and its permissions")
 
 

@@ -14,8 +14,9 @@ import umbel
 from umbel.cli.dry_run import render_plan
 from umbel.cli.main import run
 from umbel.client.loader import imports_from, load
-from umbel.runner.planning.first_steps import STEPS, first_steps
+from umbel.runner.planning.first_steps import first_steps
 from umbel.runner.planning.preflight import read_job
+from umbel.sdk.steps import TRIAL_STEPS
 
 from .silo import Silo
 
@@ -160,13 +161,13 @@ def test_an_optimizer_for_each_numbered_client_ends_a_simulation(new_app, capsys
     ("imports", "name"), [("import own.parts", "own.parts.counting"), ("from own.parts import counting", "counting")]
 )
 def test_a_counter_in_another_file_gets_the_same_notice_in_both(imports, name, new_app, capsys):
-    umbel.simulate(path := manifest(script(f"{name}(model, batches)", imports, n=STEPS + 5)))
+    umbel.simulate(path := manifest(script(f"{name}(model, batches)", imports, n=TRIAL_STEPS + 5)))
     (notice,) = [line.removeprefix("notice: a: ") for line in tried(new_app(), path) if line.startswith("notice")]
     assert "has changed own.parts.steps, which a restart resets" in notice
     printed = "".join(capsys.readouterr())
     assert notice in printed
     assert "round 1/2" in printed
-    assert importlib.import_module("own.parts").steps == 2 * STEPS
+    assert importlib.import_module("own.parts").steps == 2 * TRIAL_STEPS
 
 
 SCHEDULED = "parts.descend(model, batches, parts.optimizer); parts.scheduler.step()"
