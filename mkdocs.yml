@@ -80,6 +80,7 @@ nav:
       - train/writing-a-client.md
       - train/running.md
       - train/kubernetes.md
+      - train/waiting.md
       - train/model.md
       - Go further:
           - train/choosing.md

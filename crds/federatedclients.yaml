@@ -100,6 +100,11 @@ spec:
                   its state. Finished: the job is over.'
                 type: string
                 enum: [Running, Suspended, Finished]
+              waiting:
+                description: 'What the job waits for before it trains: the Approval of a silo, or its
+                  Turn after other jobs.'
+                type: string
+                maxLength: 63
               trustDomain:
                 description: Trust domain of the federation, as in the names of its certificates.
                 type: string

@@ -3171,8 +3171,18 @@ spec:
                   as a failure.
                 type: boolean
                 default: false
+              approvalWaitSeconds:
+                description: On a cluster, how long round 1 waits for a silo whose approval is pending.
+                  After that the job starts as soon as its quorum has approved. With 0 it starts its clients
+                  at once.
+                type: integer
+                minimum: 0
+                maximum: 100000000
+                default: 86400
+                format: int64
               activeDeadlineSeconds:
-                description: The job fails once it has been active for this many seconds.
+                description: The job fails once it has been active for this many seconds. Waiting for
+                  an approval or for its turn does not count.
                 type: integer
                 minimum: 1
                 maximum: 100000000
@@ -3200,7 +3210,7 @@ spec:
                 format: int64
                 minimum: 0
               startTime:
-                description: When the operator started the job.
+                description: When the operator last started the job. Absent while it is suspended or waits.
                 type: string
                 format: date-time
               originalUid:
@@ -3249,8 +3259,9 @@ spec:
                 type: string
                 format: date-time
               conditions:
-                description: Progressing (its reason is the job's state), Complete, Failed, ServerReady,
-                  SilosReady, Suspended, OutputWritten, SettingsAtRisk, SpecAccepted, Reconciled.
+                description: Progressing (its reason is the job's state), Complete, Failed, Admitted,
+                  ServerReady, SilosReady, SilosFailing, SilosMissing, Suspended, OutputWritten, SettingsAtRisk,
+                  SpecAccepted, Reconciled.
                 type: array
                 maxItems: 32
                 x-kubernetes-list-type: map
@@ -3542,6 +3553,43 @@ spec:
                     description: Both, as 3/4.
                     type: string
                     maxLength: 64
+                  rows:
+                    description: What is known of each listed silo. It stays after the job's end.
+                    type: array
+                    maxItems: 1000
+                    x-kubernetes-list-type: atomic
+                    items:
+                      description: One silo.
+                      type: object
+                      required: [name, state]
+                      properties:
+                        name:
+                          description: Name of the silo.
+                          type: string
+                          maxLength: 253
+                        state:
+                          description: ApprovalPending, Denied, Approved, WaitingForTurn, Starting, Connected,
+                            Ended or Unknown.
+                          type: string
+                          maxLength: 63
+                        reason:
+                          description: Why it is not connected, in one word, such as ImagePullBackOff.
+                          type: string
+                          maxLength: 63
+                        failure:
+                          description: Why it keeps failing. Code, Memory, Data or Policy.
+                          type: string
+                          maxLength: 63
+                        exception:
+                          description: >-
+                            The exception's type, file and line, if the silo's site file allows that.
+                          type: string
+                          maxLength: 200
+                        rounds:
+                          description: Whether it was in All, Some or None of the committed rounds. Written
+                            at the job's end.
+                          type: string
+                          maxLength: 63
               model:
                 description: The newest model on the volume; at the end the final one.
                 type: object

@@ -44,6 +44,7 @@ NAME_CHARACTERS = 63  # as in DnsLabel, because the client's name is a label of 
 TERMS_CHARACTERS = 262_144
 SUBMITTER_CHARACTERS = 512
 PURPOSE_CHARACTERS, CONTACT_CHARACTERS = 1000, 200
+NOT_ENOUGH = ": not enough "  # in a message, before the names of resources
 REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
 SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"
 
@@ -163,6 +164,12 @@ class SpecModel(HubModel):
     desired_state: Desired = Field(
         description="Running: the silo takes part. Suspended: nothing runs, and the silo keeps its state. Finished: "
         "the job is over."
+    )
+    waiting: str = Field(
+        default="",
+        strict=True,
+        max_length=63,
+        description="What the job waits for before it trains: the Approval of a silo, or its Turn after other jobs.",
     )
     trust_domain: DnsName = Field(description="Trust domain of the federation, as in the names of its certificates.")
     app: AppModel = Field(description="The user's code.")
@@ -289,6 +296,14 @@ def checked(obj: Mapping[str, Any]) -> ClientModel:
         raise ValueError(
             "; ".join(f"{fault.field}: {fault.fault}" for fault in faults_of(error, ClientModel))
         ) from None
+
+
+def lacking_resources(ready: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the resources of which a silo has too little for the client now, by the client's condition Ready. They
+    are in its message, because that is where the agents of all releases name them."""
+    if ready.get("reason") not in ("Unschedulable", "PodNotAdmitted"):
+        return ()
+    return tuple(filter(None, str(ready.get("message")).partition(NOT_ENOUGH)[2].split(", ")[:4]))
 
 
 def is_name(name: str) -> bool:

@@ -13,6 +13,25 @@ from umbel.common.imports import without_collection, without_rest_of
 KUBERNETES = ("kubernetes", "kubernetes.aio", "kubernetes.aio.config")
 
 
+def _load(location: str) -> click.Command:
+    module, _, attribute = location.partition(":")
+    without_rest_of(*KUBERNETES)
+    with without_collection():
+        found: click.Command = getattr(importlib.import_module(module), attribute)
+    return found
+
+
+class LazyCommand(click.Command):
+    """A command that has only what a list of commands shows. It takes the rest from the real one at ``location``."""
+
+    def __init__(self, name: str, location: str, short_help: str) -> None:
+        self.name, self.short_help, self.hidden, self.deprecated = name, short_help, False, False
+        self._location = location
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(_load(self._location), name)
+
+
 class Lazy(click.Group):
     """A group that imports the real one at ``location`` (module:attribute) when its commands or its help are needed."""
 
@@ -21,10 +40,7 @@ class Lazy(click.Group):
         self._location = location
 
     def _real(self) -> click.Group:
-        module, _, attribute = self._location.partition(":")
-        without_rest_of(*KUBERNETES)
-        with without_collection():
-            found: Any = getattr(importlib.import_module(module), attribute)
+        found = _load(self._location)
         assert isinstance(found, click.Group), self._location
         return found
 
@@ -41,6 +57,8 @@ class Lazy(click.Group):
 
 agent = Lazy("agent", "umbel_operator.cli.at_silo.agent:agent", "Run the clients of a hub's jobs in this silo.")
 hub = Lazy("hub", "umbel_operator.cli.hub:hub", "Run and maintain the hub.")
+logs = LazyCommand("logs", "umbel_operator.cli.results.model:logs", "Print the log of a job's server.")
 model = Lazy("model", "umbel_operator.cli.results.model:model", "Fetch, list and remove the models of jobs.")
 pool = Lazy("pool", "umbel_operator.cli.pool:pool", "Make the key that all devices of a pool share.")
 silo = Lazy("silo", "umbel_operator.cli.silo:silo", "Invite, list, suspend and remove silos.")
+status = LazyCommand("status", "umbel_operator.cli.results.status:status", "Show how a job is doing, and what to do.")

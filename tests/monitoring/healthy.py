@@ -84,6 +84,7 @@ def _job(name: str, dataset: str, total: int, seconds: float, **spec: Any) -> di
         "rounds": {"total": total, "quorum": 3, "timeoutSeconds": 600},
         "metrics": [{"name": "accuracy", "min": 0, "max": 1}],
         "silos": [{"name": silo, "dataset": dataset} for silo in (*PLAYED, CLINIC)],
+        "approvalWaitSeconds": 0,  # the test runs the server itself, before the clinic has answered
     }
     return job_manifest(name, sections | spec, namespace="default")
 

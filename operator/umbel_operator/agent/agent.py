@@ -213,6 +213,7 @@ class Agent:
                 context.site.datasets,
                 time.time(),
                 seen,
+                context.site.policy.max_clients,
             )
             try:
                 stored = await context.hub.apply(lease, manager=AGENT_MANAGER)

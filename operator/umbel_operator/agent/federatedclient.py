@@ -69,6 +69,7 @@ class FederatedClient:
     purpose: str = ""
     contact: str = ""
     individual_release: bool = False  # the job's spec.privacy.allowIndividualRelease
+    waiting: str = ""  # what the job waits for: "Approval" or "Turn"
 
     def condition(self, type_: str) -> Mapping[str, Any]:
         return find(self.status.get("conditions"), type_)
@@ -121,4 +122,5 @@ def read(obj: Mapping[str, Any], algorithms: Iterable[str] = ()) -> FederatedCli
         purpose=spec.purpose,
         contact=spec.contact,
         individual_release=spec.privacy.allow_individual_release,
+        waiting=spec.waiting,
     )

@@ -1,4 +1,4 @@
-"""The agent's heartbeat: a Lease that tells the hub that the agent is alive, its version, its backend and its datasets.
+"""The agent's heartbeat: a Lease that tells the hub that the agent is alive, and what its silo offers.
 
 A silo has one agent, because two would replace each other's certificates. The one that was started last takes over the
 Lease. The other notices this at its next heartbeat, and waits until the Lease is free.
@@ -24,11 +24,20 @@ NAMES = 256
 
 
 def lease(
-    namespace: str, holder: str, version: str, backend: str, datasets: Iterable[str], now: float, seen: str = ""
+    namespace: str,
+    holder: str,
+    version: str,
+    backend: str,
+    datasets: Iterable[str],
+    now: float,
+    seen: str = "",
+    max_clients: int | None = None,
 ) -> dict[str, Any]:
     """``seen``: the Lease's resource version after this agent's last heartbeat. The API server answers 409 if somebody
     has written the Lease since."""
-    told = {"version": version, "backend": backend, "datasets": sorted(datasets)[:NAMES]}
+    told: dict[str, Any] = {"version": version, "backend": backend, "datasets": sorted(datasets)[:NAMES]}
+    if max_clients is not None:
+        told["maxClients"] = max_clients
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     return {
         "apiVersion": "coordination.k8s.io/v1",

@@ -40,18 +40,29 @@ READY = "Ready"
 PEERS_PINNED = "PeersPinned"
 WAITING_FOR_CERTIFICATE = "WaitingForCertificate"
 WAITING_FOR_SERVER = "WaitingForServer"
+WAITING_FOR_TURN = "WaitingForTurn"
 BAD_CERTIFICATE = "CertificateNotUsable"
 SUSPENDED = "Suspended"
 RECOVERED_SECONDS = 600.0  # a client that was killed for its memory runs well until its next task
+WAITS = {  # by the FederatedClient's spec.waiting
+    "Approval": "the job waits for the approval of another silo",
+    "Turn": "the job waits for its turn after other jobs",
+}
 
 
 def reconcile(
-    client: FederatedClient, decision: Decision, managed: ManagedClient, clocks: Clocks, privacy: str = ""
+    client: FederatedClient,
+    decision: Decision,
+    managed: ManagedClient,
+    clocks: Clocks,
+    privacy: str = "",
+    *,
+    has_place: bool = True,
 ) -> ClientPlan:
     """Returns the plan for one client.
 
     ``decision``: the policy's verdict on it. ``managed``: what its backend has observed. ``privacy``: its
-    `PrivacyFile`, without which the client of a job with terms does not run.
+    `PrivacyFile`, without which the client of a job with terms does not run. ``has_place``: see `places.py`.
     """
     accepted = client.condition(ACCEPTED).get("status")
     if client.desired == "Finished" and accepted and (accepted != "True" or not decision.allowed):
@@ -73,10 +84,12 @@ def reconcile(
             return ClientPlan(tuple(draft.actions), None, GOING_SECONDS / 10)
         request = identity.request(key, request, client.certificate, clocks.now)
     stage = client_stage(client, managed.final_round, clocks, runs=managed.runs, code_failed=managed.code_failed)
-    if client.terms and not privacy:
+    if (client.terms and not privacy) or not has_place:
         stage = replace(stage, runs=False)
     diagnosis = _start_or_stop(client, managed, fault, stage, clocks, draft)
     ready, failure = diagnosis.ready, _failure(client, diagnosis, clocks.now, draft)
+    if not has_place:
+        ready = Condition(READY, "False", WAITING_FOR_TURN, "the silo runs as many clients as its policy allows")
     draft.look_again(stage.again)
     status = _status(
         client,
@@ -174,7 +187,8 @@ def _start_or_stop(
     # A client that runs goes on although its next certificate is bad. None is started without a good one.
     managed.run(stage.runs and (managed.runs or fault is None), draft)
     if client.desired == "Suspended":
-        return Diagnosis(Condition(READY, "False", SUSPENDED, "the job, or the silo at the hub, is suspended"))
+        why = WAITS.get(client.waiting, "the job, or the silo at the hub, is suspended")
+        return Diagnosis(Condition(READY, "False", SUSPENDED, why))
     if client.desired == "Finished":
         return Diagnosis(Condition(READY, "False", FINISHED, "the job has ended"))
     if not managed.runs and (waiting := _waiting_condition(client, fault)):

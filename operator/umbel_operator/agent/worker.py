@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from umbel.common.backoff import Backoff
@@ -22,10 +22,19 @@ from umbel_operator.agent.decider import Decider
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.managed_client import ManagedClient
 from umbel_operator.agent.metrics import AgentMetrics, OpenJob, client_state
+from umbel_operator.agent.places import Places
 from umbel_operator.agent.plan import ClientPlan, Clocks
-from umbel_operator.agent.policy import INVALID
+from umbel_operator.agent.policy import INVALID, Decision
 from umbel_operator.agent.privacy.store import PrivacyStore
-from umbel_operator.agent.reconcile import ACCEPTED, READY, plan_error_report, plan_removal, plan_stop, reconcile
+from umbel_operator.agent.reconcile import (
+    ACCEPTED,
+    READY,
+    WAITING_FOR_TURN,
+    plan_error_report,
+    plan_removal,
+    plan_stop,
+    reconcile,
+)
 from umbel_operator.agent.record import entries
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import SiteFile
@@ -48,6 +57,7 @@ class AgentContext:
     metrics: AgentMetrics
     privacy: PrivacyStore
     record: AuditRecord | None = None
+    places: Places = field(default_factory=Places)
 
 
 class Worker:
@@ -67,6 +77,7 @@ class Worker:
         self._finished_since: float | None = None
         self._pending_seconds = 0.0
         self._pending_seen: float | None = None
+        context.places.expect(name)
 
     @property
     def gone(self) -> bool:
@@ -76,9 +87,9 @@ class Worker:
     def state(self) -> str:
         conditions = client_schema.status_of(self._obj or {}).get("conditions")
         ready = find(conditions, READY)
-        return client_state(
-            ready.get("status", ""), ready.get("reason", ""), find(conditions, ACCEPTED).get("status", "")
-        )
+        waits = bool(((self._obj or {}).get("spec") or {}).get("waiting"))
+        reason = WAITING_FOR_TURN if waits else ready.get("reason", "")
+        return client_state(ready.get("status", ""), reason, find(conditions, ACCEPTED).get("status", ""))
 
     def wake(self) -> None:
         self._changed.set()
@@ -176,10 +187,18 @@ class Worker:
         decision, privacy = await decider.decide(client, managed, clocks.now)
         expiry = identity.expiry(client.certificate) if decision.allowed else None
         self.open_job = None if client.desired == "Finished" else OpenJob(decision.reason, expiry)
-        plan = reconcile(client, decision, managed, clocks, privacy)
+        plan = reconcile(client, decision, managed, clocks, privacy, has_place=self._place(client, decision, managed))
         await context.backend.execute(plan)
         context.metrics.writes.labels("Silo").inc(len(plan.actions))
         return plan
+
+    def _place(self, client: FederatedClient, decision: Decision, managed: ManagedClient) -> bool:
+        """Returns False if the client would start now, but the silo runs as many as its site file allows."""
+        places, starts = self._context.places, client.desired == "Running" and client.certificate and client.server
+        if managed.runs or (decision.allowed and starts):
+            return places.take(self.name, self._context.site.policy.max_clients, self.wake, runs=managed.runs)
+        places.give_back(self.name)
+        return True
 
     async def _note(self, *noted: dict[str, Any]) -> None:
         if (record := self._context.record) is not None and noted:
@@ -194,6 +213,7 @@ class Worker:
 
     async def _stop_unreadable(self, why: str) -> float | None:
         context, plan = self._context, ClientPlan()
+        context.places.give_back(self.name)
         if client_schema.is_name(self.name):
             plan = plan_stop(await self._observe_without_client())
             await context.backend.execute(plan)
@@ -204,6 +224,7 @@ class Worker:
 
     async def _remove(self) -> float | None:
         context = self._context
+        context.places.give_back(self.name)
         if not client_schema.is_name(self.name):
             self._nothing_left = True
             context.approvals.client_gone(self.name)

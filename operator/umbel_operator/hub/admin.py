@@ -31,6 +31,7 @@ READ = (
     "output",
     "copying",
     "privacy",
+    "silos",
 )
 
 

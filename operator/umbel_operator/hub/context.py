@@ -9,6 +9,7 @@ from umbel_operator.hub.admin import Admin
 from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.control.executor import PlanExecutor
 from umbel_operator.hub.control.reader import ApiReader
+from umbel_operator.hub.control.turn_queue import TurnQueue
 from umbel_operator.hub.planning import timing
 from umbel_operator.hub.settings import HubSettings
 from umbel_operator.hub.silos.client_index import ClientIndex
@@ -32,6 +33,7 @@ class HubContext:
         clients: ClientIndex,
         settings: HubSettings,
         metrics: HubMetrics,
+        turns: TurnQueue,
     ) -> None:
         self.kube = kube
         self.ca = ca
@@ -39,6 +41,7 @@ class HubContext:
         self.clients = clients
         self.settings = settings
         self.metrics = metrics
+        self.turns = turns
         self.admin = Admin(lambda: ca.context(time.time()))
         self.reader = ApiReader(kube)
         self.executor = PlanExecutor(kube, self.admin)

@@ -57,7 +57,7 @@ async def serve(
             return
         loops = JobLoops()
         silos, clients = SiloRegistry(kube, loops.silos_changed), ClientIndex(kube, loops.client_changed)
-        context = HubContext(kube, signing, silos, clients, settings, metrics)
+        context = HubContext(kube, signing, silos, clients, settings, metrics, loops.turns)
         stack.push_async_callback(context.admin.close)
         work = [heartbeat.run(), heartbeat.listen(), *_watches(loops, context)]
         if joining is not None and listening is not None:

@@ -8,8 +8,11 @@ from typing import Final
 PROGRESSING: Final = "Progressing"
 COMPLETE: Final = "Complete"
 FAILED: Final = "Failed"
+ADMITTED: Final = "Admitted"
 SERVER_READY: Final = "ServerReady"
 SILOS_READY: Final = "SilosReady"
+SILOS_FAILING: Final = "SilosFailing"
+SILOS_MISSING: Final = "SilosMissing"
 SUSPENDED: Final = "Suspended"
 OUTPUT_WRITTEN: Final = "OutputWritten"
 SPEC_ACCEPTED: Final = "SpecAccepted"
@@ -21,6 +24,9 @@ TRAINING: Final = "Training"
 WAITING_FOR_SILOS: Final = "WaitingForSilos"
 WAITING_FOR_ENDPOINT: Final = "WaitingForEndpoint"
 WAITING_FOR_EARLIER_JOB: Final = "WaitingForEarlierJob"
+WAITING_FOR_APPROVAL: Final = "WaitingForApproval"
+WAITING_FOR_TURN: Final = "WaitingForTurn"  # also an agent's reason, while its silo runs maxClients other clients
+WAITS: Final = (WAITING_FOR_APPROVAL, WAITING_FOR_TURN)  # also reasons of Admitted, ServerReady and SilosReady
 TOO_FEW_SILOS: Final = "TooFewSilos"  # the job's selector does not match enough silos
 VERSION_MISMATCH: Final = "VersionMismatch"  # also a reason of SpecAccepted and of ServerReady
 
@@ -48,6 +54,9 @@ NOT_CREATED: Final = "NotCreated"  # the FederatedClient cannot be made: the sil
 SILO_SUSPENDED: Final = "SiloSuspended"
 CERTIFICATE_REFUSED: Final = "CertificateRefused"
 NO_REPORT: Final = "NoReport"
+
+# Reasons that an agent gives while the silo's administrator has not answered.
+UNAPPROVED: Final = ("ApprovalPending", "ApprovalOutdated")
 
 # Reasons that an agent gives while the silo's scheduler has not started the client yet.
 QUEUED: Final = frozenset({"Queued", "PendingTimeout", "NodesUnavailable", "PartitionDown", "BudgetUsedUp", "Held"})

@@ -9,6 +9,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel_operator import names
 from umbel_operator.hub.manifests.common import JobIdentity
+from umbel_operator.hub.planning.admission import Admission
 from umbel_operator.hub.planning.job_stage import JobStage
 from umbel_operator.hub.planning.observed import Object, Observed
 from umbel_operator.hub.settings import HubSettings
@@ -20,7 +21,7 @@ class JobView:
     """A job together with everything that one reconcile has derived about it.
 
     ``url``: the address at which silos reach the server; None if there is none yet. ``model``: the newest released
-    model, as the status describes it.
+    model, as the status describes it. ``admission``: None for a job that is suspended or over.
     """
 
     obj: Object
@@ -33,6 +34,7 @@ class JobView:
     url: str | None
     model: Mapping[str, Any]
     now: float
+    admission: Admission | None = None
 
     @property
     def members(self) -> frozenset[str]:

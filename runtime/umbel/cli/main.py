@@ -51,7 +51,7 @@ ROLES = {
 }
 OTHERS = "Other commands"
 
-OF_THE_OPERATOR = ("agent", "hub", "model", "pool", "silo")
+OF_THE_OPERATOR = ("agent", "hub", "logs", "model", "pool", "silo", "status")
 INSTALL_OPERATOR = (
     "needs the package umbel-operator; install it with `pip install ./operator` in Umbel's repository, "
     "or from its wheel (docs/install.md)"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,12 +16,13 @@ from umbel.common.failure import CODE, DATA, MEMORY, POLICY, REASONS, bounded
 
 APPROVAL_PENDING: Final = "ApprovalPending"
 DENIED: Final = "Denied"
+APPROVED: Final = "Approved"  # and the job is suspended, or waits for other silos
 WAITING_FOR_TURN: Final = "WaitingForTurn"
 STARTING: Final = "Starting"
 CONNECTED: Final = "Connected"
 ENDED: Final = "Ended"
 UNKNOWN: Final = "Unknown"
-STATES: Final = (APPROVAL_PENDING, DENIED, WAITING_FOR_TURN, STARTING, CONNECTED, ENDED, UNKNOWN)
+STATES: Final = (APPROVAL_PENDING, DENIED, APPROVED, WAITING_FOR_TURN, STARTING, CONNECTED, ENDED, UNKNOWN)
 
 ALL: Final = "All"
 SOME: Final = "Some"
@@ -81,15 +82,15 @@ class SiloRow:
 
 def from_status(status: Mapping[str, Any], listed: Iterable[str]) -> list[SiloRow]:
     """Returns a row for each listed silo, from a server's status. A silo about which it says nothing is `UNKNOWN`, as
-    all are with a server older than 0.4. ``otherSilos`` may have one row without a name for all that have none."""
+    all are with a server older than 0.4."""
     rows = {row.name: row for row in read_all(status)}
-    others = SiloRow.read(status.get("otherSilos"))
-    return [rows.get(name) or replace(others, name=name) for name in listed]
+    return [rows.get(name) or SiloRow(name, UNKNOWN) for name in listed]
 
 
 def read_all(status: object) -> list[SiloRow]:
-    """Reads the ``silos`` of a server's or a job's status."""
+    """Reads the ``silos`` of a server's status, or the ``silos.rows`` of a job's."""
     given = status.get("silos") if isinstance(status, Mapping) else None
+    given = given.get("rows") if isinstance(given, Mapping) else given
     return [row for row in map(SiloRow.read, given if isinstance(given, list) else ()) if row.name]
 
 

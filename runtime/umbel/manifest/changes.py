@@ -14,6 +14,7 @@ MUTABLE = frozenset(
     {
         "spec.suspend",
         "spec.rounds.total",
+        "spec.approvalWaitSeconds",
         "spec.activeDeadlineSeconds",
         "spec.ttlSecondsAfterFinished",
         "spec.model.retain",

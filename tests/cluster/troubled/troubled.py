@@ -18,8 +18,8 @@ TOO_MANY_BYTES = 2**30  # bytes; above the memory limit of any pod here
 class Troubled(umbel.Client):
     """config: ``hangs``, the silo whose `fit` never returns; ``slow``, the one whose `fit` goes on until WrapUp;
     ``exits``, the one whose process ends before it has joined; ``greedy``, the one that takes too much memory in round
-    ``greedyRound``; ``fails``, the one that raises in round ``failsRound``. Every `fit` takes ``steps`` steps.
-    ``pause`` and ``work`` are each step's seconds of sleep and of CPU time. ``width``: the number of weights.
+    ``greedyRound``; ``fails``, the one that raises in round ``failsRound``, or in all. Every `fit` takes ``steps``
+    steps. ``pause`` and ``work`` are each step's seconds of sleep and of CPU time. ``width``: the number of weights.
 
     ``head.rounds`` counts the rounds that a silo has trained in: as a private parameter, in that silo alone.
     """
@@ -38,7 +38,7 @@ class Troubled(umbel.Client):
             threading.Event().wait()
         if ctx.config.get("greedy") == ctx.silo and ctx.config["greedyRound"] == ctx.round:
             np.ones(TOO_MANY_BYTES, np.uint8)
-        if ctx.config.get("fails") == ctx.silo and ctx.config["failsRound"] == ctx.round:
+        if ctx.config.get("fails") == ctx.silo and ctx.config.get("failsRound", ctx.round) == ctx.round:
             raise RuntimeError("as the job says")
         if ctx.dataset.path is not None:
             print(tried(ctx.dataset.path), flush=True)

@@ -62,6 +62,11 @@ class Policy(Part):
         description="If a job's code raises, tell its author the exception's type, file and line, but not its message. "
         "Has no effect under differential privacy.",
     )
+    max_clients: Integer | None = Field(
+        default=None,
+        ge=1,
+        description="How many clients run in this silo at once. Other jobs wait for their turn. Default: no limit.",
+    )
     privacy: PrivacyMinimum = Field(
         default_factory=PrivacyMinimum, description="The minimum privacy settings that a job must have."
     )

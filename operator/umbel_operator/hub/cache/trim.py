@@ -13,6 +13,7 @@ from sys import intern
 from typing import Any
 
 from umbel_operator import names
+from umbel_operator.client_schema import lacking_resources
 from umbel_operator.digest import CONTENT, STORED, WHOLE, AppliedDigest, stored
 from umbel_operator.hub.planning.observed import Key, Object, Observed, key, with_written
 
@@ -26,7 +27,7 @@ FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "TLSRoute": {"status": ("parents",)},
     "ConfigMap": {"data": ("job.json",)},
     "Secret": {"data": ("tls.crt", "tls.key", "ca.crt")},
-    "FederatedClient": {"spec": ("silo", "certificate"), "status": ("certificateRequest", "conditions")},
+    "FederatedClient": {"spec": ("silo", "certificate"), "status": ("certificateRequest", "conditions", "failure")},
 }
 
 
@@ -74,5 +75,7 @@ def resource_version(obj: Object) -> int:
 
 
 def _condition(entry: Mapping[str, Any]) -> dict[str, str]:
-    """Returns the condition without its message. Its strings are interned, because thousands of clients share them."""
-    return {name: intern(str(entry.get(name, ""))) for name in ("type", "status", "reason")}
+    """Returns the condition without its message, unless that says what a client lacks. Its strings are interned,
+    because thousands of clients share them."""
+    kept = ("type", "status", "reason", *(["message"] if lacking_resources(entry) else ()))
+    return {name: intern(str(entry.get(name, ""))) for name in kept}

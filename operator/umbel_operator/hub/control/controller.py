@@ -46,6 +46,7 @@ class JobController:
         self.cache = JobCache()
         self.certificates = ClientCertificates()
         self.writes = WriteRecord({})
+        self.has_planned = False
         self._context = context
         self._edited = edited
         self._has_begun = "status" in obj
@@ -138,6 +139,7 @@ class JobController:
             write_failures=self.writes.failures,
             config_failures=self.cache.config_failures.count,
             invalid=self.writes.invalid,
+            queue=self._context.turns.seen_by(names.job_uid(self.obj)),
         )
 
     # ---- deciding and writing
@@ -150,6 +152,8 @@ class JobController:
     async def reconcile(self, now: float) -> JobPlan:
         """Decides what to do, does it and returns it. Raises ApiError or Unreachable."""
         plan = self.plan(now)
+        self._context.turns.store(names.job_uid(self.obj), plan.turn, now)
+        self.has_planned = True
         if not self._has_begun:
             plan, self._has_begun = objects_first(plan), True
         self.cache.store(with_settled(self.cache.expanded(), plan.settled, self.writes.applied))

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import time
+
 from umbel_operator import names
 from umbel_operator.hub.cache.staleness import ClientName
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control.loop import JobLoop
+from umbel_operator.hub.control.turn_queue import TurnQueue
 from umbel_operator.hub.manifests.common import SERVER
 from umbel_operator.hub.planning.observed import Object
 from umbel_operator.kube import POD, Kube
@@ -16,6 +19,11 @@ class JobLoops:
 
     def __init__(self) -> None:
         self.by_uid: dict[str, JobLoop] = {}
+        self.turns = TurnQueue(self._wake)
+
+    def _wake(self, uid: str) -> None:
+        if uid in self.by_uid:
+            self.by_uid[uid].wake()
 
     def get_or_make(self, obj: Object, context: HubContext) -> JobLoop:
         uid = names.job_uid(obj)
@@ -30,11 +38,15 @@ class JobLoops:
 
     def remove(self, uid: str) -> None:
         self.by_uid.pop(uid, None)
+        self.turns.store(uid, None, time.time())
 
     def client_changed(self, uid: str, name: ClientName, version: int | None) -> None:
         """``uid``: the uid of the client's job. ``version``: as in `JobLoop.client_changed`."""
-        if uid in self.by_uid:
-            self.by_uid[uid].client_changed(name, version)
+        loop = self.by_uid.get(uid)
+        if loop is not None:
+            loop.client_changed(name, version)
+        if loop is None or not loop.controller.has_planned:
+            self.turns.expect(uid, name[0].removeprefix(names.silo_namespace("")), version is not None, time.time())
 
     def silos_changed(self, silos: set[str]) -> None:
         for loop in self.by_uid.values():

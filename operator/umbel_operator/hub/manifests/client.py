@@ -36,6 +36,7 @@ def federated_client(
     url: str | None,
     bundle: str,
     certificate: str | None,
+    waiting: str = "",
     terms: str = "",
     preflight: bool = False,
     continues: Mapping[str, str] | None = None,
@@ -65,6 +66,7 @@ def federated_client(
         active_deadline_seconds=manifest.spec.active_deadline_seconds,
         authorities=bundle,
         **_given(
+            waiting=waiting,
             terms=terms,
             preflight=preflight,
             continues=earlier,

@@ -63,10 +63,11 @@ def resolved_manifest(job: FederatedJob) -> str:
 
     A server of an earlier version refuses fields that it does not know. So a `loss` that the job does not declare is
     left out, as every server adds it. So are the empty `config` of a silo, the usual mode and transport, unused
-    compression and bias correction, and what only the operator needs to know about the Service.
+    compression and bias correction, and what only the operator needs to know about approvals and the Service.
     """
     declared = tuple(metric for metric in job.spec.metrics if metric != Metric(name=LOSS))
     spec = job.spec.model_copy(update={"metrics": declared}).model_dump(mode="json", by_alias=True, exclude_none=True)
+    del spec["approvalWaitSeconds"]
     for silo in spec["silos"]:
         if not silo["config"]:
             del silo["config"]

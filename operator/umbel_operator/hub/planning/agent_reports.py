@@ -57,6 +57,11 @@ def text(report: dict[str, Any], key: str) -> str | None:
     return said[:MAX_CHARACTERS] if isinstance(said, str) and said.isprintable() else None
 
 
+def max_clients(report: dict[str, Any]) -> int | None:
+    said = report.get("maxClients")
+    return said if isinstance(said, int) and said >= 1 else None
+
+
 def datasets(report: dict[str, Any]) -> tuple[str, ...] | None:
     """Returns each name once, as the API server requires; None if the agent does not report its datasets."""
     found = report.get("datasets")

@@ -7,8 +7,9 @@ from typing import Literal
 
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
+from umbel.rounds.reasons import WAITING_FOR_MEMBERS
 from umbel_operator import names
-from umbel_operator.conditions import find, is_true, seconds
+from umbel_operator.conditions import Condition, find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
@@ -36,8 +37,9 @@ class JobOutcome:
 class JobStage:
     """The stage of a job's life.
 
-    ``started``: Unix time since when the job is active; None while it is suspended. ``clients``: what the silos are
-    told to do. ``again``: seconds after which time alone may change the stage.
+    ``started``: Unix time since when the job is active; None while it is suspended or waits. ``clients``: what the
+    silos are told to do. ``again``: seconds after which time alone may change the stage. ``waits``: the condition
+    Admitted of a job that waits for an approval or for its turn.
     """
 
     outcome: JobOutcome | None
@@ -45,6 +47,7 @@ class JobStage:
     server_runs: bool
     clients: Literal["Running", "Suspended", "Finished"]
     again: float | None = None
+    waits: Condition | None = None
 
 
 def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState, now: float) -> JobStage:
@@ -65,6 +68,13 @@ def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState,
     if suspended:
         return JobStage(None, None, False, "Suspended")
     return JobStage(None, started, True, "Running", overdue - now)
+
+
+def is_training(server: ServerAnswer) -> bool:
+    """Whether the server answers and has its quorum. The short wait for silos between two rounds counts as training."""
+    if (answer := server.status) is None:
+        return False
+    return answer["phase"] != "Gathering" or (answer["reason"] == WAITING_FOR_MEMBERS and bool(answer["history"]))
 
 
 def _exit_code_would_be_lost(observed: Observed, pod: PodState, now: float) -> bool:

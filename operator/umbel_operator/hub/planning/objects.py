@@ -127,13 +127,15 @@ def _clients(view: JobView) -> Iterator[Object]:
     may take minutes to get one; then they are written earlier, and silos can ask for certificates meanwhile."""
     slow = view.job.spec.server.expose.type in ("LoadBalancer", "Gateway")
     terms = JobTerms.of(view.job) if needs_terms(view.job) else None
+    waits, turn = view.stage.waits, view.admission.turn if view.admission else None
     for silo in view.silos:
         if not silo.present or not (view.url or slow):
             continue
         name = view.client(silo.participant.name)
         if view.stage.outcome is not None and name not in view.observed.clients:
             continue
-        desired = "Suspended" if silo.reason == reasons.SILO_SUSPENDED else view.stage.clients
+        blocked = turn is not None and turn.stage == "Blocked" and turn.runs_in(silo.participant.name)
+        desired = "Suspended" if silo.reason == reasons.SILO_SUSPENDED else "Running" if blocked else view.stage.clients
         yield client.federated_client(
             view.identity,
             view.job,
@@ -142,7 +144,8 @@ def _clients(view: JobView) -> Iterator[Object]:
             desired="Finished" if view.stage.clients == "Finished" else desired,
             url=view.url,
             bundle=view.observed.bundle,
-            certificate=view.observed.certificates.get(name),
+            certificate=view.observed.certificates.get(name) if _is_certified(view, name) else None,
+            waiting=waits.reason.removeprefix("WaitingFor") if waits else "",
             terms=terms.for_silo(silo.participant.name).text if terms else "",
             preflight=_puts_off_debits(view),
             continues=earlier_job.recorded(view.obj),
@@ -155,6 +158,13 @@ def _puts_off_debits(view: JobView) -> bool:
     spec, status = view.job.spec, view.observed.server.status or {}
     passed = status.get("reason") == WAITING_FOR_LEDGERS or status.get("attempt") or status.get("round", 0) > 1
     return spec.preflight and spec.privacy.differential_privacy is not None and not passed
+
+
+def _is_certified(view: JobView, client: str) -> bool:
+    """Whether the client gets a certificate. While a job is suspended, one is renewed, but none is given first."""
+    if view.admission is not None:
+        return view.admission.certificates
+    return bool(view.observed.clients.get(client, {}).get("spec", {}).get("certificate"))
 
 
 def _live(view: JobView, each: Object) -> Object | None:

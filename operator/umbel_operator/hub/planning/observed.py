@@ -8,6 +8,7 @@ from typing import Any
 
 from umbel_operator.digest import AppliedDigest
 from umbel_operator.hub.planning.ownership import Occupant
+from umbel_operator.hub.planning.turns import Queue
 
 Object = Mapping[str, Any]
 Key = tuple[str, str, str]  # kind, namespace, name
@@ -29,6 +30,8 @@ class SiloState:
     alive: bool | None = None
     invited: bool = False  # whether its agent joins by an invitation
     version: str = ""  # of its agent, if that has reported it
+    has_pods: bool = True  # whether its clients run in Kubernetes
+    max_clients: int | None = None  # how many clients it runs at once, if its site file limits that
 
     def admits(self, namespace: str) -> bool:
         return not self.allowed_namespaces or namespace in self.allowed_namespaces
@@ -91,6 +94,7 @@ class Observed:
     invalid: str = ""  # what the API server rejects about an object that the server needs
     earlier_job: Object | None = None  # the job of spec.continueFrom, until the status has recorded it
     earlier_volume: bool = False  # whether its model volume exists
+    queue: Queue = field(default_factory=Queue)  # the turns of all jobs
 
 
 def with_written(seen: Observed, written: Iterable[Object]) -> Observed:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from umbel_operator.hub.planning.observed import Key, ServerTerms
+from umbel_operator.hub.planning.turns import Turn
 
 Object = dict[str, Any]
 
@@ -75,7 +76,8 @@ class JobPlan:
     """The result of reconciling one job: the actions to carry out, in order.
 
     ``again``: seconds after which time alone may change something. ``settled``: objects that are as they should be.
-    ``lingers``: the job has ended, and its server still hands the final model to the silos.
+    ``lingers``: the job has ended, and its server still hands the final model to the silos. ``turn``: its position in
+    the hub's queue; None if it needs no silo now.
     """
 
     actions: tuple[Action, ...] = ()
@@ -83,6 +85,7 @@ class JobPlan:
     delete_job: bool = False
     settled: tuple[Key, ...] = ()
     lingers: bool = False
+    turn: Turn | None = None
 
     @property
     def changes(self) -> bool:

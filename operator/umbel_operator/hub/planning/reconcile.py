@@ -7,7 +7,7 @@ gathers its input, and `control/executor.py` carries out its plan.
 
 One reconcile does this:
 
-1. It parses the manifest, and finds the job's stage and the state of each silo.
+1. It parses the manifest, and finds the job's stage, the state of each silo, and whether the job has to wait.
 2. It builds the objects that the job should have: those of the server, and a FederatedClient for each silo.
 3. It plans the writes that are missing, and last of all the new status.
 
@@ -36,6 +36,7 @@ from umbel_operator.conditions import Condition, merge, seconds, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning import earlier_job, objects, server_pod, status
+from umbel_operator.hub.planning.admission import admission, while_waiting
 from umbel_operator.hub.planning.endpoint import endpoint
 from umbel_operator.hub.planning.job_stage import APPLY_AGAIN, has_begun, job_stage, lingers, recorded_outcome
 from umbel_operator.hub.planning.objects import is_terminating
@@ -96,12 +97,14 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, rest, now))
     stage = job_stage(obj, job, observed, pod, now)
     silos = _silo_statuses(job, identity, observed, settings)
+    verdict = admission(obj, job, silos, observed, stage, now)
+    stage = while_waiting(stage, verdict, obj, observed)
     published = (obj.get("status") or {}).get("endpoint") or ""
     url, waiting = endpoint(job, observed, published)
     if stage.outcome is not None:
         url = url or published or None  # its load balancer has been released
     model = status.released_model(obj, job, observed.server, stage)
-    view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now)
+    view = JobView(obj, identity, job, observed, settings, stage, silos, url, model, now, verdict)
     wanted = objects.wanted_objects(view)
     settled = objects.settled_objects(view, wanted)
     actions = [*objects.writes(view, [each for each in wanted if key(each) not in settled])]
@@ -109,9 +112,8 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
     actions += objects.lost_pod(view)
     actions += _terms(view)
     actions += _status_actions(obj, status.build(view, pod, waiting))
-    return JobPlan(
-        tuple(actions), _again(view), settled=settled, lingers=stage.outcome is not None and stage.server_runs
-    )
+    lingering, turn = stage.outcome is not None and stage.server_runs, verdict.turn if verdict else None
+    return JobPlan(tuple(actions), _again(view), settled=settled, lingers=lingering, turn=turn)
 
 
 def _silo_statuses(
@@ -303,6 +305,8 @@ def _terms(view: JobView) -> Iterator[SendTerms]:
     answer = view.observed.server.status
     if answer is None or answer["phase"] in ("Complete", "Failed") or answer.get("uid") != view.identity.uid:
         return
+    if view.admission is not None and not view.admission.may_train:
+        return  # a server opens no round before it knows its members
     spec, rounds = view.job.spec, view.job.spec.rounds
     wanted = ServerTerms(
         answer["epoch"],
@@ -338,6 +342,8 @@ def _again(view: JobView) -> float:
     moments = [RESYNC_SECONDS if stage.server_runs else REST_SECONDS]
     if stage.again is not None:
         moments.append(stage.again)
+    if view.admission is not None and view.admission.until is not None:
+        moments.append(view.admission.until - now)
     moments += [trouble.until - now for trouble in view.observed.write_failures.values() if trouble.until > now]
     if any(occupant.is_leaving for occupant in view.observed.occupants.values()):
         moments.append(GOING_SECONDS)

@@ -112,7 +112,9 @@ def has_completed(pod: Object | None) -> bool:
 
 def is_expected(job: Object) -> bool:
     """Whether the job's server is meant to run."""
-    return job["spec"].get("suspend") is not True and "completionTime" not in (job.get("status") or {})
+    status = job.get("status") or {}
+    waits = find(status.get("conditions"), reasons.SERVER_READY).get("reason") in reasons.WAITS
+    return job["spec"].get("suspend") is not True and "completionTime" not in status and not waits
 
 
 def may_be_lost(pod: Object) -> bool:

@@ -6,14 +6,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from umbel.common.silo_rows import NONE
 from umbel.job import FederatedJob, Pool
 from umbel.manifest.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.risks import risks
-from umbel.rounds.reasons import WAITING_FOR_MEMBERS
+from umbel.rounds.reasons import WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, timestamp
 from umbel_operator.hub import reasons
-from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects
+from umbel_operator.hub.planning import silo_table
+from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, foreign_objects, is_training
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.observed import Object, ServerAnswer
 from umbel_operator.hub.planning.plan import RecordEvent
@@ -26,7 +28,7 @@ KEPT = 20  # rounds in the history
 COMMITTED = "Committed"  # as in the server's records
 ANNOUNCED = (reasons.COMPLETE, reasons.FAILED, reasons.SUSPENDED, reasons.SERVER_READY, reasons.SILOS_READY)
 PRIVACY = ("secureAggregation", "unit", "epsilon", "delta")
-WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK)
+WARNINGS = (reasons.FAILED, SETTINGS_AT_RISK, reasons.SILOS_FAILING, reasons.SILOS_MISSING)
 
 
 def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
@@ -35,7 +37,9 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     before = obj.get("status") or {}
     generation = obj["metadata"]["generation"]
     answer = server.status or {}
+    rows = silo_table.rows(view)
     conditions = [*_conditions(job, stage, server, pod, view.silos, waiting, before), *_blocked(view)]
+    conditions += [*_admitted(view), *silo_table.conditions(rows, before)]
     status: dict[str, Any] = {
         "observedGeneration": generation,
         "conditions": merge(before.get("conditions") or (), conditions, generation, view.now),
@@ -51,13 +55,27 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
         ("curve", answer.get("curve") or before.get("curve")),
         ("model", view.model),
         ("privacy", _privacy(view, answer.get("privacy") or before.get("privacy") or {})),
-        ("silos", _silos(view.silos, stage, before, answer)),
-        ("silosNotReady", causes(view.silos) if stage.clients == "Running" and stage.outcome is None else {}),
+        ("silos", _silos(view.silos, stage, before, answer, rows)),
+        ("silosNotReady", _not_ready(view)),
         ("endpoint", view.url or before.get("endpoint")),
     ):
         if value:
             status[name] = value
     return status
+
+
+def _admitted(view: JobView) -> Iterable[Condition]:
+    if view.admission is not None and view.stage.outcome is None:
+        yield view.admission.condition
+
+
+def _not_ready(view: JobView) -> dict[str, int]:
+    """Counts the silos whose clients should run and do not, or for which the job waits."""
+    if view.admission is None or view.stage.outcome is not None:
+        return {}
+    busy = view.admission.turn.busy if view.admission.turn else frozenset()
+    waited_for = [silo for silo in view.silos if not silo.member or silo.participant.name in busy]
+    return causes(waited_for if view.stage.waits else view.silos, busy)
 
 
 def _blocked(view: JobView) -> Iterable[Condition]:
@@ -90,7 +108,9 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
     for condition in after["conditions"]:
         was = find(old, condition["type"])
         same = (was.get("status"), was.get("reason")) == (condition["status"], condition["reason"])
-        if condition["type"] in (*ANNOUNCED, SETTINGS_AT_RISK) and not same and _worth_telling(condition, was):
+        if condition["type"] == reasons.ADMITTED and condition["reason"] in reasons.WAITS and not same:
+            found.append(RecordEvent("Normal", condition["reason"], condition["message"]))
+        elif condition["type"] in (*ANNOUNCED, *WARNINGS) and not same and _worth_telling(condition, was):
             warning = condition["type"] in WARNINGS or condition["status"] == "False"
             name = condition["type"] if condition["status"] == "True" else condition["reason"]
             found.append(
@@ -101,10 +121,10 @@ def announcements(before: Object, after: Object) -> list[RecordEvent]:
 
 def _worth_telling(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool:
     """Whether a change deserves an Event: every condition that became true, and those that became false by a fault. A
-    job that starts, ends or is suspended deserves none."""
+    job that starts, waits, ends or is suspended deserves none."""
     if condition["status"] == "True":
         return True
-    quiet = (reasons.STARTING, "Pending", reasons.SUSPENDED, reasons.ENDED)
+    quiet = (reasons.STARTING, "Pending", reasons.SUSPENDED, reasons.ENDED, *reasons.WAITS, silo_table.RECOVERED)
     return condition["reason"] not in quiet and (bool(was) or condition["reason"] != reasons.SOME_NOT_READY)
 
 
@@ -155,6 +175,8 @@ def _progressing(stage: JobStage, server: ServerAnswer, pod: PodState, waiting: 
     type_ = reasons.PROGRESSING
     if stage.outcome is not None:
         return Condition(type_, "False", stage.outcome.type, stage.outcome.reason)
+    if stage.waits is not None:
+        return Condition(type_, "True", stage.waits.reason, stage.waits.message)
     if stage.clients == "Suspended":
         return Condition(type_, "False", reasons.SUSPENDED, "spec.suspend is set")
     if waiting:
@@ -166,16 +188,23 @@ def _progressing(stage: JobStage, server: ServerAnswer, pod: PodState, waiting: 
         return Condition(type_, "False", pod.reason, pod.message)
     if answer is None:
         return Condition(type_, "True", reasons.STARTING, f"the server: {pod.message}")
-    if answer["phase"] == "Gathering" and (answer["reason"] != WAITING_FOR_MEMBERS or not answer["history"]):
+    if answer["reason"] == WAITING_FOR_MEMBER_LIST:
+        return Condition(type_, "True", reasons.STARTING, "the silos are starting their clients")
+    if not is_training(server):
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, answer["message"] + hint)
     return Condition(type_, "True", reasons.TRAINING, "")
+
+
+def _why_stopped(stage: JobStage) -> str:
+    if stage.waits is not None:
+        return stage.waits.reason
+    return reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
 
 
 def _server_ready(stage: JobStage, server: ServerAnswer, pod: PodState) -> Condition:
     type_ = reasons.SERVER_READY
     if not stage.server_runs:
-        reason = reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
-        return Condition(type_, "False", reason, "it is scaled to zero")
+        return Condition(type_, "False", _why_stopped(stage), "it is scaled to zero")
     if server.status is not None:
         return Condition(type_, "True", reasons.REACHABLE, "")
     if pod.reason == reasons.STARTING and server.error:
@@ -187,8 +216,7 @@ def _server_ready(stage: JobStage, server: ServerAnswer, pod: PodState) -> Condi
 def _silos_ready(stage: JobStage, silos: list[SiloStatus], pool: Pool | None) -> Condition:
     type_ = reasons.SILOS_READY
     if stage.clients != "Running":
-        reason = reasons.SUSPENDED if stage.clients == "Suspended" else reasons.ENDED
-        return Condition(type_, "False", reason, "the clients are scaled to zero")
+        return Condition(type_, "False", _why_stopped(stage), "the clients are scaled to zero")
     if pool is not None:
         return Condition(type_, "True", reasons.ALL_READY, f"devices of pool {pool.name} take part")
     if all(silo.ready for silo in silos):
@@ -196,19 +224,22 @@ def _silos_ready(stage: JobStage, silos: list[SiloStatus], pool: Pool | None) ->
     return Condition(type_, "False", reasons.SOME_NOT_READY, summary(silos))
 
 
-def _silos(silos: list[SiloStatus], stage: JobStage, before: Object, answer: Mapping[str, Any]) -> dict[str, Any]:
+def _silos(
+    silos: list[SiloStatus], stage: JobStage, before: Object, answer: Mapping[str, Any], rows: list[dict[str, str]]
+) -> dict[str, Any]:
     """Counts the silos that are ready. At the end of a job the last counts stay, although its clients are removed.
 
     Those counts may be too low, because agents report with a delay and a client ends before its job is Complete. So a
-    Complete job counts at least the silos that the server had at the end.
+    Complete job counts at least the silos that the server had at the end, but none that was in no round.
     """
     ready, total = sum(silo.ready for silo in silos), len(silos)
     if stage.outcome is not None and before.get("silos"):
         ready, total = before["silos"]["ready"], before["silos"]["total"]
     if stage.outcome is not None and stage.outcome.type == reasons.COMPLETE:
         last_round = [entry["full"] + entry["partial"] for entry in answer.get("history", [])[-1:]]
-        ready = min(total, max(ready, answer.get("connected", 0), *last_round))
-    return {"ready": ready, "total": total, "summary": f"{ready}/{total}"}
+        missing = sum(row.get("rounds") == NONE for row in rows)
+        ready = min(total - missing, max(ready, answer.get("connected", 0), *last_round))
+    return {"ready": ready, "total": total, "summary": f"{ready}/{total}"} | ({"rows": rows} if rows else {})
 
 
 def _privacy(view: JobView, said: Mapping[str, Any]) -> dict[str, Any]:

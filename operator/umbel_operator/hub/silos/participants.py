@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from umbel.common.failure import Failure
 from umbel.job import FederatedJob, Resources
 from umbel.job import Silo as Participant
+from umbel_operator.client_schema import lacking_resources
 from umbel_operator.conditions import find
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object, SiloState
+from umbel_operator.hub.planning.turns import PLACE
 
 NAMED = 20  # the most silos that one message names
 
@@ -18,7 +21,7 @@ NAMED = 20  # the most silos that one message names
 @dataclass(frozen=True, slots=True)
 class SiloStatus:
     """A silo's part in the job. ``present``: it is to have a FederatedClient. ``member``: the server lets its client
-    take part."""
+    take part. ``lacks``: the resources for which its client waits. ``failure``: as its agent reports it."""
 
     participant: Participant
     present: bool
@@ -26,6 +29,8 @@ class SiloStatus:
     ready: bool
     reason: str
     message: str = ""
+    lacks: tuple[str, ...] = ()
+    failure: Failure | None = None
 
     def __str__(self) -> str:
         return f"{self.participant.name}: {self.reason}" + (f" ({self.message})" if self.message else "")
@@ -101,8 +106,10 @@ def _silo_status(
         reason, is_ready = reasons.CERTIFICATE_REFUSED, False
     else:
         reason, is_ready = ready.get("reason") or reasons.NO_REPORT, ready.get("status") == "True"
+    lacks = (PLACE,) if reason == reasons.WAITING_FOR_TURN else lacking_resources(ready) if silo.alive else ()
+    failure = Failure.read(((client or {}).get("status") or {}).get("failure"))
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.
-    return SiloStatus(participant, True, accepted.get("status") != "False", is_ready, reason, trouble)
+    return SiloStatus(participant, True, accepted.get("status") != "False", is_ready, reason, trouble, lacks, failure)
 
 
 def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState]) -> SiloStatus:
@@ -121,6 +128,9 @@ def _conditions(client: Object | None) -> Iterable[Mapping[str, Any]]:
 def summary(statuses: Iterable[SiloStatus]) -> str:
     """Names the silos that are not ready, with their reasons. These concern only the lifecycle of clients and no
     data."""
-    waiting = [str(status) for status in statuses if not status.ready]
-    more = f" and {len(waiting) - NAMED} more" if len(waiting) > NAMED else ""
-    return ", ".join(waiting[:NAMED]) + more
+    return named([str(status) for status in statuses if not status.ready])
+
+
+def named(silos: Sequence[str]) -> str:
+    more = f" and {len(silos) - NAMED} more" if len(silos) > NAMED else ""
+    return ", ".join(silos[:NAMED]) + more

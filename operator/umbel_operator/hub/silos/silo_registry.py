@@ -144,16 +144,18 @@ def _last_heartbeat(lease: Object | None) -> float | None:
 
 
 def _silo(item: Object, lease: Object | None, now: float) -> SiloState:
-    spec, heartbeat = item["spec"], _last_heartbeat(lease)
+    spec, heartbeat, report = item["spec"], _last_heartbeat(lease), reports.report(lease)
     return SiloState(
         name=item["metadata"]["name"],
         labels=item["metadata"].get("labels") or {},
         suspended=bool(spec.get("suspend")),
         allowed_namespaces=tuple(spec.get("allowedNamespaces") or ()),
-        datasets=reports.datasets(reports.report(lease)),
+        datasets=reports.datasets(report),
         alive=None if heartbeat is None else now - heartbeat <= SILENT_SECONDS,
         invited=names.INVITED_UNTIL in (item["metadata"].get("annotations") or {}),
-        version=reports.text(reports.report(lease), "version") or "",
+        version=reports.text(report, "version") or "",
+        has_pods=reports.text(report, "backend") in (None, "kubernetes"),
+        max_clients=reports.max_clients(report),
     )
 
 

@@ -6,14 +6,15 @@ Agents report many reasons, and newer agents may add more. The causes say who ha
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from umbel_operator.hub import reasons
 from umbel_operator.hub.silos.participants import SiloStatus
 
 STARTING = ("Pending", "Submitting", "Starting", "WaitingForCertificate", "WaitingForServer", "Preempted", "TimeLimit")
 CAUSES = {
-    **dict.fromkeys(("ApprovalPending", "ApprovalOutdated"), "ApprovalPending"),
+    **dict.fromkeys(reasons.UNAPPROVED, "ApprovalPending"),
+    reasons.WAITING_FOR_TURN: reasons.WAITING_FOR_TURN,
     **dict.fromkeys((reasons.NO_SUCH_SILO, reasons.NOT_ADMITTED, reasons.SILO_SUSPENDED), "NotAdmitted"),
     **dict.fromkeys((reasons.NEVER_SEEN, reasons.AGENT_SILENT), "AgentSilent"),
     **dict.fromkeys(reasons.QUEUED, "Queued"),
@@ -22,10 +23,12 @@ CAUSES = {
 }
 
 
-def causes(silos: Iterable[SiloStatus]) -> dict[str, int]:
-    """Returns the number of silos for each cause that occurs."""
-    return dict(sorted(Counter(_cause(silo) for silo in silos if not silo.ready).items()))
+def causes(silos: Iterable[SiloStatus], busy: Collection[str] = ()) -> dict[str, int]:
+    """Returns the number of silos for each cause that occurs. ``busy``: those in which other jobs come first."""
+    return dict(sorted(Counter(_cause(silo, busy) for silo in silos if not silo.ready).items()))
 
 
-def _cause(silo: SiloStatus) -> str:
+def _cause(silo: SiloStatus, busy: Collection[str]) -> str:
+    if busy and silo.participant.name in busy:
+        return reasons.WAITING_FOR_TURN
     return CAUSES.get(silo.reason, "Failing" if silo.member else "Refused")

@@ -27,7 +27,7 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Metadata, Model
 from umbel.manifest.fields.config import Settings
 from umbel.manifest.fields.kubernetes import SCHEMES, Pool, Server, Silo, SiloSelector
-from umbel.manifest.fields.rounds import MAX_METRICS, MAX_SILOS, Evaluation, Limits, Metric, Privacy, Rounds
+from umbel.manifest.fields.rounds import DAY, MAX_METRICS, MAX_SILOS, Evaluation, Limits, Metric, Privacy, Rounds
 from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
 
@@ -137,8 +137,19 @@ class Spec(Part):
         default=False,
         description="While true, no round opens. An open round is abandoned, which does not count as a failure.",
     )
+    approval_wait_seconds: Integer = Field(
+        default=DAY,
+        ge=0,
+        le=10**8,
+        description="On a cluster, how long round 1 waits for a silo whose approval is pending. After that the job "
+        "starts as soon as its quorum has approved. With 0 it starts its clients at once.",
+    )
     active_deadline_seconds: Integer = Field(
-        default=604_800, ge=1, le=10**8, description="The job fails once it has been active for this many seconds."
+        default=604_800,
+        ge=1,
+        le=10**8,
+        description="The job fails once it has been active for this many seconds. Waiting for an approval or for "
+        "its turn does not count.",
     )
     ttl_seconds_after_finished: Integer | None = Field(
         default=None,

@@ -75,7 +75,7 @@ def test_the_counts_of_silos_stay_at_the_end() -> None:
     world = complete()
     world.ends(0)
     world.settle()
-    assert world.status["silos"] == {"ready": 4, "total": 4, "summary": "4/4"}
+    assert world.status["silos"].items() >= {"ready": 4, "total": 4, "summary": "4/4"}.items()
 
 
 def test_status_and_volume_describe_the_model() -> None:
@@ -377,4 +377,4 @@ def test_a_complete_job_counts_the_silos_whose_reports_were_late() -> None:
     world.obj["status"]["silos"] = {"ready": 3, "total": 4, "summary": "3/4"}
     world.serve("Complete", 3, reason="RoundsDone")
     world.settle()
-    assert world.status["silos"] == {"ready": 4, "total": 4, "summary": "4/4"}
+    assert world.status["silos"].items() >= {"ready": 4, "total": 4, "summary": "4/4"}.items()

@@ -15,6 +15,7 @@ from umbel_operator.hub.cache.staleness import Stale
 from umbel_operator.hub.cache.trim import trimmed
 from umbel_operator.hub.control import controller, loop
 from umbel_operator.hub.control.loop import JobLoop
+from umbel_operator.hub.control.turn_queue import TurnQueue
 from umbel_operator.hub.planning.observed import Key, Object, Observed, key
 from umbel_operator.hub.planning.plan import REST_SECONDS, JobPlan
 from umbel_operator.hub.planning.timing import ADDRESS_SECONDS, NO_POD_SECONDS, POD_SECONDS, READ_SECONDS
@@ -47,6 +48,7 @@ class Watched(JobLoop):
             reconciles=asyncio.Semaphore(1),
             polled=set(),
             settings=None,
+            turns=TurnQueue(lambda _: None),
             silos=SimpleNamespace(silos={}),
             clients=SimpleNamespace(of=lambda _: frozenset({("umbel-silo-a", "a")})),
             ca=SimpleNamespace(certificates=lambda *_: ({}, {}), tls=lambda *_: None, bundle=""),

@@ -10,6 +10,7 @@ from unit.operator.hub.world import NOW, SILOS, World, started
 from umbel_operator import names
 from umbel_operator.conditions import timestamp
 from umbel_operator.hub.planning.plan import RESYNC_SECONDS, Apply, Delete, RecordEvent, SendTerms, SetStatus
+from umbel_operator.hub.planning.turns import STALL_SECONDS
 
 
 def test_clients_are_made_once_the_server_has_an_address() -> None:
@@ -115,7 +116,7 @@ def test_the_reason_of_progressing_is_the_jobs_stage() -> None:
     assert world.said("ServerReady") == ("True", "Reachable")
     assert world.said("SilosReady") == ("True", "AllReady")
     assert world.status["round"] == {"number": 1, "total": 3, "attempt": 1, "progress": "1/3"}
-    assert world.status["silos"] == {"ready": 4, "total": 4, "summary": "4/4"}
+    assert world.status["silos"].items() >= {"ready": 4, "total": 4, "summary": "4/4"}.items()
 
 
 def test_the_status_is_kept_while_the_server_does_not_answer() -> None:
@@ -156,12 +157,12 @@ def test_an_event_is_recorded_once() -> None:
 
 
 def test_a_status_is_written_as_a_whole() -> None:
-    world = World()
+    world = World(approvalWaitSeconds=0)
     plan = world.plan()
     (status,) = [action.status for action in plan.actions if isinstance(action, SetStatus)]
     assert status["startTime"] == timestamp(NOW)
     assert status["observedGeneration"] == 1
-    assert plan.again == RESYNC_SECONDS
+    assert plan.again == STALL_SECONDS < RESYNC_SECONDS
 
 
 def test_after_five_minutes_the_pod_of_a_silent_node_is_deleted() -> None:

@@ -69,6 +69,7 @@ class World:
         self.server: Object | None = None
         self.terms: ServerTerms | None = None
         self.refusing: set[str] = set()
+        self.answers: dict[str, str] = {}  # by silo: the reason for which it does not accept the job
         self.events: list[RecordEvent] = []
         self.balancer: str | None = None
         self.deleted: list[Delete] = []
@@ -77,6 +78,7 @@ class World:
         self.config_failures = server_pod.ConfigFailures()
         self.silent_since = self.unchanged_since = 0.0
         self.invalid = ""
+        self.signs = False  # whether the hub has signed a certificate for each client
         self.serves_since = math.inf  # Unix time since when the server's container runs
         self.keeps_little = False  # whether passes see the operator's trimmed objects instead of whole ones
 
@@ -124,6 +126,8 @@ class World:
             ready = {"type": "Ready", "status": str(desired == "Running"), "reason": desired}
             if silo in self.refusing:
                 accepted = {"type": "Accepted", "status": "False", "reason": "ImageNotAllowed"}
+            if silo in self.answers:
+                accepted = {"type": "Accepted", "status": "False", "reason": self.answers[silo]}
             client["status"] = {"conditions": [accepted, ready]}
 
     # ---- passes
@@ -139,6 +143,7 @@ class World:
             server=ServerAnswer(self.server, silent_since=self.silent_since, unchanged_since=self.unchanged_since),
             tls=TlsFiles("certificate", "key", "bundle"),
             bundle="bundle",
+            certificates=dict.fromkeys(self.clients if self.signs else (), "certificate"),
             applied=self.applied,
             terms=self.terms,
             occupants=self.occupants,
@@ -196,6 +201,10 @@ class World:
             place, index = self.clients, obj["metadata"]["name"]
         live = place.get(index, {})
         obj["metadata"].setdefault("uid", f"uid of {obj['metadata']['name']}")
+        if obj["kind"] == "FederatedClient":
+            obj["metadata"]["creationTimestamp"] = live.get("metadata", {}).get(
+                "creationTimestamp", timestamp(self.now)
+            )
         if obj["kind"] == "Service":
             obj["spec"]["clusterIP"] = "10.96.3.4"
             obj["status"] = {"loadBalancer": {"ingress": [{"ip": self.balancer}] if self.balancer else []}}

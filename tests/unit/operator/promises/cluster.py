@@ -46,6 +46,7 @@ class Process:
     runs: float | None = None
     until: float = 0.0
     told: ServerTerms | None = None
+    has_quorum: bool = False
     ends: list[Object] = field(default_factory=list)
 
     def status(self) -> Object:
@@ -53,6 +54,8 @@ class Process:
         history = [record(number) for number in range(1, state.rounds + 1)]
         model = {"round": state.rounds, "digest": f"sha256:{state.uid}", "path": "/state/job/model"} if history else {}
         said = {"reason": "", "message": "", "history": history, "metrics": {}, "model": model, "output": None}
+        if state.phase == "Training" and not self.has_quorum:
+            said |= {"phase": "Gathering", "reason": "QuorumNotConnected" if self.told else "WaitingForMemberList"}
         return {"uid": state.uid, "epoch": state.epoch, "phase": state.phase, **said}
 
 
@@ -146,12 +149,13 @@ class Cluster:
             process.runs, state.epoch = now, state.epoch + 1
             self._tell(pod, process)
             return
-        since = now - process.runs
+        since, cohort = now - process.runs, set(self._training_silos(state.uid, process.told))
+        process.has_quorum = len(cohort) >= QUORUM
         if state.phase == "Complete":
             if since >= LINGER_SECONDS:
                 state.released = True
                 self.ends(pod, 0)
-        elif since >= ROUND_SECONDS and len(cohort := set(self._training_silos(state.uid, process.told))) >= QUORUM:
+        elif since >= ROUND_SECONDS and process.has_quorum:
             state.cohorts.append(cohort)
             state.rounds, process.runs = state.rounds + 1, now
             if state.rounds >= (process.told.total if process.told else process.total):
@@ -159,7 +163,7 @@ class Cluster:
 
     def ends(self, pod: Object, code: int) -> None:
         process = self.processes[pod["metadata"]["uid"]]
-        process.runs, process.until = None, Clock.time() + RESTART_SECONDS
+        process.runs, process.until, process.has_quorum = None, Clock.time() + RESTART_SECONDS, False
         said = {"exitCode": code, "message": "umbel: no", "finishedAt": timestamp(Clock.time())}
         process.ends.append({"terminated": said})
         self._tell(pod, process)

@@ -61,7 +61,7 @@ class Hub:
         settings, loops = HubSettings(), JobLoops()
         self._api = api
         silos, clients = SiloRegistry(kube, loops.silos_changed), ClientIndex(kube, loops.client_changed)
-        context = HubContext(kube, HubCA(AUTHORITY, settings), silos, clients, settings, HubMetrics("0"))
+        context = HubContext(kube, HubCA(AUTHORITY, settings), silos, clients, settings, HubMetrics("0"), loops.turns)
         context.admin = admin  # type: ignore[assignment]
         context.executor = PlanExecutor(kube, admin)  # type: ignore[arg-type]
         self._handlers = kopf_handlers(loops, context)

@@ -18,7 +18,7 @@ from umbel.errors import CliError
 from umbel_operator import names
 from umbel_operator.cli.results import model, volumes
 from umbel_operator.conditions import find, is_true
-from umbel_operator.hub.control import controller, executor, handlers, loop, reader
+from umbel_operator.hub.control import controller, executor, handlers, job_loops, loop, reader
 from umbel_operator.hub.silos import silo_registry
 from umbel_operator.kube import Object
 
@@ -28,7 +28,7 @@ from .hub import Hub
 from .virtual import Clock, run
 
 EXAMPLES = int(os.environ.get("UMBEL_EXAMPLES", "15"))
-CLOCKED = (controller, executor, handlers, loop, reader, silo_registry, model)
+CLOCKED = (controller, executor, handlers, job_loops, loop, reader, silo_registry, model)
 SILOS = ("hospital-a", "hospital-b", "hospital-c", "hospital-d")
 JOBS = ("digits", "triton")
 DEADLINE = 900  # every job's activeDeadlineSeconds

@@ -17,6 +17,7 @@ from umbel_operator.agent.backends.kubernetes import path_check
 from umbel_operator.agent.federatedclient import JOB_UID
 from umbel_operator.agent.lifecycle import final_of, rounds_so_far, settings_to_raise
 from umbel_operator.agent.managed_client import Diagnosis, failed, gave_up, not_ready, ready, without_gpu
+from umbel_operator.client_schema import NOT_ENOUGH
 from umbel_operator.conditions import find, seconds
 
 Object = Mapping[str, Any]
@@ -62,6 +63,9 @@ def diagnose(
                 r"(service account) .* not found|no (PriorityClass) with", failure.get("message", "")
             ):
                 return not_ready(POD_REFUSED, f"the {missing[1] or missing[2]} that the site file names does not exist")
+            if quota := re.search(r"exceeded quota: \S+, requested: (\S+),", failure.get("message", "")):
+                lacking = re.findall(r"(?:requests\.|limits\.)?([A-Za-z0-9./-]{1,64})=", quota[1])
+                return not_ready(POD_REFUSED, f"a quota of the silo's cluster is used up{_not_enough(lacking)}")
             return not_ready(
                 POD_REFUSED, "the silo's cluster makes no pod: a quota, Pod Security or admission forbids it"
             )
@@ -209,10 +213,14 @@ def _pod_diagnosis(pod: Object, unbound: list[str], pending_seconds: float) -> D
         # for an unbound volume.
         if unbound and re.search("volume|free storage", said, re.IGNORECASE):
             return not_ready(VOLUME_NOT_BOUND, f"not bound: {', '.join(unbound)}")
-        lacking = sorted(set(re.findall(r"Insufficient ([A-Za-z0-9./-]{1,64}?)[,.;]?(?=\s|$)", said)))
-        words = f": not enough {', '.join(lacking[:4])}" if lacking else ""
-        return not_ready(UNSCHEDULABLE, f"no node of the silo takes the pod{words}")
+        lacking = re.findall(r"Insufficient ([A-Za-z0-9./-]{1,64}?)[,.;]?(?=\s|$)", said)
+        return not_ready(UNSCHEDULABLE, f"no node of the silo takes the pod{_not_enough(lacking)}")
     return _pending(pending_seconds)
+
+
+def _not_enough(resources: list[str]) -> str:
+    """The hub reads these names, to find out whether the client waits for another job's."""
+    return NOT_ENOUGH + ", ".join(sorted(set(resources))[:4]) if resources else ""
 
 
 def _pending(pending_seconds: float) -> Diagnosis:

@@ -1,0 +1,112 @@
+"""The text of `umbel status`: how far a job is, whether it learns, what it waits for, and what to do. Pure.
+
+It needs only the FederatedJob, which the job's author may read. Silos have written some of its text, so each line is
+reduced to printable characters.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from umbel.common import silo_rows
+from umbel.common.failure import bounded
+from umbel.manifest.risks import CONDITION as SETTINGS_AT_RISK
+from umbel_operator.cli.overview import job_state
+from umbel_operator.conditions import MESSAGE_CHARACTERS, find
+from umbel_operator.hub import reasons
+from umbel_operator.kube import Object
+
+SILOS_SHOWN, METRICS_SHOWN = 10, 4
+TROUBLES = (
+    *((type_, "False") for type_ in (reasons.SPEC_ACCEPTED, reasons.RECONCILED, reasons.OUTPUT_WRITTEN)),
+    (SETTINGS_AT_RISK, "True"),
+)
+ORDINARY = ("Pending", reasons.STARTING, reasons.SUSPENDED, reasons.ENDED, *reasons.WAITS)  # of a server that is down
+NEXT = {
+    reasons.COMPLETE: "umbel model get {job}, or umbel model report {job}",
+    reasons.FAILED: "umbel logs {job} shows the server's log; correct the job, delete it and apply it again",
+    reasons.SUSPENDED: "set spec.suspend to false to go on",
+    reasons.WAITING_FOR_APPROVAL: "ask the administrators of these silos to run `umbel agent approve`",
+    reasons.WAITING_FOR_SILOS: "ask the administrators of the silos that are not connected",
+    "Pending": "if this lasts, ask the hub's administrator whether the operator runs",
+}
+FOLLOW = "umbel status {job} --wait follows the job to its end"
+
+
+def headline(job: Object) -> str:
+    """Returns the job's state and progress in one line."""
+    status, state = job.get("status") or {}, job_state(job)
+    ended = state in (reasons.COMPLETE, reasons.FAILED)
+    condition = find(status.get("conditions"), state if ended else reasons.PROGRESSING)
+    why = [condition.get("reason") if state == reasons.FAILED else "", condition.get("message")]
+    progress = (status.get("round") or {}).get("progress") or ""
+    progress = f", {progress}{' rounds' if '/' in progress else ''}" if progress else ""
+    return _printable(": ".join(filter(None, [state + progress, *why])))
+
+
+def lines(job: Object, *, all_silos: bool = False) -> Iterator[str]:
+    meta, status = job["metadata"], job.get("status") or {}
+    rows = (status.get("silos") or {}).get("rows") or []
+    yield _labeled("job", f"{meta['namespace']}/{meta['name']}")
+    yield _labeled("state", headline(job))
+    yield from (_labeled("metric", line) for line in _learning(status))
+    if "epsilon" in (privacy := status.get("privacy") or {}):
+        yield _labeled("privacy", f"ε {privacy['epsilon']:.3g} spent")
+    if rows:
+        yield from ("", *_table(rows, len(rows) if all_silos else SILOS_SHOWN), "")
+    yield from (_labeled("warning", line) for line in warnings(job))
+    advice = NEXT.get(job_state(job), FOLLOW)
+    yield _labeled("next", advice.format(job=meta["name"]))
+
+
+def warnings(job: Object) -> Iterator[str]:
+    status = job.get("status") or {}
+    conditions = status.get("conditions")
+    yield from silo_rows.warnings(silo_rows.read_all(status))
+    for type_, bad in TROUBLES:
+        if (found := find(conditions, type_)).get("status") == bad:
+            yield from map(_printable, found["message"].splitlines())
+    if (server := find(conditions, reasons.SERVER_READY)).get("status") == "False" and server["reason"] not in ORDINARY:
+        yield _printable(f"the server: {server['reason']}: {server['message']}")
+
+
+def _learning(status: Object) -> Iterator[str]:
+    """Yields the first and the latest value of each metric, from the evaluations if there are any."""
+    latest = status.get("metrics") or []
+    phase = "evaluate" if any(entry["phase"] == "evaluate" for entry in latest) else "train"
+    shown = sorted((entry for entry in latest if entry["phase"] == phase), key=lambda entry: entry["name"] != "loss")
+    for entry in shown[:METRICS_SHOWN]:
+        name = entry["name"]
+        curve = [point for point in status.get("curve") or () if name in (point.get(phase) or {})]
+        first = f", from {curve[0][phase][name]:.4g} in round {curve[0]['round']}" if len(curve) > 1 else ""
+        yield f"{name} {entry['value']:.4g}{first} ({'evaluation' if phase == 'evaluate' else 'training'})"
+    if not latest and any(entry.get("withheld") for entry in status.get("history") or ()):
+        yield "none is released: they are not in spec.metrics, or too few silos or examples are behind them"
+
+
+def _table(rows: list[Object], shown: int) -> Iterator[str]:
+    """Yields the table of silos. If not all fit, those with a problem come first."""
+    ordered = rows if len(rows) <= shown else sorted(rows, key=_is_well)
+    cells = [("SILO", "STATE", "ROUNDS", "PROBLEM")]
+    for row in ordered[:shown]:
+        problem = ": ".join(filter(None, (row.get("failure"), row.get("exception") or row.get("reason"))))
+        cells.append((row["name"], row["state"], row.get("rounds") or "-", _printable(problem) or "-"))
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    for line in cells:
+        yield "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
+    if others := Counter(row["state"] for row in ordered[shown:]):
+        yield f"and {', '.join(f'{count} {state}' for state, count in sorted(others.items()))}; --all lists them"
+
+
+def _is_well(row: Object) -> bool:
+    takes_part = row["state"] in (silo_rows.CONNECTED, silo_rows.ENDED, silo_rows.APPROVED)
+    return takes_part and "failure" not in row and row.get("rounds") != silo_rows.NONE
+
+
+def _labeled(label: str, text: str) -> str:
+    return f"{label:<9}{text}"
+
+
+def _printable(text: str) -> str:
+    return bounded(text, 2 * MESSAGE_CHARACTERS)

@@ -1,0 +1,65 @@
+"""``umbel status``: one job on one screen, for its author."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import click
+
+from umbel.common import exit_codes
+from umbel.errors import CliError
+from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
+from umbel_operator.cli.overview import job_state
+from umbel_operator.cli.results import job_screen
+from umbel_operator.cli.results.model import NAMESPACE
+from umbel_operator.hub import reasons
+from umbel_operator.kube import FEDERATED_JOB, ApiError, Kube, Object
+
+LOOK_SECONDS = 1.0
+
+
+@click.command("status")
+@click.argument("job")
+@click.option("--wait", is_flag=True, help="Follow the job to its end. Exit with 0 if it is Complete, and 1 if Failed.")
+@click.option("--all", "all_silos", is_flag=True, help=f"List all silos, not only {job_screen.SILOS_SHOWN}.")
+@NAMESPACE
+@KUBECONFIG
+@CONTEXT
+def status(
+    job: str, wait: bool, all_silos: bool, namespace: str | None, kubeconfig: Path | None, context: str | None
+) -> int:
+    """Show how far JOB is on a cluster, whether it learns, what it waits for, and what to do."""
+
+    async def work(kube: Kube) -> Object:
+        name = job.rpartition("/")[2]  # `kubectl create -o name` prints the kind before it
+        found = await kube.get(FEDERATED_JOB, name, place := namespace or kube.access.namespace)
+        if found is None:
+            raise CliError(f"{name}: namespace {place} has no such job; `kubectl get fj` lists the jobs")
+        return await _follow(kube, found) if wait else found
+
+    found = with_hub(kubeconfig, context, work)
+    click.echo("\n".join(job_screen.lines(found, all_silos=all_silos)))
+    return exit_codes.FAILED if wait and job_state(found) == reasons.FAILED else exit_codes.DONE
+
+
+async def _follow(kube: Kube, job: Object) -> Object:
+    """Prints each change, and returns the job once it has ended. Raises CliError if it is deleted before that."""
+    meta, said = job["metadata"], set[str]()
+    while job_state(job) not in (reasons.COMPLETE, reasons.FAILED):
+        current = [job_screen.headline(job), *(f"warning: {warning}" for warning in job_screen.warnings(job))]
+        for line in current:
+            if line not in said:
+                click.echo(line, err=True)
+        said = set(current)
+        await asyncio.sleep(LOOK_SECONDS)
+        try:
+            found = await kube.get(FEDERATED_JOB, meta["name"], meta["namespace"])
+        except ApiError as error:
+            if 400 <= error.status < 500 and error.status != 429:
+                raise
+            continue  # a job of days outlasts a restart of the API server
+        if found is None or found["metadata"]["uid"] != meta["uid"]:
+            raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model ls` shows what is left")
+        job = found
+    return job

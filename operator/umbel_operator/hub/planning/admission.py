@@ -1,0 +1,181 @@
+"""Decides whether a job may start its clients: it first waits for its silos' approvals, and then for its turn. Pure.
+
+A job that waits is like one that is suspended: it has no server and no running clients, and its deadline does not run.
+Until it is first admitted, its silos get no certificates. So no client starts, whatever its agent's version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from umbel.job import FederatedJob
+from umbel.job import Silo as Participant
+from umbel_operator import names
+from umbel_operator.conditions import Condition, find, seconds, timestamp
+from umbel_operator.hub import reasons
+from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
+from umbel_operator.hub.planning.observed import Object, Observed, SiloState
+from umbel_operator.hub.planning.turns import ANYTHING, PLACE, Request, Turn, next_turn
+from umbel_operator.hub.silos.participants import SiloStatus, named
+
+ANSWER_SECONDS = 120.0  # how long a live agent may take to say whether a job needs an approval
+BEFORE_PLACEMENT = (reasons.NO_REPORT, "WaitingForCertificate", "WaitingForServer", "Suspended", "Pending")
+ON_ITS_WAY = (*BEFORE_PLACEMENT, "StillPending", "Submitting", "Starting")
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """The verdict on a job that has not ended and is not suspended.
+
+    ``condition``: the job's condition Admitted. ``turn``: None while it waits for approvals. ``certificates``: whether
+    its silos get theirs. ``until``: Unix time at which time alone may change the verdict.
+    """
+
+    condition: Condition
+    turn: Turn | None
+    certificates: bool
+    until: float | None = None
+
+    @property
+    def waits(self) -> bool:
+        return self.condition.reason in reasons.WAITS
+
+    @property
+    def may_train(self) -> bool:
+        return self.condition.status == "True"
+
+
+def admission(
+    obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, stage: JobStage, now: float
+) -> Admission | None:
+    """Returns None for a job that is suspended, or whose clients have been told that it has ended."""
+    if stage.clients != "Running":
+        return None
+    clients = {client["spec"]["silo"]: client for client in observed.clients.values()}
+    request = _request(obj, job, silos, observed)
+    if stage.outcome is not None:  # its clients still fetch the final model
+        held = observed.queue.turns.get(request.uid)
+        turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
+        return Admission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
+    certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
+    if (waiting := _approvals(job, silos, clients, certified, request.trains, now)) is not None:
+        return waiting
+    answers = None if certified else _answers_due(job, silos, clients, stage.started or now, now)
+    turn = next_turn(replace(request, asking=answers is not None), observed.queue, now)
+    certified = certified or turn.stage not in ("Asking", "Waiting")
+    return Admission(_condition(turn), turn, certified, answers or turn.until)
+
+
+def while_waiting(stage: JobStage, verdict: Admission | None, obj: Object, observed: Observed) -> JobStage:
+    """Returns the stage without a server and a deadline if the job waits."""
+    if verdict is None or not verdict.waits:
+        return stage
+    # A new job's server starts once, so that a wrong image is found before anybody approves it.
+    server = find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY)
+    untried = server.get("status") != "True" and server.get("reason") not in (*reasons.WAITS, reasons.SUSPENDED)
+    tried_now = untried and observed.server.status is None and verdict.turn is None and not verdict.certificates
+    return JobStage(None, None, tried_now, "Suspended", waits=verdict.condition)
+
+
+# ---- approvals
+
+
+def _approvals(
+    job: FederatedJob, silos: list[SiloStatus], clients: Mapping[str, Object], certified: bool, trains: bool, now: float
+) -> Admission | None:
+    """Returns the verdict on a job that waits for approvals; None if it does not."""
+    pending = [silo.participant.name for silo in silos if silo.reason in reasons.UNAPPROVED]
+    patience = job.spec.approval_wait_seconds
+    if not pending or not patience or trains:
+        return None
+    approved, quorum = sum(silo.member for silo in silos), job.spec.rounds.quorum or 1
+    until = max(_created(clients[name], now) for name in pending) + patience
+    waits = f"waits for the approval of {named(pending)}"
+    if approved < quorum <= approved + len(pending):
+        message, end = f"{waits}; a round needs {quorum} silos, and {approved} have approved", None
+    elif not certified and now < until:
+        message, end = f"{waits} until {timestamp(until)}; lower spec.approvalWaitSeconds to start sooner", until
+    else:
+        return None
+    return Admission(Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_APPROVAL, message), None, certified, end)
+
+
+def _answers_due(
+    job: FederatedJob, silos: list[SiloStatus], clients: Mapping[str, Object], started: float, now: float
+) -> float | None:
+    """Returns until when the first reports of live agents are waited for; None if they are not."""
+    silent = [silo.participant.name for silo in silos if silo.reason == reasons.NO_REPORT]
+    if not silent or not job.spec.approval_wait_seconds:
+        return None
+    due = max(_created(clients[name], started) if name in clients else now for name in silent) + ANSWER_SECONDS
+    return due if now < due else None
+
+
+def _created(obj: Object, otherwise: float) -> float:
+    at = obj["metadata"].get("creationTimestamp")
+    return seconds(at) if at else otherwise
+
+
+# ---- turns
+
+
+def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed) -> Request:
+    status, meta = obj.get("status") or {}, obj["metadata"]
+    members = {silo.participant.name: silo for silo in silos if silo.member}
+    sites = {name: observed.silos[name] for name in members}
+    needs = {name: _needs(silo.participant, sites[name]) for name, silo in members.items()}
+    ready, queued, coming = (
+        sum(silo.ready for silo in members.values()),
+        sum(silo.reason in reasons.QUEUED for silo in members.values()),
+        sum(silo.reason in ON_ITS_WAY for silo in members.values()),
+    )
+    quorum = job.spec.rounds.quorum or 1
+    return Request(
+        names.job_uid(obj),
+        (_created(obj, 0.0), meta["namespace"], meta["name"]),
+        needs,
+        limits={name: site.max_clients for name, site in sites.items() if site.max_clients is not None},
+        lacks={name: _lacks(silo, needs[name]) for name, silo in members.items() if silo.lacks},
+        starting=frozenset(name for name, silo in members.items() if silo.reason in BEFORE_PLACEMENT),
+        admitted=_was_admitted(obj, observed),
+        begun=bool((status.get("round") or {}).get("number")),
+        trains=is_training(observed.server),
+        queued=ready < quorum <= ready + queued,
+        loading=ready + coming >= quorum,
+    )
+
+
+def _was_admitted(obj: Object, observed: Observed) -> bool:
+    """A job that an earlier release has started has no condition Admitted, and goes on."""
+    conditions = (obj.get("status") or {}).get("conditions")
+    if said := find(conditions, reasons.ADMITTED):
+        return bool(said["status"] == "True")
+    return find(conditions, reasons.PROGRESSING).get("status") == "True" and has_begun(obj, observed)
+
+
+def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
+    """Only in Kubernetes does a client hold devices while it waits for others. Slurm has a queue of its own."""
+    asked = {**participant.resources.requests, **participant.resources.limits} if site.has_pods else {}
+    devices = {name for name, amount in asked.items() if "/" in name and str(amount) != "0"}
+    places = {PLACE} if site.max_clients is not None else set()
+    return frozenset({name for name in devices if not name.startswith("umbel.dev/")} | places)
+
+
+def _lacks(silo: SiloStatus, needs: frozenset[str]) -> frozenset[str]:
+    """What the manifest does not name comes from the site's defaults, so every client there uses it."""
+    return frozenset(name if name in needs else ANYTHING for name in silo.lacks)
+
+
+def _condition(turn: Turn) -> Condition:
+    if turn.stage == "Admitted":
+        return Condition(reasons.ADMITTED, "True", reasons.ADMITTED)
+    if turn.stage == "Asking":
+        return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos have not answered yet")
+    if turn.stage == "Trying":
+        return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos are starting its clients")
+    if turn.stepped_back is not None:
+        message = "it stayed below its quorum, so other jobs go first; then it tries again"
+    else:
+        message = f"other jobs come first in {named(sorted(turn.busy))}; it starts by itself after them"
+    return Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_TURN, message)

@@ -1,0 +1,104 @@
+"""Builds the rows of a job's ``status.silos``, and the conditions that warn of a silo's failure or absence. Pure.
+
+A silo's agent knows why a client does not run, and the server knows whether it is connected and whether its code fails.
+A row puts both together. It outlasts the server and the FederatedClient.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Any
+
+from umbel.common import failure, silo_rows
+from umbel.common.silo_rows import SiloRow
+from umbel_operator.conditions import Condition, find
+from umbel_operator.hub import reasons
+from umbel_operator.hub.planning.observed import Object
+from umbel_operator.hub.silos.participants import SiloStatus
+from umbel_operator.hub.view import JobView
+
+REASON_CHARACTERS = 63
+RECOVERED = "Recovered"
+UNREPORTED = (reasons.NO_SUCH_SILO, reasons.NEVER_SEEN, reasons.AGENT_SILENT, reasons.NOT_CREATED)
+SELF_EVIDENT = (reasons.NO_REPORT, "Running", "Suspended", "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
+FAILURE_REASONS = {
+    failure.CODE: "CodeFailed",
+    failure.MEMORY: "OutOfMemory",
+    failure.DATA: "DataNotUsable",
+    failure.POLICY: "RefusedByPolicy",
+}
+
+
+def rows(view: JobView) -> list[dict[str, str]]:
+    """Returns a row for each listed silo."""
+    status = view.obj.get("status") or {}
+    before = {row["name"]: row for row in (status.get("silos") or {}).get("rows") or ()}
+    answer, listed = view.observed.server.status, [silo.participant.name for silo in view.silos]
+    told = silo_rows.from_status(answer or {}, listed)
+    ended = "completionTime" in status
+    return [
+        _final(silo, said, before[said.name])
+        if ended and said.name in before
+        else _current(view, silo, said if answer else _remembered(before.get(said.name, {"name": said.name})))
+        for silo, said in zip(view.silos, told, strict=True)
+    ]
+
+
+def _remembered(row: Object) -> SiloRow:
+    """Returns what a server that does not answer has said last. Its sessions are gone."""
+    last = SiloRow.read(row)
+    kept = last if last.failure != failure.POLICY else replace(last, failure="")
+    return replace(kept, state=silo_rows.STARTING)
+
+
+def _current(view: JobView, silo: SiloStatus, said: SiloRow) -> dict[str, str]:
+    row = replace(said, state=_state(view, silo, said))
+    if row.state == silo_rows.DENIED and silo.reason not in ("Denied", reasons.SILO_SUSPENDED):
+        row = replace(row, failure=failure.POLICY, exception="")
+    elif silo.failure is not None and not row.failure:
+        row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
+    if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
+        row = replace(row, rounds=silo_rows.NONE)  # true whatever the server's version
+    explains = row.state not in (silo_rows.CONNECTED, silo_rows.ENDED) and silo.reason not in SELF_EVIDENT
+    return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if explains else {})
+
+
+def _final(silo: SiloStatus, said: SiloRow, row: Object) -> dict[str, str]:
+    """After the job's end a row only gains what was reported late."""
+    late: dict[str, Any] = {"rounds": said.rounds} if said.rounds else {}
+    if "failure" not in row and (found := silo.failure) is not None:
+        late |= {"failure": found.reason} | ({"exception": found.exception} if found.exception else {})
+    return {**late, **row}
+
+
+def _state(view: JobView, silo: SiloStatus, said: SiloRow) -> str:
+    name, turn = silo.participant.name, view.admission.turn if view.admission else None
+    if silo.reason in reasons.UNAPPROVED:
+        return silo_rows.APPROVAL_PENDING
+    if not silo.member:
+        return silo_rows.UNKNOWN if silo.reason in UNREPORTED else silo_rows.DENIED
+    if said.state not in (silo_rows.CONNECTED, silo_rows.ENDED) or said.rounds == silo_rows.NONE:
+        if silo.reason == reasons.WAITING_FOR_TURN or silo.reason in reasons.QUEUED or (turn and name in turn.busy):
+            return silo_rows.WAITING_FOR_TURN
+        if silo.reason in UNREPORTED:
+            return silo_rows.UNKNOWN
+    if view.stage.outcome is not None:
+        return silo_rows.ENDED
+    if view.stage.clients == "Suspended":
+        return silo_rows.APPROVED
+    return said.state if silo.ready or said.state != silo_rows.UNKNOWN else silo_rows.STARTING
+
+
+def conditions(table: Iterable[Object], before: Object) -> Iterator[Condition]:
+    """Yields SilosFailing once a silo has failed, and SilosMissing if the job has ended without one."""
+    read = [SiloRow.read(row) for row in table]
+    if failing := [row for row in read if row.failure]:
+        worst = next(reason for reason in failure.REASONS if any(row.failure == reason for row in failing))
+        yield Condition(reasons.SILOS_FAILING, "True", FAILURE_REASONS[worst], "\n".join(silo_rows.warnings(failing)))
+    elif find(before.get("conditions"), reasons.SILOS_FAILING):
+        yield Condition(reasons.SILOS_FAILING, "False", RECOVERED)
+    # If no silo was in a round, then none was left out: the job has failed, or had nothing to train.
+    missing = [row for row in read if row.rounds == silo_rows.NONE]
+    if 0 < len(missing) < len(read):
+        yield Condition(reasons.SILOS_MISSING, "True", "EndedWithoutSilos", "\n".join(silo_rows.warnings(missing)))

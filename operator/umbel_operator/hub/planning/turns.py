@@ -1,0 +1,211 @@
+"""Decides whose turn it is where jobs compete for a silo. Pure.
+
+Two jobs that each hold one silo's GPU and wait for the other's would wait forever. The hub does not know how many
+devices a silo has, so it finds out by trying: one job at a time, the oldest first, starts its clients, and is admitted
+once none of them waits for room. Jobs that need nothing scarce in common do not wait for each other.
+
+A job needs in a silo the devices that its manifest names there, a place if the site limits its clients, and whatever
+its client was found to lack. It waits only for older jobs that are not admitted, and for admitted ones. An admitted job
+trains and ends, or else it steps back after a while. So there is no deadlock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Literal
+
+PLACE = "place"  # one of the site's maxClients
+ANYTHING = "*"  # something that every client uses, such as memory
+
+START_SECONDS = 120.0  # a silo's scheduler has placed a client, or has said that it cannot, within this time
+LEAVE_SECONDS = 120.0  # a client that was told to stop has left its silo within this time
+STALL_SECONDS = 300.0  # how long an admitted job may stay below its quorum while another one waits for it
+
+# Asking: its silos have not answered yet. Waiting: none of its clients runs. Blocked: only those clients are started
+# that wait for room. Trying: all are started, and no round opens. Admitted: it may train.
+Stage = Literal["Asking", "Waiting", "Blocked", "Trying", "Admitted"]
+Needs = Mapping[str, frozenset[str]]  # by silo
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What a job asks of its silos, and how far its clients have come. Times are Unix times.
+
+    ``needs``: has an entry for every member. ``limits``: the maxClients of those that have one. ``lacks``: what clients
+    that cannot be placed wait for. ``starting``: silos that have not placed their client yet. ``admitted``, ``begun``:
+    the job's status says that it is admitted, and that it has committed a round. ``queued``: it only waits for the
+    queues of its sites. ``loading``: enough clients run, or are being started.
+    """
+
+    uid: str
+    rank: tuple[float, str, str]  # time of creation, namespace, name
+    needs: Needs
+    limits: Mapping[str, int] = field(default_factory=dict)
+    lacks: Needs = field(default_factory=dict)
+    starting: frozenset[str] = frozenset()
+    asking: bool = False
+    admitted: bool = False
+    begun: bool = False
+    trains: bool = False
+    queued: bool = False
+    loading: bool = False
+
+
+@dataclass(frozen=True)
+class Turn:
+    """A job's position in the queue.
+
+    ``since``: when it began to try, or, once admitted, when it last stopped training; None while it trains. ``found``:
+    all that its clients have lacked since it last trained. ``busy``: the silos for which it waits. ``stepped_back``:
+    when it let the jobs in ``passing`` go first. ``patience``: how long it may stay below its quorum. ``until``: when
+    time alone may change something.
+    """
+
+    request: Request
+    stage: Stage
+    since: float | None = None
+    found: Needs = field(default_factory=dict)
+    busy: frozenset[str] = frozenset()
+    stepped_back: float | None = None
+    passing: frozenset[str] = frozenset()
+    patience: float = STALL_SECONDS
+    until: float | None = None
+
+    @property
+    def rank(self) -> tuple[float, str, str]:
+        return self.request.rank if self.stepped_back is None else (self.stepped_back, *self.request.rank[1:])
+
+    @cached_property
+    def competes(self) -> bool:
+        """Whether the job needs anything that may be scarce. Most jobs without devices do not."""
+        return bool(self.found) or any(self.request.needs.values())
+
+    def runs_in(self, silo: str) -> bool:
+        """Whether the job's client is to run in this silo."""
+        if self.stage == "Blocked":
+            return silo in self.busy
+        return self.stage in ("Trying", "Admitted") and silo in self.request.needs
+
+
+@dataclass(frozen=True, slots=True)
+class Queue:
+    """The ``turns`` of all jobs by their uids, and when a client was last told to leave each silo."""
+
+    turns: Mapping[str, Turn] = field(default_factory=dict)
+    vacated: Mapping[str, float] = field(default_factory=dict)
+
+    def others(self, turn: Turn) -> Iterator[Turn]:
+        return (other for uid, other in self.turns.items() if uid != turn.request.uid)
+
+
+def next_turn(request: Request, queue: Queue, now: float) -> Turn:
+    """Returns the job's position, given that of all others."""
+    before = queue.turns.get(request.uid) or Turn(request, "Admitted" if request.admitted else "Waiting")
+    lacking = {silo: before.found.get(silo, frozenset()) | names for silo, names in request.lacks.items()}
+    turn = replace(before, request=request, found={**before.found, **lacking}, busy=frozenset(), until=None)
+    if turn.stage == "Admitted":
+        return _while_admitted(turn, queue, now)
+    if request.asking:
+        return replace(turn, stage="Asking")
+    return _before_admission(turn, queue, now)
+
+
+def _before_admission(turn: Turn, queue: Queue, now: float) -> Turn:
+    request = turn.request
+    if busy := _needed_by_an_older_job(turn, queue) or _without_a_place(turn, queue):
+        return replace(turn, stage="Waiting", since=None, busy=busy)
+    if blocked := _blocked(turn, queue, now):
+        return blocked
+    since = turn.since if turn.stage == "Trying" and turn.since is not None else now
+    if now < since + START_SECONDS and any(_may_be_busy(turn, silo, queue, now) for silo in request.starting):
+        return replace(turn, stage="Trying", since=since, until=since + START_SECONDS)
+    return _while_admitted(replace(turn, stage="Admitted", since=now), queue, now)
+
+
+def _while_admitted(turn: Turn, queue: Queue, now: float) -> Turn:
+    request = turn.request
+    if request.trains or request.queued:
+        return replace(turn, since=None, found={} if request.trains else turn.found)
+    since = now if turn.since is None else turn.since
+    blocked = _blocked(turn, queue, now)
+    if blocked and not request.begun:  # a job that was admitted at the same time has taken the room
+        return _before_admission(replace(turn, stage="Waiting"), queue, now)
+    if now < since + turn.patience:
+        return replace(turn, since=since, until=since + turn.patience)
+    waiting = frozenset(other.request.uid for other in queue.others(turn) if _waits_for(other, turn))
+    if waiting:
+        # Clients that run may only need long to load their data. They get more time in each turn, or they never would.
+        patience = 2 * turn.patience if request.loading else turn.patience
+        turn = replace(turn, stepped_back=now, passing=waiting, patience=patience)
+    elif not blocked:
+        return replace(turn, since=since)
+    return replace(turn, stage="Waiting", since=None, until=now)
+
+
+def _needed_by_an_older_job(turn: Turn, queue: Queue) -> frozenset[str]:
+    """Returns the silos in which one of the jobs that go first needs the same as this one."""
+    for other in queue.others(turn):
+        goes_first = other.stage != "Admitted" or other.request.uid in turn.passing
+        if goes_first and (turn.competes or other.competes) and other.rank < turn.rank:
+            shared = turn.request.needs.keys() & other.request.needs.keys()
+            if contested := frozenset(silo for silo in shared if _overlap(_needs(turn, silo), _needs(other, silo))):
+                return contested
+    return frozenset()
+
+
+def _without_a_place(turn: Turn, queue: Queue) -> frozenset[str]:
+    admitted = [other for other in queue.others(turn) if other.stage == "Admitted"] if turn.request.limits else []
+    limits = turn.request.limits.items()
+    return frozenset(silo for silo, limit in limits if sum(other.runs_in(silo) for other in admitted) >= limit)
+
+
+def _blocked(turn: Turn, queue: Queue, now: float) -> Turn | None:
+    """Returns the job's position if a client of it waits for room that other jobs have, or have just given up. A client
+    that lacks room for another reason is like any that fails to start."""
+    lacks = turn.request.lacks
+    held = {silo for silo in lacks if any(_holds(other, silo, lacks[silo]) for other in queue.others(turn))}
+    vacated = {silo for silo in lacks.keys() - held if _was_just_vacated(silo, queue, now)}
+    if not held and not vacated:
+        return None
+    until = min((queue.vacated[silo] + LEAVE_SECONDS for silo in vacated), default=None)
+    return replace(turn, stage="Blocked", since=None, busy=frozenset(held | vacated), until=until)
+
+
+def _holds(turn: Turn, silo: str, wanted: frozenset[str]) -> bool:
+    """Whether the job's client has some of these resources in the silo."""
+    placed = turn.runs_in(silo) and silo not in turn.request.lacks
+    return placed and _overlap(wanted, turn.request.needs[silo])
+
+
+def _waits_for(waiting: Turn, holder: Turn) -> bool:
+    if waiting.stage == "Waiting":
+        has_its_place = any(PLACE in holder.request.needs.get(silo, ()) for silo in waiting.busy)
+        return has_its_place or holder.request.uid in waiting.passing
+    return any(_holds(holder, silo, lacking) for silo, lacking in waiting.request.lacks.items())
+
+
+def _may_be_busy(turn: Turn, silo: str, queue: Queue, now: float) -> bool:
+    if turn.request.needs[silo] or _was_just_vacated(silo, queue, now):
+        return True
+    return any(other.runs_in(silo) for other in queue.others(turn))
+
+
+def _was_just_vacated(silo: str, queue: Queue, now: float) -> bool:
+    return silo in queue.vacated and now < queue.vacated[silo] + LEAVE_SECONDS
+
+
+def _needs(turn: Turn, silo: str) -> frozenset[str]:
+    named = turn.request.needs[silo]
+    return named | turn.found[silo] if silo in turn.found else named
+
+
+def _overlap(one: frozenset[str], other: frozenset[str]) -> bool:
+    return ANYTHING in one or ANYTHING in other or not one.isdisjoint(other)
+
+
+def unknown_turn(uid: str, silos: Iterable[str]) -> Turn:
+    """Returns the position of a job that has clients in these silos, while nothing else is known of it."""
+    needs = dict.fromkeys(silos, frozenset({ANYTHING}))
+    return Turn(Request(uid, (0.0, "", ""), needs, admitted=True, trains=True), "Admitted")

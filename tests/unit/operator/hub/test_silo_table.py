@@ -1,0 +1,195 @@
+"""What a job's status says about approvals and about each silo, and what `umbel status` makes of it."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from umbel.common import silo_rows
+from umbel_operator.cli.results import job_screen
+from umbel_operator.hub.planning.admission import ANSWER_SECONDS
+
+from .world import SILOS, World, started
+
+Object = dict[str, Any]
+LAST = SILOS[-1]
+DAY = 86_400
+FAILING = {"name": LAST, "state": "Connected", "failure": "Code", "exception": "KeyError in client.py, line 12"}
+
+
+def undecided(reason: str = "ApprovalPending", **spec: Any) -> World:
+    """Returns a job whose last silo gives this answer, and whose server has started once."""
+    world = World(**spec)
+    world.answers[LAST], world.signs = reason, True
+    world.settle()
+    world.serve("Gathering", reason="WaitingForMemberList")
+    world.settle()
+    return world
+
+
+def rows(world: World) -> dict[str, Object]:
+    return {row["name"]: {k: v for k, v in row.items() if k != "name"} for row in world.status["silos"]["rows"]}
+
+
+def all_with(**fields: str) -> list[Object]:
+    return [{"name": silo, **fields} for silo in SILOS]
+
+
+def screen(world: World, **options: Any) -> str:
+    return "\n".join(job_screen.lines(world.obj, **options))
+
+
+def certified(world: World) -> set[str]:
+    return {client["spec"]["silo"] for client in world.clients.values() if "certificate" in client["spec"]}
+
+
+def test_while_an_approval_is_pending_nothing_runs_and_the_deadline_rests() -> None:
+    world = undecided(activeDeadlineSeconds=60)
+    world.now += DAY - 1
+    world.settle()
+    assert world.said("Progressing") == ("True", "WaitingForApproval")
+    assert (world.replicas, set(world.desired().values()), certified(world)) == (0, {"Suspended"}, set())
+    assert "startTime" not in world.status
+    assert [row["state"] for row in rows(world).values()] == ["Approved"] * 3 + ["ApprovalPending"]
+    assert world.status["silosNotReady"] == {"ApprovalPending": 1}
+    assert [event.type for event in world.events if event.reason == "WaitingForApproval"] == ["Normal"]
+    assert f"waits for the approval of {LAST} until" in screen(world)
+
+
+def test_a_server_that_cannot_start_is_found_before_anybody_approves() -> None:
+    world = World()
+    world.answers[LAST] = "ApprovalPending"
+    world.settle()
+    for restarts in range(3):
+        world.ends(2, "umbel: spec.app.client: no such module", restarts)
+        world.settle()
+    assert world.said("Failed") == ("True", "ServerMisconfigured")
+
+
+@pytest.mark.parametrize("ending", ["approval", "denial", "time", "edit"])
+def test_the_wait_ends(ending: str) -> None:
+    world = undecided()
+    world.now += DAY if ending == "time" else 10
+    if ending == "edit":
+        world.change(approvalWaitSeconds=10)
+    elif ending != "time":
+        world.answers = {LAST: "Denied"} if ending == "denial" else {}
+    world.settle()
+    assert world.said("Admitted") == ("True", "Admitted")
+    assert (world.replicas, set(world.desired().values())) == (1, {"Running"})
+    assert certified(world) >= set(SILOS[:3])
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [{"privacy": {"secureAggregation": "Everyone"}}, {"app": {"image": "a/b", "client": "a:b", "program": "a:c"}}],
+)
+def test_a_job_that_needs_every_silo_keeps_waiting(spec: Object) -> None:
+    world = undecided(rounds=None, **spec)
+    world.now += 30 * DAY
+    world.settle()
+    assert world.said("Progressing") == ("True", "WaitingForApproval")
+
+
+def test_without_a_wait_the_clients_start_at_once() -> None:
+    world = undecided(approvalWaitSeconds=0)
+    assert world.terms is not None
+    assert world.terms.members == set(SILOS[:3])
+
+
+def test_no_client_starts_before_every_live_agent_has_answered_or_has_had_the_time() -> None:
+    world = World()
+    world.signs = True
+    world.settle(agents=False)
+    assert not certified(world)
+    world.now += ANSWER_SECONDS
+    world.settle(agents=False)
+    assert certified(world) == set(SILOS)
+
+
+def test_a_job_that_an_earlier_release_has_started_goes_on() -> None:
+    world = started()
+    world.obj["status"]["conditions"] = [c for c in world.status["conditions"] if c["type"] != "Admitted"]
+    world.answers[LAST] = "ApprovalPending"
+    world.serve("Gathering", reason="QuorumNotConnected")
+    world.settle()
+    assert (world.said("Admitted"), world.replicas) == (("True", "Admitted"), 1)
+
+
+def test_a_job_that_ends_without_a_silo_says_so_for_good() -> None:
+    """The server is of an earlier release, and reports no rows."""
+    world = undecided(approvalWaitSeconds=0)
+    world.serve("Complete", 3, reason="AllRoundsCommitted")
+    world.settle()
+    world.ends(0)
+    world.answers.clear()
+    world.settle()
+    assert rows(world) == {silo: {"state": "Ended"} for silo in SILOS[:3]} | {
+        LAST: {"state": "ApprovalPending", "rounds": "None"}
+    }
+    assert f"the job ended without {LAST}" in world.condition("SilosMissing")["message"]
+    assert [event.type for event in world.events if event.reason == "SilosMissing"] == ["Warning"]
+    assert world.status["silos"]["summary"] == "3/4"
+
+
+def test_a_failure_that_the_server_sees_gives_a_condition_and_an_event_until_it_stops() -> None:
+    world = started()
+    world.serve(rounds=3, silos=[*all_with(state="Connected")[:3], FAILING])
+    world.settle()
+    assert world.said("SilosFailing") == ("True", "CodeFailed")
+    assert [event.type for event in world.events if event.reason == "SilosFailing"] == ["Warning"]
+    assert f"{LAST}  Connected  -       Code: KeyError in client.py, line 12" in screen(world)
+    world.serve(rounds=4, silos=all_with(state="Connected"))
+    world.settle()
+    assert world.said("SilosFailing") == ("False", "Recovered")
+    assert set(map(json.dumps, rows(world).values())) == {'{"state": "Connected"}'}
+
+
+def test_the_rows_outlast_the_server() -> None:
+    world = started()
+    well = {"state": "Ended", "rounds": "All"}
+    world.serve("Complete", 3, silos=[*all_with(**well)[:3], FAILING | {"state": "Ended", "rounds": "None"}])
+    world.settle()
+    at_the_end = rows(world)
+    world.ends(0)
+    world.settle()
+    assert rows(world) == at_the_end
+    assert [row.rounds for row in silo_rows.read_all(world.status)] == ["All"] * 3 + ["None"], (
+        "as the report reads them"
+    )
+    assert (at_the_end[SILOS[0]], at_the_end[LAST]["failure"], world.replicas) == (well, "Code", 0)
+
+
+@pytest.mark.parametrize(("answer", "failure"), [("ImageNotAllowed", "Policy"), ("Denied", None)])
+def test_a_refusal_by_policy_is_a_failure_and_a_denial_is_a_decision(answer: str, failure: str | None) -> None:
+    row = rows(undecided(answer))[LAST]
+    assert (row["state"], row.get("failure")) == ("Denied", failure)
+
+
+def test_what_an_agent_reports_is_bounded_and_stays_text() -> None:
+    world = started()
+    client = next(client for client in world.clients.values() if client["spec"]["silo"] == LAST)
+    client["status"]["failure"] = {"reason": "Memory", "exception": "\x1b[2J\nnext     rm -rf" + "x" * 999}
+    world.keeps_little = True
+    world.settle(agents=False)
+    assert world.said("SilosFailing") == ("True", "OutOfMemory")
+    assert len(rows(world)[LAST]["exception"]) <= 200
+    assert all(line.isprintable() for line in screen(world).splitlines())
+    assert screen(world).count("\nnext") == 1
+
+
+def test_the_screen_shows_learning_and_puts_problems_first_among_many_silos() -> None:
+    world = started()
+    curve = [{"round": 1, "evaluate": {"loss": 2.25}}, {"round": 3, "evaluate": {"loss": 0.5}}]
+    world.serve(rounds=3, curve=curve, metrics={"evaluate": {"loss": 0.5}, "train": {"loss": 0.4}})
+    world.settle()
+    world.obj["status"]["silos"]["rows"] = [{"name": f"s{n}", "state": "Connected"} for n in range(999)] + [FAILING]
+    shown = screen(world)
+    assert "Training, 3/3 rounds" in shown
+    assert "loss 0.5, from 2.25 in round 1 (evaluation)" in shown
+    assert shown.splitlines()[5].startswith(LAST)
+    assert "and 990 Connected" in shown
+    assert len(shown.splitlines()) <= 24
+    assert len(screen(world, all_silos=True).splitlines()) > 1000

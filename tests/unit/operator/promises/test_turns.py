@@ -1,0 +1,229 @@
+"""Jobs wait for their approvals and take turns. The hub's real loops run against an API server in memory, and the silos
+are simulated. tests/cluster/test_turns.py has the same on real nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+import pytest
+from unit.operator.hub.world import federated_job
+
+from umbel_operator import names
+from umbel_operator.conditions import find, is_true
+from umbel_operator.hub.planning.turns import STALL_SECONDS
+from umbel_operator.kube import Object
+
+from .api import Key, Server
+from .cluster import Admin
+from .hub import Hub
+from .sites import GPU, Site, Sites
+from .test_promises import CLOCKED, SILOS
+from .virtual import Clock, run
+
+SEEDS = range(int(os.environ.get("UMBEL_EXAMPLES", "8")))
+KINDS = (GPU, "memory", "maxClients")
+
+
+class Consortium:
+    """A hub with four silos. ``states``: the reasons of Progressing that each job has had."""
+
+    def __init__(self, sites: Iterable[Site], seed: int = 0) -> None:
+        self.api, self.sites = Server(), dict(zip(SILOS, sites, strict=True))
+        self.cluster = Sites(self.api, self.sites, random.Random(seed))
+        self.states: dict[str, list[str]] = {}
+        self.api.guards.append(self._note)
+        for name in ("default", "other", *map(names.silo_namespace, SILOS)):
+            self.api.put({"kind": "Namespace", "metadata": {"name": name}})
+        for silo in SILOS:
+            self.api.put({"kind": "Silo", "metadata": {"name": silo}, "spec": {}, "status": {}})
+        self.cluster.tick()
+        self.hub = Hub(self.api, Admin(self.cluster))
+
+    def _note(self, verb: str, index: Key, before: Object | None, written: Object) -> None:
+        if verb == "status" and index[0] == "FederatedJob":
+            state, states = find(written["status"]["conditions"], "Progressing")["reason"], self.states[index[2]]
+            states += [] if states[-1:] == [state] else [state]
+
+    def submit(self, name: str, silos: Iterable[str] = SILOS, namespace: str = "default", **spec: Any) -> None:
+        entries = [{"name": silo, "dataset": "digits"} for silo in silos]
+        for entry in entries:
+            entry |= {"resources": {"limits": {GPU: "1"}}} if self.sites[entry["name"]].kind == GPU else {}
+        made = federated_job(silos=entries, **{"activeDeadlineSeconds": 600, **spec})
+        self.states[name] = []
+        self.api.put({**made, "metadata": {"name": name, "namespace": namespace}})
+
+    def job(self, name: str) -> Object:
+        return next(job for job in self.api.all("FederatedJob") if job["metadata"]["name"] == name)
+
+    def edit(self, name: str, **spec: Any) -> None:
+        self.api.put({**self.job(name), "spec": {**self.job(name)["spec"], **spec}})
+
+    def state(self, name: str) -> str:
+        return self.states[name][-1] if self.states[name] else ""
+
+    def cohorts(self, name: str) -> list[set[str]]:
+        uid = self.job(name)["metadata"]["uid"]
+        return next((state.cohorts for state in self.cluster.volumes.values() if state.uid == uid), [])
+
+    def holders(self) -> set[str]:
+        return {job for site in self.sites.values() for job in site.pods}
+
+    async def restart(self) -> None:
+        await self.hub.kill()
+        self.hub = Hub(self.api, Admin(self.cluster))
+
+    async def passes(self, seconds: float) -> None:
+        for _ in range(int(seconds)):
+            await asyncio.sleep(1)
+            self.cluster.tick()
+            assert not self.hub.faults()
+
+    async def until(self, true: Callable[[], object], seconds: float = 600) -> None:
+        end = Clock.time() + seconds
+        while not true():
+            assert Clock.time() < end, self.states
+            await self.passes(1)
+
+    async def until_complete(self, *jobs: str, seconds: float = 600) -> list[str]:
+        """Returns the jobs in the order in which they have ended."""
+        await self.until(lambda: all(self.state(job) in ("Complete", "Failed") for job in jobs), seconds)
+        assert all(self.state(job) == "Complete" for job in jobs), self.states
+        return sorted(jobs, key=lambda job: self.job(job)["status"]["completionTime"])
+
+
+def play(sites: Iterable[Site], story: Callable[[Consortium], Awaitable[None]], seed: int = 0) -> None:
+    async def played() -> None:
+        consortium = Consortium(sites, seed)
+        try:
+            await story(consortium)
+        finally:
+            await consortium.hub.kill()
+
+    run(played(), *CLOCKED)
+
+
+def four(**site: Any) -> list[Site]:
+    return [Site(**site) for _ in SILOS]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_jobs_that_are_applied_at_once_run_one_after_the_other_with_all_their_silos(kind: str) -> None:
+    async def story(hub: Consortium) -> None:
+        for name, namespace in (("a", "default"), ("b", "default"), ("c", "other")):
+            hub.submit(name, namespace=namespace, activeDeadlineSeconds=60)
+        order = await hub.until_complete("a", "b", "c")
+        assert order == ["a", "b", "c"] or kind == "memory", "which job finds the memory first is left to chance"
+        assert all(hub.cohorts(job) == [set(SILOS)] * 3 for job in order)
+        assert "WaitingForTurn" in hub.states[order[-1]]
+        assert not [
+            event for event in hub.api.all("Event") if event["type"] == "Warning" and "Silos" in event["reason"]
+        ]
+
+    play(four(kind=kind), story)
+
+
+def test_jobs_run_side_by_side_where_there_is_room() -> None:
+    async def story(hub: Consortium) -> None:
+        for name in "ab":
+            hub.submit(name, rounds={"total": 50, "quorum": 3})
+        await hub.until(lambda: hub.cohorts("a") and hub.cohorts("b"), 60)
+
+    play(four(room=2), story)
+
+
+def test_a_job_that_waits_for_an_approval_holds_nothing_and_keeps_its_rank() -> None:
+    async def story(hub: Consortium) -> None:
+        hub.sites[SILOS[3]].unapproved.add("a")
+        for name in "abc":
+            hub.submit(name, activeDeadlineSeconds=60)
+        await hub.until(lambda: hub.state("b") == "Training")
+        assert (hub.state("a"), hub.holders()) == ("WaitingForApproval", {"b"})
+        hub.sites[SILOS[3]].unapproved.clear()
+        assert await hub.until_complete("a", "b", "c") == ["b", "a", "c"]
+        assert hub.cohorts("a") == [set(SILOS)] * 3
+
+    play(four(), story)
+
+
+def test_a_silo_that_approves_after_the_wait_joins_the_running_job() -> None:
+    async def story(hub: Consortium) -> None:
+        hub.sites[SILOS[3]].unapproved.add("a")
+        hub.submit("a", rounds={"total": 8, "quorum": 3}, activeDeadlineSeconds=60)
+        await hub.passes(500)
+        assert (hub.state("a"), hub.holders(), hub.cluster.processes) == ("WaitingForApproval", set(), {})
+        hub.edit("a", approvalWaitSeconds=400)
+        await hub.until(lambda: hub.cohorts("a"), 30)
+        hub.sites[SILOS[3]].unapproved.clear()
+        await hub.until_complete("a")
+        assert (hub.cohorts("a")[0], hub.cohorts("a")[-1]) == (set(SILOS[:3]), set(SILOS))
+
+    play(four(), story)
+
+
+def test_a_job_that_trains_is_not_interrupted_by_an_older_one_or_by_a_restart() -> None:
+    async def story(hub: Consortium) -> None:
+        hub.submit("a", suspend=True)
+        hub.submit("b", rounds={"total": 12, "quorum": 3})
+        await hub.until(lambda: hub.cohorts("b"))
+        hub.edit("a", suspend=False)
+        await hub.passes(10)
+        await hub.restart()
+        assert await hub.until_complete("a", "b") == ["b", "a"]
+        assert hub.states["b"][hub.states["b"].index("Training") :] == ["Training", "Complete"]
+
+    play(four(), story)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_jobs_below_their_quorum_let_a_younger_one_pass_and_try_again(kind: str) -> None:
+    async def story(hub: Consortium) -> None:
+        for silo in SILOS[:2]:
+            hub.sites[silo].broken |= {"a", "b"}
+        for name in "abc":
+            hub.submit(name, activeDeadlineSeconds=3000)
+            await hub.passes(10)
+        await hub.until_complete("c", seconds=3 * STALL_SECONDS)
+        for silo in SILOS[:2]:
+            hub.sites[silo].broken.clear()
+        assert await hub.until_complete("a", "b") == ["a", "b"]
+
+    play(four(kind=kind), story)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_every_approved_job_ends_complete_in_any_order_of_events(seed: int) -> None:
+    chance = random.Random(seed)
+    jobs = [f"job-{number}" for number in range(chance.randint(2, 4))]
+    listed = {job: chance.sample(SILOS, chance.choice([3, 4, 4])) for job in jobs}
+    sites = [Site(chance.choice([1, 1, 2]), chance.choice(KINDS)) for _ in SILOS]
+    for site in sites:
+        site.unapproved = {job for job in jobs if chance.random() < 0.2}
+
+    async def story(hub: Consortium) -> None:
+        events: list[tuple[Any, ...]] = [("submit", job) for job in jobs] + [("restart",)] * chance.randint(0, 2)
+        events += [("approve", site, job) for site in sites for job in sorted(site.unapproved)]
+        events += [("pause", job) for job in jobs if chance.random() < 0.2]
+        chance.shuffle(events)
+        for event in events:
+            match event:
+                case ("submit", job):
+                    hub.submit(job, listed[job], chance.choice(["default", "other"]))
+                case ("approve", site, job):
+                    site.unapproved.discard(job)
+                case ("restart",):
+                    await hub.restart()
+                case ("pause", job) if job in hub.states:
+                    hub.edit(job, suspend=True)
+                    await hub.passes(chance.choice([1, 10]))
+                    hub.edit(job, suspend=False)
+            await hub.passes(chance.choice([0, 0, 1, 3, 20]))
+        await hub.until_complete(*jobs)
+        for job in jobs:
+            assert hub.cohorts(job)[0] == set(listed[job]), f"{job} has started without a silo"
+            assert not is_true(hub.job(job)["status"]["conditions"], "SilosMissing")
+
+    play(sites, story, seed)
