@@ -95,6 +95,7 @@ bench: .venv/.frameworks  ## speed and memory of rounds, devices and simulations
 	$(PY) benchmarks/analytics.py
 	$(PY) benchmarks/masks.py
 	$(PY) benchmarks/adapters.py
+	$(PY) benchmarks/scripts.py
 	$(PY) benchmarks/second_device.py
 	$(PY) benchmarks/segmentation.py
 	$(PY) benchmarks/dp_sgd.py

@@ -76,6 +76,7 @@ nav:
       - troubleshooting.md
       - upgrading.md
   - Train:
+      - train/scripts.md
       - train/frameworks.md
       - train/writing-a-client.md
       - train/running.md

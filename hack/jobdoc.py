@@ -66,7 +66,8 @@ COMMON = (
 )
 
 READING = """\
-Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client` or `spec.analysis` are required.
+Only `apiVersion`, `kind`, `metadata.name`, the participants, and `spec.app.client`, `spec.app.script` or
+`spec.analysis` are required.
 Unknown fields and duplicate keys are refused, and a field that is null counts as absent. A manifest may have at most
 1 MiB. Each error is reported in one line, which names the field, the fault and the remedy.
 

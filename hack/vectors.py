@@ -51,6 +51,8 @@ def vectors() -> dict[str, Any]:
             _message(pb.ServerMessage(task=task)),
             _message(pb.UpdateFrame(header=HEADER)),
             _message(commit),
+            _message(pb.ClientMessage(decline=pb.Decline(round=3, attempt=1, phase=pb.TRAIN, reason=pb.DECLINE_DONE))),
+            _message(pb.ServerMessage(task=pb.Task(round=3, committed=pb.Committed(published={"loss": 0.25})))),
             _message(pb.ClientMessage(decline=failed)),
             _message(pb.ClientMessage(hello=pb.Hello(protocol_versions=[1], failure=pb.Failure(reason="Memory")))),
         ],

@@ -6,7 +6,7 @@
 
 spec:
 # A cluster has nothing to run without an image, unless the hub's stock image runs an analysis.
-- rule: has(self.app.client) || has(self.analysis)
+- rule: has(self.app.client) || has(self.app.script) || has(self.analysis)
   message: is missing; name your client as module:object, or give spec.analysis
   fieldPath: .app.client
   reason: FieldValueRequired
@@ -17,6 +17,22 @@ spec:
   message: is missing; name the image with your code
   fieldPath: .app.image
   reason: FieldValueRequired
+- rule: has(self.app.script) || !has(self.app.args)
+  message: is only for a script; give spec.app.script, or leave it out
+  fieldPath: .app.args
+- rule: has(self.app.script) || !has(self.app.sample)
+  message: is only for a script; give spec.app.script, or leave it out
+  fieldPath: .app.sample
+- rule: "!has(self.app.script) || !has(self.app.client) || self.app.client == 'umbel.script:app'"
+  message: is given as well as spec.app.client; keep one of the two
+  fieldPath: .app.script
+- rule: >-
+    !has(self.app.script) || has(self.app.sample) || !has(self.app.args)
+    || !self.app.args.exists(word, word.contains('{data}'))
+  message: >-
+    is missing, and the server needs it as {data} to make the initial model;
+    name a file or folder with a few public or blank rows
+  fieldPath: .app.sample
 # A silo goes below minExamples only within a secure sum.
 - rule: >-
     !has(self.analysis) || !has(self.analysis.rulesApplyTo) || self.analysis.rulesApplyTo != 'Sum'

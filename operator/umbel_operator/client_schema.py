@@ -19,6 +19,7 @@ from pydantic import AfterValidator, ConfigDict, Field, ValidationError
 from pydantic_core import PydanticCustomError
 
 from umbel.common.failure import LONGEST, Failure
+from umbel.common.script_command import ARGUMENT, LONGEST_REFERENCE, ScriptCommand
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import (
     IMAGE,
@@ -47,6 +48,12 @@ PURPOSE_CHARACTERS, CONTACT_CHARACTERS = 1000, 200
 NOT_ENOUGH = ": not enough "  # in a message, before the names of resources
 REASON = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$"
 SERVER = r"^(?:grpcs|https)://([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?$"
+
+
+def _script(reference: str) -> str:
+    if ScriptCommand.of(reference) is None:
+        raise _error(f"{shown(reference)} is not a script's command", "it is like train.py --data {data}")
+    return reference
 
 
 def _server(url: str) -> str:
@@ -118,6 +125,14 @@ class AppModel(HubModel):
         strict=True, max_length=512, pattern=IMAGE, description="Image of the client."
     )
     client: ObjectPath = Field(description="The umbel.Client, as module:object.")
+    script: Annotated[str, AfterValidator(_script)] = Field(
+        default="",
+        strict=True,
+        max_length=LONGEST_REFERENCE,
+        pattern=ARGUMENT,
+        description="The job's script, with its arguments and its sample. It runs in place of `client`, which then "
+        "names nothing that can run, so that an agent that does not know this field runs nothing.",
+    )
     algorithm: ObjectPath = Field(
         default="",
         description="The job's custom algorithm, as module:Class. Its client-side logic runs only if the silo's policy "

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from umbel import lightning as lightning
     from umbel import metrics as metrics
     from umbel import partition as partition
+    from umbel import script as script
     from umbel import sklearn as sklearn
     from umbel import torch as torch
     from umbel import transformers as transformers
@@ -68,7 +69,7 @@ _COMMANDS = {
     **dict.fromkeys(("Comparison", "Run", "compare", "run", "simulate"), "umbel.api"),
 }
 _ADAPTERS = ("flower", "jax", "keras", "lightning", "sklearn", "torch", "transformers")
-_MODULES = (*_ADAPTERS, "metrics", "partition")
+_MODULES = (*_ADAPTERS, "metrics", "partition", "script")
 
 __all__ = [
     "Buffer",

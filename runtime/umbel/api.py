@@ -16,6 +16,7 @@ from umbel.common.job_folder import manifest_path
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
 from umbel.manifest.built import Job
+from umbel.manifest.fields.app import App
 from umbel.manifest.stored import warn_of_changes
 from umbel.report import comparison, records
 from umbel.runner import final_rows, program_results, tables
@@ -327,17 +328,17 @@ def _machines(workers: int, engine: str | None) -> Machines:
 def _opened(job: str | Path | Job) -> tuple[FederatedJob, Path, bytes | None]:
     """Returns the job, the path of its manifest, and the manifest's text if it is not on disk."""
     if isinstance(job, Job):
-        return job.manifest, _folder(job.manifest.spec.app.client) / "job.yaml", job.yaml().encode()
+        return job.manifest, _folder(job.manifest.spec.app) / "job.yaml", job.yaml().encode()
     path = manifest_path(job)
     loaded = load(path)
     warn_of_changes(path)
     return loaded, path, None
 
 
-def _folder(client: str) -> Path:
+def _folder(app: App) -> Path:
     """Returns the folder with the client's module: that of the running script, or else the working directory."""
     script = getattr(sys.modules.get("__main__"), "__file__", None)  # a notebook has none
-    name = client.partition(":")[0].partition(".")[0]
+    name = app.script.removesuffix(".py") if app.script else app.client.partition(":")[0].partition(".")[0]
     beside = Path(script).resolve().parent if script else Path.cwd()
     return beside if (beside / f"{name}.py").exists() or (beside / name).is_dir() else Path.cwd()
 

@@ -37,7 +37,10 @@ def described(error: BaseException) -> str:
 
 def place_of(error: BaseException) -> str:
     """Returns the last place in the user's own code, like ``client.py, line 24, in fit``, or else the last of all."""
-    frames = traceback.extract_tb(error.__traceback__)
+    return place_in(traceback.extract_tb(error.__traceback__))
+
+
+def place_in(frames: traceback.StackSummary) -> str:
     own = [frame for frame in frames if not is_library(frame.filename)] or frames
     return f"{os.path.basename(own[-1].filename)}, line {own[-1].lineno}, in {own[-1].name}" if own else ""
 

@@ -18,6 +18,7 @@ SELECTOR = {"matchLabels": {"a": "b"}, "dataset": "d"}
 RULE = {"strategy__name": "FedAvgM"}
 SINGLE = {"privacy__allowIndividualRelease": True}
 WEIGHTED = {"silos": silo_entries("abc", "d"), "strategy__weights": {"a": 1, "b": 2, "c": 3}}
+SCRIPT = {"image": "a", "script": "train.py"}
 SPOOL = {"server__spool": "Encrypted"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 
@@ -43,6 +44,27 @@ def column(**settings: Any) -> dict[str, Any]:
 # The API server refuses these.
 AT_APPLY: list[dict[str, Any]] = [
     {"silos": []},
+    {"app__args": ["--fast"]},
+    {"app__sample": "rows.csv"},
+    {"app__script": "train.py"},
+    {"app": {**SCRIPT, "args": ["--data={data}"]}},
+    {"app": {**SCRIPT, "program": "a:c"}},
+    *(
+        {"app": SCRIPT, **it}
+        for it in (
+            {"analysis": ANALYSIS},
+            {"privacy__differentialPrivacy": NOISE},
+            {"silos": [], "siloSelector": SELECTOR, "rounds__quorum": 3},
+            {"silos": [], "pool": {"name": "a"}, "rounds__updates": 3, "privacy__allowSmallCohort": True},
+            {"rounds__mode": "Buffered"},
+            {"rounds__updates": 4},
+            {"rounds__total": 0},
+            {"evaluation__everyRounds": 2},
+            {"strategy__name": "Ditto"},
+            {"strategy__name": "a:B"},
+            {"continueFrom": "earlier"},
+        )
+    ),
     {"siloSelector": SELECTOR, "rounds__quorum": 3},
     {"silos": [], "siloSelector": SELECTOR},
     {"rounds": {"quorum": 7, "updates": 5}},
@@ -156,6 +178,7 @@ AT_APPLY: list[dict[str, Any]] = [
 
 # The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
 BY_OPERATOR: list[dict[str, Any]] = [
+    {"app": {**SCRIPT, "config": {"rate": 1}}},
     {"app__config": {"a": ["x" * 4096] * 5}},
     column(levels=[1], above=0),
     column(other=True),

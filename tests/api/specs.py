@@ -249,6 +249,7 @@ FREE = {
     path: value(node)
     for path, node in FIELDS.items()
     if ("properties" not in node and not TANGLED & set(path)) or (path[0] == "app" and len(path) == 2)
+    if path[-1] not in ("script", "args", "sample")  # which go only with each other
 }
 
 

@@ -94,6 +94,7 @@ APART = {  # fields that conflict with the others, or that no rule can see
     "privacy.secureAggregation": ("Quorum", "Everyone"),
     "privacy.differentialPrivacy": (NOISE, {**NOISE, "epsilon": 2}),
 }
+SCRIPT = {"script": ("a.py", "b.py"), "args": (["-v", "-v", "1"], ["-v", "1", "-v"]), "sample": ("a", "b")}
 BESIDE: dict[str, dict[str, Any]] = {
     "siloSelector": {"silos": []},
     "tracking": {},
@@ -140,7 +141,17 @@ class TestWhatMayChange:
     def test_every_field_is_covered(self) -> None:
         fields = {".".join(path) for path, node in FIELDS.items() if "properties" not in node}
         whole = (*APART, "server.expose.gatewayRef", "model.keep", "analysis", "app.program")  # test_crds_programs
+        whole += tuple(f"app.{name}" for name in SCRIPT)
         assert {path for path in fields - CHANGES.keys() if not path.startswith(whole)} == NOT_SEEN
+
+    @pytest.mark.parametrize("field", SCRIPT)
+    def test_a_script_and_the_order_of_its_arguments_are_fixed(self, jobs: ResourceWriter, field: str) -> None:
+        app = {"image": "a", **{name: before for name, (before, _) in SCRIPT.items()}}
+        answer = jobs.create(job(f"script-{field}", app=app), dry_run=False)
+        assert answer.accepted, answer.causes
+        new = copy.deepcopy(old := dict(answer.body))
+        new["spec"]["app"][field] = SCRIPT[field][1]
+        assert after(jobs, old, new) == [f"spec.app.{field}: {CANNOT_CHANGE}"]
 
     def test_an_unchanged_job_is_accepted(self, jobs: ResourceWriter, full: dict[str, Any]) -> None:
         assert jobs.replace(full).accepted

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
 from umbel.analytics.thresholds import rules_on_sum, silo_minimum
+from umbel.common.script_command import ScriptCommand
 from umbel_operator.agent.allocation import MAX_POD_TASKS, allocation, over_in_all, over_in_pod
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.request import request_of
@@ -50,7 +51,7 @@ WORDS = {
     ALLOWED: "the silo's policy allows it",
     IMAGE_NOT_ALLOWED: "the silo's policy does not allow this image",
     IMAGE_NOT_PINNED: "the silo runs only images that are named by digest",
-    CLIENT_NOT_ALLOWED: "the silo's policy does not allow this client module",
+    CLIENT_NOT_ALLOWED: "the silo's policy does not allow this client module, or this script with these arguments",
     NAMESPACE_NOT_ALLOWED: "the silo's policy does not allow jobs of this namespace",
     JOB_NOT_ALLOWED: "the silo's policy does not allow a job of this name",
     UNKNOWN_DATASET: "the silo has no dataset of this name",
@@ -102,14 +103,14 @@ class Decision:
 def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decision:
     """The site file has to allow the client by name. With approval Manual the silo's administrator has to approve it,
     too."""
-    policy, job = site.policy, client.job
+    policy, job, script = site.policy, client.job, ScriptCommand.of(client.client)
     if client.silo != site.silo:
         return Decision(OTHER_SILO, f"{client.silo} is not {site.silo}")
     for reason, text, patterns in (
         (NAMESPACE_NOT_ALLOWED, job.namespace, policy.namespaces),
         (JOB_NOT_ALLOWED, job.name, policy.jobs),
         (IMAGE_NOT_ALLOWED, client.image, policy.images),
-        (CLIENT_NOT_ALLOWED, client.client, policy.clients),
+        (CLIENT_NOT_ALLOWED, *((script.line, policy.scripts) if script else (client.client, policy.clients))),
     ):
         if not _matches(text, patterns):
             return Decision(reason, f"{text} is none of {', '.join(patterns) or 'nothing'}")

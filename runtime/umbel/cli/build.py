@@ -64,6 +64,9 @@ def build_command(
     default = recipe.default_base(containerfile, reference["repository"])
     if default and not (base or push):
         raise CliError(f"{containerfile}: needs Umbel's client image; name it with --base, or give --push")
+    if sample := job.spec.app.sample:
+        credentials.publish_sample(containerfile, builder.kind, sample)
+        click.echo(f"spec.app.sample: {sample} goes into the image, where every silo can read it")
     credentials.refuse_in(containerfile, builder.kind)
     builder.build(image, containerfile, manifest.parent, {"BASE": base or default, "UMBEL_APP": check.app_of(job)})
     credentials.refuse_in_image(builder, image, containerfile)

@@ -34,6 +34,7 @@ def render_plan(
     tables: Tables | None = None,
     try_train: bool = False,
     text: bytes | None = None,
+    try_restart: bool = False,
 ) -> str:
     """Returns the text. It is valid YAML, and can be saved and run. ``link``: as in `estimate`.
     ``text``: the manifest, if an option has changed it."""
@@ -46,6 +47,10 @@ def render_plan(
         lines += ["", *comment(inferred)]
     if noise := list(noise_plan(job, path.resolve().parent, data or {}, tables)):
         lines += ["", *comment(noise)]
+    if try_restart:
+        from umbel.runner.planning import restart_trial  # imports the simulator
+
+        lines += ["", *comment([restart_trial.try_restart(job, path.resolve().parent, data or {})])]
     found = risks(job)
     lines += ["", *comment(f"warning: {risk.field}: {risk.message}" for risk in found)] if found else []
     return "\n".join(lines)

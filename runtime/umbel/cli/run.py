@@ -55,6 +55,7 @@ from umbel.runner.supervisor import RunResult
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="The server's port; default: any free one.")
 @click.option("--dry-run", is_flag=True, help="Only print the job with all defaults, an estimate and warnings.")
 @click.option("--try-train", is_flag=True, help="With --dry-run: train a few steps, to show refusals and notices.")
+@click.option("--try-restart", is_flag=True, help="With --dry-run: see whether restarts change a script's model.")
 @click.option("--link", type=link_speed, metavar="RATE", help="With --dry-run: speed of the silos' links, like 10Mbit.")
 @click.option("--quiet", is_flag=True, help="Show only the result, not the progress.")
 def run_command(
@@ -71,6 +72,7 @@ def run_command(
     port: int,
     dry_run: bool,
     try_train: bool,
+    try_restart: bool,
     link: float | None,
     quiet: bool,
 ) -> int:
@@ -90,6 +92,8 @@ def run_command(
         raise click.UsageError("--link works only with --dry-run, since it changes the estimate and not the run")
     if try_train and not dry_run:
         raise click.UsageError("--try-train works only with --dry-run; a run prints the same messages in round 1")
+    if try_restart and not dry_run:
+        raise click.UsageError("--try-restart works only with --dry-run")
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written
     if resume is not None:
         if job is not None or out is not None or dry_run or table or names or ranks:
@@ -112,7 +116,7 @@ def run_command(
     if dry_run:
         from umbel.cli.dry_run import render_plan  # imports numpy, which runs do not need
 
-        click.echo(render_plan(job, loaded, link, paths, settings, try_train, text))
+        click.echo(render_plan(job, loaded, link, paths, settings, try_train, text, try_restart))
         return 0
     tables.check_given(loaded, paths)
     preflight.check_port(port)

@@ -29,7 +29,7 @@ from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
 from umbel.errors import UmbelError
 from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics, seeding
-from umbel.sdk.api import Client, ReturnError, Unsupported
+from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
 from umbel.sdk.context import Context, Dataset
 from umbel.sdk.steps import Progress
 from umbel.tensors.frozen import difference
@@ -168,10 +168,18 @@ class CheckedClient(UserCodeCaller):
     def _attempt(self, task: TaskRequest, state: State, dropped: Callable[[], bool]) -> tuple[Result, State]:
         """Returns the result, and the state that belongs to it."""
         method, batch = "fit" if task.train else "evaluate", self._batch(task, state)
+        failure: dict[str, str] | None
         try:
             result = self._trained(batch) if task.train else (self._evaluated(batch), state)
             self._notices.code_failed(False)
             return result
+        except Done as done:
+            log.info("round %d: %s", task.round, done)
+            return DeclinedReply(str(done), done=True), state
+        except ScriptFailed as error:
+            log.error("round %d: %s", task.round, error)
+            self._notices.tell(notices.CODE, str(error))
+            why, failure = "has failed", self._failure(error)
         except Unsupported as error:
             log.error("round %d: %s", task.round, error)
             self._notices.tell(notices.CODE, str(error))
@@ -205,16 +213,17 @@ class CheckedClient(UserCodeCaller):
         """Stores the final model together with the private parameters, and passes both to the user's client. Raises
         OSError."""
         batch = self._participant.own_models(self._batch(task, state))
-        parameters, context = self.arguments(batch, 0, Progress())
+        parameters, context = self.arguments(batch, 0, progress := Progress())
         path = self.files.keep_final(parameters, task) if self.files else Path()
         try:
             self._app.finished(parameters, context)
         except BaseException:
             log.exception("the client's `finished` raised; the model is stored nevertheless")
+        self.pass_on(self._info.silo, progress)
         return path
 
     def _batch(self, task: TaskRequest, state: State) -> TaskBatch:
-        self._task = task
+        self._task, self.published = task, task.published
         named = (self._broadcast, task.version, task.round, [self._info.silo], [1.0], task.strategy_parameters, [state])
         return TaskBatch(*named, training_loss=task.training_loss, buffer_values=task.buffer_values)
 
@@ -239,7 +248,7 @@ class CheckedClient(UserCodeCaller):
         return self._app
 
     def progress(self, share: float) -> Progress:
-        progress, steps = Progress(ask=self._stopped), self._task.steps
+        progress, steps = Progress(ask=self._stopped, most_steps=self._task.steps), self._task.steps
         if steps:
             progress.ask = lambda: self._stopped() or progress.done >= steps
         return progress

@@ -24,6 +24,7 @@ import numpy as np
 from umbel.client.environment import workdir
 from umbel.client.files import write_tensors
 from umbel.client.loader import LoadError, load
+from umbel.client.scripts.client import ScriptClient
 from umbel.client.usercode import breakpoints, shared_imports
 from umbel.common import exit_codes, lifeline
 from umbel.errors import UmbelError, described, place_of
@@ -99,7 +100,7 @@ def check_job(
     ``training`` has fields of a round's context, and ``zeros`` for `Adapter.check_model`. ``made``: this call follows
     `make`, so the model is checked too.
     """
-    if not isinstance(app, Adapter) or not training["rounds"]:
+    if not isinstance(app, Adapter | ScriptClient) or not training["rounds"]:
         return
     fields = dict(training)
     name, zeros = fields["strategy"], fields.pop("zeros", None)

@@ -14,9 +14,10 @@ from contextvars import ContextVar
 from pathlib import Path
 from types import ModuleType
 
+from umbel.common.script_command import STAND_IN, ScriptCommand
 from umbel.errors import UmbelError
 from umbel.sdk import seeding
-from umbel.sdk.api import Client
+from umbel.sdk.api import Client, Unsupported
 from umbel.sdk.questions import questions_of
 
 importing: ContextVar[bool] = ContextVar("importing", default=False)  # whether a client's module is being imported
@@ -27,7 +28,19 @@ class LoadError(UmbelError):
 
 
 def load(reference: str, paths: Iterable[str] = ()) -> Client:
-    """Imports the client, as `load_object` does. Raises LoadError."""
+    """Imports the client, as `load_object` does. Raises LoadError.
+
+    For the reference of a script, it returns the client that runs it.
+    """
+    if reference == STAND_IN:
+        raise LoadError("the job has spec.app.script, which this silo's agent does not know; update the agent")
+    if command := ScriptCommand.of(reference):
+        from umbel.client.scripts.client import ScriptClient
+
+        try:
+            return ScriptClient(command, paths)
+        except Unsupported as error:
+            raise LoadError(f"spec.app.script: {error}") from None
     found = load_object(reference, paths)
     if isinstance(found, Client):
         return found

@@ -106,12 +106,14 @@ def _committed(message: pb.Task | pb.Finished) -> dict[str, Any]:
         return {}
     said = message.committed
     best = said.best_round if said.HasField("best_round") else None
-    return {"receipt": said.receipt, "committed_round": said.round, "best_round": best}
+    return {"receipt": said.receipt, "committed_round": said.round, "best_round": best, "published": {**said.published}}
 
 
 def reply(running: RunningTask, job_uid: str, result: Result, length: int, codec: str = "") -> Reply:
     """Converts the result of a task into a message. ``length`` is the size of an update in bytes, as it is sent."""
     task = running.task
+    if isinstance(result, DeclinedReply) and result.done:
+        return running.declined(pb.DECLINE_DONE)
     if isinstance(result, DeclinedReply):
         return running.declined(pb.DECLINE_UNSUPPORTED if result.unsupported else pb.DECLINE_ERROR)
     named: dict[str, Any] = {"job_uid": job_uid, "round": task.round, "attempt": task.attempt, "epoch": task.epoch}

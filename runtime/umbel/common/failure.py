@@ -108,6 +108,8 @@ def exception_text(error: BaseException, client: str = "") -> str:
     """
     for each in _with_causes(error):
         error = each
+        if isinstance(each, UmbelError) and (known := getattr(each, "exception", None)) is not None:
+            return bounded(known)  # it stands for one in a script's process
         if not isinstance(each, UmbelError):
             break
     package = _location(client)

@@ -29,7 +29,7 @@ from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, Trai
 from umbel.core.working_copy import WorkingCopy, kept_arrays
 from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics
-from umbel.sdk.api import Client, Evaluation, ReturnError, Unsuitable, Update
+from umbel.sdk.api import Client, Done, Evaluation, ReturnError, Unsuitable, Update
 from umbel.sdk.context import Context
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.seeding import Seeds, seed_each, seeds_of
@@ -68,6 +68,7 @@ class UserCodeCaller(ABC):
     """
 
     in_place = False
+    published: Mapping[str, float] = {}  # the last value of each metric, if the job has a script
 
     def __init__(self, job: JoinedJob, working: Bytes, *, follows: bool = False) -> None:
         self.job = job
@@ -123,13 +124,15 @@ class UserCodeCaller(ABC):
         seed_each(*seeds)
         try:
             update = app.fit(parameters, context)
+        except Done:
+            self.pass_on(silo, progress)
+            raise
         except Exception as error:
             if progress.stopped and progress.nothing_done:  # the code was not prepared for a loader without batches
                 raise Unfinished(NOTHING) from error
             raise
         progress.close()
-        for about, text in progress.remarks:
-            self.remark(silo, MODEL, text, about)
+        self.pass_on(silo, progress)
         if not self.follows:
             self._take(update, context, batch, place, into)
         elif self.job.algorithm and isinstance(update, Update):  # it has to decide as on the first rank
@@ -141,6 +144,10 @@ class UserCodeCaller(ABC):
             into.uncorrected[place] = terms.uncorrected
         if progress.partial and not progress.planned:
             into.cut_short.add(place)
+
+    def pass_on(self, silo: str, progress: Progress) -> None:
+        for about, text in progress.remarks:
+            self.remark(silo, MODEL, text, about)
 
     def _take(self, update: Update, context: Context, batch: TaskBatch, place: int, into: TrainedBatch) -> None:
         if not isinstance(update, Update):
@@ -248,6 +255,8 @@ class UserCodeCaller(ABC):
             "_progress": progress,
             "_terms": terms or GradientTerms(),
             "_local_parameters": self.job.local_parameters,
+            "_job": self.job,
+            "_published": self.published,
         }
         if self.job.weight or self.job.weights or self.job.single_updates:
             fields["_weight"] = self.job.weights.get(batch.silos[place], self.job.weight)

@@ -91,6 +91,7 @@ class Coordinator:
             "pending": pending.to_json() if pending else None,
             "receipts": self.receipts.to_json(),
             "settings": self._settings,
+            **({"published": dict(self.recorder.published)} if self.recorder.published else {}),
         }
 
     @property
@@ -196,7 +197,8 @@ class Coordinator:
             case do.Abandon():
                 self.flush()  # which overwrites the last update
                 host.submit(self.model.discard)
-                host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
+                if action.reason != reasons.SCRIPTS_ENDED:  # that attempt has only found the end of the job
+                    host.queue(partial(self._publish, recorder.abandon(action, host.clock()), engine.snapshot()))
             case do.OpenEvaluation():
                 recorder.open_evaluation()
             case do.CloseEvaluation():

@@ -40,6 +40,7 @@ class Recorder:
         if self.unreleased is not None:
             self.unreleased.mark = now
         self.best: Mapping[str, Any] = board.get("best", {})
+        self.published: Mapping[str, float] = saved.get("published", {})  # for scripts: each metric's last value
         self.idle_since = now
         self._job = job
         self._scalars = scalars
@@ -162,6 +163,8 @@ class Recorder:
         self.evaluating = False
         released = self._releaser.release("evaluate", record.round, self._evaluation)
         record.take("evaluate", released)
+        if self._job.spec.app.script:
+            self.published = {**self.published, **released.values}
         record.evaluation = {"silos": action.silos, "missing": action.missing}
         if released.examples is not None:
             record.evaluation["examples"] = released.examples

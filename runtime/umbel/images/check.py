@@ -31,7 +31,7 @@ def app_of(job: FederatedJob) -> str:
         return json.dumps([PROGRAM, spec.app.client, spec.app.program])
     return json.dumps(
         [
-            f"--client={spec.app.client}",
+            f"--client={spec.app.reference}",
             f"--seed={spec.seed}",
             f"--config={json.dumps(dict(spec.app.config))}",
             f"--local-parameters={json.dumps(list(spec.model.local_parameters))}",

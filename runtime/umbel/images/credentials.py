@@ -60,6 +60,29 @@ def refuse_in(containerfile: Path, program: str) -> None:
             raise CliError(f"{folder}: {_listed(found)}, and every silo could read the image; {_remedy(ignore)}")
 
 
+def publish_sample(containerfile: Path, program: str, sample: str) -> None:
+    """Lets a script's sample into the image, by lines in the ignore file. Credentials in it are still refused.
+
+    Raises CliError if it is missing, or lies among the real data and the user has not written such a line.
+    """
+    folder, own = containerfile.parent, Path(sample)
+    if not (folder / own).exists():
+        raise CliError(f"spec.app.sample: there is no {folder / own}; name it relative to the manifest's folder")
+    inside = (path.relative_to(folder) for path in sorted((folder / own).rglob("*")))
+    tables = [path for path in inside if _kind_by_name(path) == TABLE]
+    for ignore in _ignore_files(containerfile, program):
+        published = [pattern for lets_in, pattern in _rules(ignore) if lets_in]
+        if own.parts[0].lower() == DATA_FOLDER and own.parts not in published:
+            remedy = f"move it out, or add the line !{own} to {ignore.name}"
+            raise CliError(f"spec.app.sample: {own} is among your data, and every silo could read it; {remedy}")
+        if lines := [f"!{path}\n" for path in (own, *tables) if path.parts not in published]:
+            try:
+                with ignore.open("a", encoding="utf-8") as file:
+                    file.writelines(["\n# spec.app.sample, which every silo can read\n", *lines])
+            except OSError as error:
+                raise CliError(f"{ignore}: {error.strerror}; build a copy of the folder") from error
+
+
 def refuse_in_image(builder: Builder, image: str, containerfile: Path) -> None:
     """Raises CliError if a layer of the image has a private file of the folder that no ignore file names."""
     folder, ignore_files = containerfile.parent, _ignore_files(containerfile, builder.kind)

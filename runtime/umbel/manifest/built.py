@@ -26,6 +26,9 @@ class Job:
     Args:
         client: The `Client`, as ``module:object``. A job with ``analysis={...}`` needs none.
         program: A function that asks the silos questions instead of training a model, as ``module:function``.
+        script: In place of ``client``, a training script that uses `umbel.script`.
+        args: The script's arguments, in which ``{data}`` is the path of the silo's dataset.
+        sample: What ``{data}`` is at the server: a file or folder with a few public rows.
         name: The job's name.
         rounds: The number of rounds.
         strategy: The name of the strategy, such as ``"FedAdam"``. The default is FedAvg.
@@ -57,6 +60,9 @@ class Job:
         client: str | None = None,
         *,
         program: str | None = None,
+        script: str | None = None,
+        args: Sequence[str] | None = None,
+        sample: str | None = None,
         name: str = "job",
         rounds: int | Mapping[str, Any] | None = None,
         strategy: str | Mapping[str, Any] | None = None,
@@ -70,8 +76,9 @@ class Job:
             _check_importable(field, reference)
         if silos is None and spec.get("siloSelector") is None and spec.get("pool") is None:
             silos = USUAL_SILOS
+        code = {"client": client, "program": program, "script": script, "args": args, "sample": sample}
         given = {
-            "app": _without_none({"image": image, "client": client, "program": program, "config": config}) or None,
+            "app": _without_none({"image": image, **code, "config": config}) or None,
             "strategy": {"name": strategy} if isinstance(strategy, str) else strategy,
             "rounds": rounds if rounds is None or isinstance(rounds, Mapping) else {"total": rounds},
             "metrics": _entries(metrics, lambda name: {"name": name}),

@@ -28,6 +28,7 @@ if TYPE_CHECKING:  # a silo that masks imports this module, and has no use for p
 
 NOT_ELIGIBLE = "DECLINE_NOT_ELIGIBLE"  # the protocol's name of the reason
 BUDGET_SPENT = "DECLINE_BUDGET_SPENT"
+DONE = "DECLINE_DONE"  # the silo's script has ended
 NO_MASKS = "NO_MASKS"  # in place of a reason to decline: the silo has dropped out of the secure sum
 
 
@@ -109,6 +110,7 @@ class Attempt(TrainingTask):
     replaced: int = 0  # standbys that have got one
     closed_at: float = 0.0
     continues: bool = False
+    ended: int = 0  # members whose script has ended
 
     def __post_init__(self) -> None:
         self.training = dict(self.cohort)
@@ -162,6 +164,7 @@ class Attempt(TrainingTask):
         if member is not None:
             member.progress, member.reason = progress, reason
             self.awaited_examples -= member.examples
+            self.ended += reason == DONE
 
     # ---- how the attempt ends
 
@@ -181,6 +184,8 @@ class Attempt(TrainingTask):
         if all_gone_at is not None and all_gone_at <= now:
             reason = "" if enough else self._shortage(self.accepted, reasons.QUORUM_LOST)
             return Verdict(enough, reason, False)
+        if self.ended and self.training:  # the others' scripts may still end, or fail
+            return None
         most = self.accepted + len(self.training)
         if most < self.quorum or self.accepted_examples + self.awaited_examples < terms.min_examples:
             return Verdict(False, self._shortage(most, reasons.QUORUM_LOST), False)
@@ -207,6 +212,10 @@ class Attempt(TrainingTask):
         """Whether so many silos have spent their privacy budget that the others cannot make up the quorum."""
         spent = sum(member.reason == BUDGET_SPENT for member in self.cohort.values())
         return spent > 0 and len(self.cohort) - spent < self.quorum
+
+    def failed_by_ended_scripts(self) -> bool:
+        """Whether some scripts have ended, and nothing else has gone wrong."""
+        return self.ended > 0 and self.ended + self.accepted == len(self.cohort)
 
     def survivors(self) -> frozenset[str]:
         accepted = (MemberProgress.FULL, MemberProgress.PARTIAL)

@@ -18,6 +18,7 @@ DECLINED = {  # by the protocol's names of the reasons
     "DECLINE_NOT_ELIGIBLE": "the silo's eligibility rules do not allow it now",
     "DECLINE_BUDGET_SPENT": "the privacy budget was spent",
     "DECLINE_OUT_OF_RANGE": "the update was not finite, or beyond limits.maxAbs: lower the learning rate, or raise it",
+    "DECLINE_DONE": "the script had ended",
     "NO_MASKS": "the client did not agree on masks in time, or refused its peers or the job's terms: see its log",
 }
 

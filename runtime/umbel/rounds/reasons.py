@@ -7,6 +7,8 @@ from typing import Final
 # Why a job is Complete.
 ALL_ROUNDS_COMMITTED: Final = "AllRoundsCommitted"
 STOP_CONDITION_MET: Final = "StopConditionMet"
+SCRIPTS_ENDED: Final = "ScriptsEnded"
+SOME_SCRIPTS_ENDED: Final = "SomeScriptsEnded"  # not all in the same round
 BUDGET_SPENT: Final = "BudgetSpent"  # Failed, if no round was committed
 PROGRAM_COMPLETE: Final = "ProgramComplete"
 

@@ -17,6 +17,8 @@ from umbel.rounds.stopping import EarlyStopping
 
 # The end of the message of a job that is Complete with its initial model.
 UNCHANGED = "but no silo has changed the model: check that the client trains the weights that it returns"
+# The ends of the message if the scripts of a job have not all ended in the same round.
+SOME_ENDED, TOO_FEW = "lacked silos whose scripts had ended", "too few to go on"
 
 
 @dataclass(slots=True)
@@ -35,6 +37,7 @@ class SavedState:
     trainings: int = 0  # with ``evaluations``: the attempts that were charged to the privacy budget
     evaluations: int = 0
     unchanged: int = 0  # committed rounds whose updates did not change the model
+    some_ended: int = 0  # committed rounds without the silos whose scripts had ended
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
@@ -83,6 +86,7 @@ class SavedState:
         return plain | {
             **({"charged": [self.trainings, self.evaluations]} if self.trainings or self.evaluations else {}),
             **({"unchanged": self.unchanged} if self.unchanged else {}),
+            **({"some_ended": self.some_ended} if self.some_ended else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
@@ -97,6 +101,7 @@ class SavedState:
             trainings=trainings,
             evaluations=evaluations,
             unchanged=data.get("unchanged", 0),
+            some_ended=data.get("some_ended", 0),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},

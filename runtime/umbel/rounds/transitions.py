@@ -15,7 +15,7 @@ from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import UNCHANGED
+from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -53,6 +53,8 @@ def _check_job_deadline(state: State) -> None:
 def _finish_job(state: State, end: do.Finish) -> None:
     saved = state.saved
     saved.outcome, saved.reason, saved.message = end.outcome, end.reason, end.message
+    if end.outcome == "Complete" and saved.some_ended:
+        saved.message += f"; {saved.some_ended} of them {SOME_ENDED}"
     if end.outcome == "Complete" and 0 < saved.committed == saved.unchanged:
         saved.message += f", {UNCHANGED}"
     _announce_end(state)
@@ -94,6 +96,16 @@ def _budget_spent(state: State) -> do.Finish:
     done = state.saved.committed
     message = f"repeated attempts have used up the privacy budget after {done} of {state.terms.total} rounds"
     return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
+
+
+def _scripts_ended(state: State, attempt: Attempt) -> do.Finish:
+    done, ended, silos = state.saved.committed, attempt.ended, len(attempt.cohort)
+    if ended == silos:
+        message = f"the scripts have ended after {done} rounds"
+    else:
+        message = f"{ended} of {silos} scripts have ended after {done} rounds, and the others are {TOO_FEW}"
+    reason = reasons.SCRIPTS_ENDED if ended == silos and not state.saved.some_ended else reasons.SOME_SCRIPTS_ENDED
+    return do.Finish("Complete" if done else "Failed", reason, message)
 
 
 def _has_gathered(state: State, *, wanted: int) -> bool:
@@ -227,6 +239,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     if not attempt.continues:
         _cancel_training(state, attempt)
     if verdict.commit:
+        state.saved.some_ended += attempt.ended > 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
         state.unmasking = state.masked
@@ -235,6 +248,9 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         else:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
+    if state.end is None and attempt.failed_by_ended_scripts():
+        state.end = _scripts_ended(state, attempt)
+        return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if state.end is None and state.terms.noise is not None and attempt.failed_by_budgets():
         state.end = _budget_spent(state)
     excused = attempt.failed_by_ineligibility(

@@ -93,7 +93,7 @@ def run_job(
             CommandLines(
                 run,
                 identities,
-                job.spec.app.client,
+                job.spec.app.reference,
                 manifest,
                 debugged,
                 scheme,

@@ -65,7 +65,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     """Yields the names and values of the settings that explain the curves."""
     spec, rounds = job.spec, job.spec.rounds
     parameters = ", ".join(f"{name} {value}" for name, value in spec.strategy.parameters.items())
-    yield "client", spec.app.client
+    yield ("script", spec.app.command.line) if spec.app.command else ("client", spec.app.client)
     if spec.app.config:
         yield "config", ", ".join(f"{name} {scalar(value)}" for name, value in spec.app.config.items())
     if own := spec.settings().own:  # only the names, since a report has no number of a single silo

@@ -51,6 +51,14 @@ class Unsuitable(Unsupported):
     """The error for code that is incompatible with the job, whatever a silo's data. It ends a simulation at once."""
 
 
+class ScriptFailed(Unsupported):
+    """The error for a job's script that has ended with an error. The text has the script's line."""
+
+
+class Done(UmbelError):
+    """The answer of a script that has ended, or that does not validate the task's model. It is no failure."""
+
+
 @dataclass(frozen=True, slots=True)
 class Buffer:
     """An array of the model that is not trained, such as BatchNorm statistics or a counter. `umbel.buffer` makes one.

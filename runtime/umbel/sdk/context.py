@@ -114,6 +114,8 @@ class Context:
     _weight: int = field(default=0, repr=False)  # the silo's weight in the mean of buffers; 0: its number of examples
     _single_updates: bool = field(default=False, repr=False)  # the strategy picks among updates, and takes no mean
     _only_initial: bool = field(default=False, repr=False)  # nothing follows `initial`, so its arrays may be views
+    _job: Any = field(default=None, repr=False)  # the `JoinedJob`, for a script
+    _published: Mapping[str, float] = field(default_factory=dict, repr=False)  # each metric's last value, for a script
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "config", copied(self.config))

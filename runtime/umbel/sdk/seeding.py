@@ -101,16 +101,17 @@ def seed_each(first: int, second: int, third: int) -> None:
 
 
 @contextlib.contextmanager
-def while_importing() -> Iterator[None]:
+def while_importing(seed: int = 0) -> Iterator[None]:
     """Seeds the default generators for the import of the user's module, so that a model that is made there is the same
-    in each process and each run. The seed is fixed, because a silo imports its code before it knows the job."""
-    first, second, third = seeds_of(0, 0, [""])[0]
+    in each process and each run. A client gets the default seed, because a silo imports it before it knows the job.
+    """
+    first, second, third = seeds_of(seed, 0, [""])[0]
     random.seed(first)
     np.random.seed(second)
     if (torch := sys.modules.get("torch")) is not None:
         # `seed_each` would look for GPUs. That starts CUDA, before the module could set CUDA_VISIBLE_DEVICES.
         torch.manual_seed(third)
-    sys.meta_path.insert(0, finder := _TorchSeeder())
+    sys.meta_path.insert(0, finder := _TorchSeeder(third))
     try:
         yield
     finally:
@@ -121,7 +122,8 @@ class _TorchSeeder:
     """An import hook that seeds torch as soon as the user's module has imported it. Importing torch beforehand would
     cost every other client seconds."""
 
-    _searching = False
+    def __init__(self, seed: int) -> None:
+        self._seed, self._searching = seed, False
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         if name != "torch" or self._searching:
@@ -137,7 +139,7 @@ class _TorchSeeder:
             def execute(torch: Any) -> None:
                 del loader.exec_module
                 loader.exec_module(torch)
-                torch.manual_seed(seeds_of(0, 0, [""])[0][2])
+                torch.manual_seed(self._seed)
 
             loader.exec_module = execute
         return spec

@@ -189,7 +189,7 @@ async def from_app(
         training = Path(scratch) / "training.json"
         training.write_text(json.dumps(training_of(job, file)), "utf-8")
         arguments = [
-            *("--client", job.spec.app.client),
+            *("--client", job.spec.app.reference),
             *("--seed", str(job.spec.seed)),
             *("--config", f"@{config}"),
             *("--local-parameters", json.dumps(list(job.spec.model.local_parameters))),

@@ -145,7 +145,8 @@ def task(
 
 def committed(coordinator: Coordinator, silo: str) -> pb.Committed:
     receipt, round = coordinator.receipts.of(silo)
-    return pb.Committed(receipt=receipt, round=round, best_round=coordinator.recorder.best_round)
+    recorder = coordinator.recorder
+    return pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
 
 
 def wrap_up(action: do.SendWrapUp) -> pb.ServerMessage:

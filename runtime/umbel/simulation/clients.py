@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import UmbelError, described, place_of
@@ -35,6 +35,7 @@ class Clients(ABC):
 
     batch = 1
     partitions: Sequence[str] = ()
+    published: Mapping[str, float] = {}  # see `UserCodeCaller`
 
     def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan

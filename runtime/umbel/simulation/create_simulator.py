@@ -17,6 +17,7 @@ from umbel.masking.server_side import aggregation_of
 from umbel.privacy import silo as silo_privacy
 from umbel.sdk.api import Client, Unsupported
 from umbel.server import initial_model
+from umbel.simulation import scripts
 from umbel.simulation.baselines import MODEL, Baseline, CentralBaseline, LocalBaseline
 from umbel.simulation.client_store import ClientStore
 from umbel.simulation.clients import ClientError, Clients, fault_of
@@ -46,6 +47,8 @@ def create_simulator(
     """
     allocator.keep_freed_for_training()
     spec = plan.job.spec
+    if spec.app.script:
+        scripts.refuse_settings(plan, spread=machines.workers > 1 or bool(machines.dask))
     local = spec.model.local_parameters
     if spec.model.initial.from_ == "Checkpoint":
         found, own = _from_checkpoint(app, plan, complain)
@@ -92,7 +95,7 @@ def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedMode
     try:
         initial.check_job(app, training, spec.seed, spec.app.config, spec.model.local_parameters, made=made)
     except initial.JobRefused as error:
-        raise ClientError(f"spec.app.client: {error}") from error
+        raise ClientError(str(error) if str(error).startswith("spec.") else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:
         raise ClientError(f"spec.app.client: {fault_of('initial', error)}") from error
 

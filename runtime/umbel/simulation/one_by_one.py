@@ -20,7 +20,8 @@ from umbel.core.participant import Participant
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.errors import described, place_of
 from umbel.frameworks.common.adapter import Adapter
-from umbel.sdk.api import Client, Unsuitable
+from umbel.rounds.attempt import DONE
+from umbel.sdk.api import Client, Done, Unsuitable
 from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import as_count
 from umbel.sdk.seeding import seed_globals
@@ -160,7 +161,7 @@ class OneByOne(Clients, UserCodeCaller):
     def fault(self, method: str, error: BaseException) -> str:
         if isinstance(error, Unsuitable | ClientError):
             raise error
-        return fault_of(method, error)
+        return DONE if isinstance(error, Done) else fault_of(method, error)
 
     def context(self, silo: str, fields: dict[str, Any]) -> Context:
         own = {"silo": silo, "dataset": self.plan.dataset_for(silo), "rounds": self._rounds, **fields}
@@ -185,7 +186,7 @@ def _limited(share: float) -> Progress:
     """Returns a progress that stops the client after this share of its steps."""
     progress = Progress(stop=NEVER)
     if share < 1.0:
-        progress.ask = _asks(progress, share)
+        progress.ask, progress.share = _asks(progress, share), share
     return progress
 
 

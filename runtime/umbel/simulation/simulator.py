@@ -31,6 +31,7 @@ from umbel.core.silo_state import State
 from umbel.core.task_batch import TaskBatch
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.rounds.attempt import DONE
 from umbel.rounds.members.population import SESSION
 from umbel.rounds.view import View
 from umbel.simulation.client_store import ClientStore
@@ -220,9 +221,7 @@ class Simulator:
             return
         trained, examined = received.trained, received.examined[place]
         if place in trained.failed:
-            self._complain(f"{silo}: {trained.failed[place]}")
-            self._feed(ev.Declined(silo, *attempt, False, "DECLINE_ERROR"))
-            return
+            return self._feed(ev.Declined(silo, *attempt, False, self._why_declined(silo, trained.failed[place])))
         self._network.sent += 1
         scalars = trained.scalars[place]
         if fault := (self._needs_scalars and self._server.missing_scalar(scalars)) or examined.fault:
@@ -246,6 +245,12 @@ class Simulator:
         if refusal := self._coordinator.take_update(arrival):
             self._refused(silo, "update", refusal.reason)
 
+    def _why_declined(self, silo: str, fault: str) -> str:
+        if fault == DONE:
+            return DONE
+        self._complain(f"{silo}: {fault}")
+        return "DECLINE_ERROR"
+
     def _refused(self, silo: str, what: str, fault: str) -> None:
         if fault:
             why = refused(pb.RejectReason.Value(fault), self.clients.job.max_abs)
@@ -262,8 +267,7 @@ class Simulator:
         for work, answers in self.clients.evaluate_each(works):
             for silo, found in zip(work.silos, answers, strict=True):
                 if isinstance(found, str):
-                    self._complain(f"{silo}: {found}")
-                    self._feed(ev.Declined(silo, round, attempt, True, "DECLINE_ERROR"))
+                    self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, found)))
                     continue
                 for remark in found.remarks:
                     self._complain(remark)
@@ -305,6 +309,8 @@ class Simulator:
                 self._network.open(action.cohort)
             case do.OpenEvaluation():
                 self.measured = []
+            case do.Release():
+                self.clients.published = self._coordinator.recorder.published
             case do.Commit():
                 self._open = NONE
             case do.Abandon():

@@ -15,6 +15,7 @@ class DeclineReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     DECLINE_UNSUPPORTED: _ClassVar[DeclineReason]
     DECLINE_BUDGET_SPENT: _ClassVar[DeclineReason]
     DECLINE_OUT_OF_RANGE: _ClassVar[DeclineReason]
+    DECLINE_DONE: _ClassVar[DeclineReason]
 
 class Phase(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -63,6 +64,7 @@ DECLINE_NOT_ELIGIBLE: DeclineReason
 DECLINE_UNSUPPORTED: DeclineReason
 DECLINE_BUDGET_SPENT: DeclineReason
 DECLINE_OUT_OF_RANGE: DeclineReason
+DECLINE_DONE: DeclineReason
 PHASE_UNSPECIFIED: Phase
 TRAIN: Phase
 EVALUATE: Phase
@@ -338,14 +340,23 @@ class Task(_message.Message):
     def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ...) -> None: ...
 
 class Committed(_message.Message):
-    __slots__ = ("receipt", "round", "best_round")
+    __slots__ = ("receipt", "round", "best_round", "published")
+    class PublishedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
     BEST_ROUND_FIELD_NUMBER: _ClassVar[int]
+    PUBLISHED_FIELD_NUMBER: _ClassVar[int]
     receipt: int
     round: int
     best_round: int
-    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ...) -> None: ...
+    published: _containers.ScalarMap[str, float]
+    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ..., published: _Optional[_Mapping[str, float]] = ...) -> None: ...
 
 class WrapUp(_message.Message):
     __slots__ = ("round", "attempt", "seconds_left")

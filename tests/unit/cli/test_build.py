@@ -328,3 +328,19 @@ def test_an_image_for_another_platform_than_the_one_asked_for_is_not_pushed(
     assert run(["build", str(job), "--push=a.example/b", "--no-check", f"--build-option=--platform={platform}"]) == 2
     assert fault in capsys.readouterr().err
     assert load(job).spec.app.image is None
+
+
+def test_a_scripts_sample_goes_into_the_image_but_no_other_table(tmp_path: Path) -> None:
+    for name in ("sample/rows.csv", "data/rows.csv", "patients.csv"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("1,2\n")
+    containerfile, ignore = recipe.write(tmp_path), tmp_path / ".dockerignore"
+    for _ in range(2):
+        credentials.publish_sample(containerfile, "docker", "sample")
+    assert [line for line in ignore.read_text().splitlines() if "!sample" in line] == ["!sample", "!sample/rows.csv"]
+    credentials.refuse_in(containerfile, "docker")
+    with pytest.raises(CliError, match=r"data/rows\.csv is among your data"):
+        credentials.publish_sample(containerfile, "docker", "data/rows.csv")
+    (tmp_path / "sample/.env").write_text("TOKEN=1\n")
+    with pytest.raises(CliError, match="a file for passwords"):
+        credentials.refuse_in(containerfile, "docker")

@@ -78,7 +78,7 @@ spec:
             description: What the job is to do.
             type: object
             x-kubernetes-validations:
-            - rule: has(self.app.client) || has(self.analysis)
+            - rule: has(self.app.client) || has(self.app.script) || has(self.analysis)
               message: is missing; name your client as module:object, or give spec.analysis
               fieldPath: .app.client
               reason: FieldValueRequired
@@ -88,6 +88,22 @@ spec:
               message: is missing; name the image with your code
               fieldPath: .app.image
               reason: FieldValueRequired
+            - rule: has(self.app.script) || !has(self.app.args)
+              message: is only for a script; give spec.app.script, or leave it out
+              fieldPath: .app.args
+            - rule: has(self.app.script) || !has(self.app.sample)
+              message: is only for a script; give spec.app.script, or leave it out
+              fieldPath: .app.sample
+            - rule: >-
+                !has(self.app.script) || !has(self.app.client) || self.app.client == 'umbel.script:app'
+              message: is given as well as spec.app.client; keep one of the two
+              fieldPath: .app.script
+            - rule: >-
+                !has(self.app.script) || has(self.app.sample) || !has(self.app.args) || !self.app.args.exists(word,
+                word.contains('{data}'))
+              message: is missing, and the server needs it as {data} to make the initial model; name a
+                file or folder with a few public or blank rows
+              fieldPath: .app.sample
             - rule: >-
                 !has(self.analysis) || !has(self.analysis.rulesApplyTo) || self.analysis.rulesApplyTo
                 != 'Sum' || has(self.privacy.secureAggregation)
@@ -676,6 +692,55 @@ spec:
               message: tracking is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .tracking
+            - rule: '!(has(self.app.script) && (has(self.analysis)))'
+              message: analysis is incompatible with spec.app.script, which trains a model; keep one of
+                the two
+              fieldPath: .analysis
+            - rule: '!(has(self.app.script) && (has(self.app.program) && (!has(self.analysis))))'
+              message: it is incompatible with spec.app.script, which trains a model; keep one of the
+                two
+              fieldPath: .app.program
+            - rule: '!(has(self.app.script) && (has(self.privacy.differentialPrivacy)))'
+              message: privacy.differentialPrivacy is incompatible with spec.app.script, whose steps Umbel
+                cannot bound; make a client with `federate`, and name it in spec.app.client
+              fieldPath: .privacy.differentialPrivacy
+            - rule: '!(has(self.app.script) && (has(self.pool)))'
+              message: pool is incompatible with spec.app.script, which has to train in every round; make
+                a client with `federate`, and name it in spec.app.client
+              fieldPath: .pool
+            - rule: '!(has(self.app.script) && (has(self.siloSelector)))'
+              message: siloSelector is incompatible with spec.app.script, which has to train in every
+                round; list the silos in spec.silos
+              fieldPath: .siloSelector
+            - rule: >-
+                !(has(self.app.script) && (has(self.rounds.mode) && self.rounds.mode == 'Buffered'))
+              message: Buffered is incompatible with spec.app.script, which has to train in every round;
+                use Synchronous, or make a client with `federate`, and name it in spec.app.client
+              fieldPath: .rounds.mode
+            - rule: '!(has(self.app.script) && (has(self.rounds.updates) && (self.rounds.updates < size(self.silos))))'
+              message: less than the number of silos is incompatible with spec.app.script, which has to
+                train in every round; leave it out, and set spec.rounds.quorum
+              fieldPath: .rounds.updates
+            - rule: '!(has(self.app.script) && (has(self.rounds.total) && (self.rounds.total == 0)))'
+              message: 0 is incompatible with spec.app.script, which trains; make a client with `federate`,
+                and name it in spec.app.client
+              fieldPath: .rounds.total
+            - rule: '!(has(self.app.script) && (has(self.evaluation.everyRounds) && (self.evaluation.everyRounds
+                > 1)))'
+              message: more than 1 is incompatible with spec.app.script, which decides itself when it
+                validates; leave it out
+              fieldPath: .evaluation.everyRounds
+            - rule: >-
+                !(has(self.app.script) && (has(self.strategy.name) && (self.strategy.name.contains(':')
+                || self.strategy.name in ['Ditto', 'APFL', 'q-FedAvg'])))
+              message: a strategy of your own, or one of Ditto, APFL, q-FedAvg, is incompatible with spec.app.script,
+                whose training cannot be called like a function; make a client with `federate`, and name
+                it in spec.app.client
+              fieldPath: .strategy.name
+            - rule: '!(has(self.app.script) && (has(self.continueFrom)))'
+              message: continueFrom is incompatible with spec.app.script, which runs once; start from
+                that job's model with spec.model.initial
+              fieldPath: .continueFrom
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -724,10 +789,34 @@ spec:
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._/:-]*(@sha256:[0-9a-f]{64})?$
                   client:
                     description: The umbel.Client, as module:object. With a program, it is the object
-                      that has the questions. Not needed for spec.analysis.
+                      that has the questions. Not needed for spec.analysis or with `script`.
                     type: string
                     maxLength: 253
                     pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
+                  script:
+                    description: 'In place of `client`: a training script that uses `umbel.script`, as
+                      a path relative to the manifest. The job ends when the scripts do, and spec.rounds.total
+                      is a cap.'
+                    type: string
+                    maxLength: 253
+                    pattern: ^([A-Za-z0-9_][A-Za-z0-9_.-]*/)*[A-Za-z0-9_][A-Za-z0-9_.-]*\.py$
+                  args:
+                    description: >-
+                      The script's arguments. `{data}` stands for the path of the silo's dataset.
+                    type: array
+                    maxItems: 96
+                    x-kubernetes-list-type: atomic
+                    items:
+                      type: string
+                      maxLength: 200
+                      pattern: ^[^\x00-\x1f\x7f\x24]*$
+                  sample:
+                    description: A file or folder with a few public or blank rows, relative to the manifest.
+                      The server runs the script up to its loop with this as `{data}`, to get the initial
+                      model. Every silo can read it.
+                    type: string
+                    maxLength: 253
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*(/[A-Za-z0-9_][A-Za-z0-9_.-]*)*/?$
                   program:
                     description: A function, as module:function, that runs in place of training and asks
                       the silos questions.
@@ -757,6 +846,21 @@ spec:
                     one with spec.continueFrom
                   reason: FieldValueForbidden
                   fieldPath: .client
+                - rule: 'has(self.script) ? has(oldSelf.script) && self.script == oldSelf.script : !has(oldSelf.script)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .script
+                - rule: 'has(self.args) ? has(oldSelf.args) && self.args == oldSelf.args : !has(oldSelf.args)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .args
+                - rule: 'has(self.sample) ? has(oldSelf.sample) && self.sample == oldSelf.sample : !has(oldSelf.sample)'
+                  message: cannot change once the job exists; apply a new job, which may continue this
+                    one with spec.continueFrom
+                  reason: FieldValueForbidden
+                  fieldPath: .sample
                 - rule: 'has(self.program) ? has(oldSelf.program) && self.program == oldSelf.program :
                     !has(oldSelf.program)'
                   message: cannot change once the job exists; apply a new job, which may continue this

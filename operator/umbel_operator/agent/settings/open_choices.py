@@ -40,6 +40,8 @@ def _unasked(site: SiteFile) -> Iterator[OpenChoice]:
     for name, patterns in (("clients", policy.clients), ("namespaces", policy.namespaces), ("jobs", policy.jobs)):
         if "*" in patterns:
             yield OpenChoice(f"policy.{name}", f"any {'client module' if name == 'clients' else name[:-1]}")
+    if any("*" in pattern for pattern in policy.scripts):
+        yield OpenChoice("policy.scripts", "a script's arguments")
     if not policy.privacy.min_cohort:
         yield OpenChoice("policy.privacy.minCohort", "the minimum number of silos behind a released value")
     if not policy.privacy.min_examples:

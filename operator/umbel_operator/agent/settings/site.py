@@ -19,7 +19,7 @@ from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.privacy.settings import PrivacyMinimum
 from umbel_operator.agent.settings.eligibility import unmeasurable
 from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset, unusable, writable_data
-from umbel_operator.agent.settings.site_values import EVERY, Folder, Patterns, Variable, wrong
+from umbel_operator.agent.settings.site_values import EVERY, CommandPattern, Folder, Patterns, Variable, wrong
 
 DEFAULT_RESOURCES = Resources(requests={"cpu": "100m", "memory": "256Mi"}, limits={"cpu": "1", "memory": SILO_MEMORY})
 
@@ -45,6 +45,12 @@ class Policy(Part):
     )
     clients: Patterns = Field(
         default=EVERY, description="Patterns of the values of spec.app.client that may run, as module:object."
+    )
+    scripts: tuple[CommandPattern, ...] = Field(
+        default=(),
+        max_length=256,
+        description="Patterns of the scripts that may run, each with its arguments, like `train.py --data {data}`. A "
+        "`*` allows any arguments, with which the job's author may make the script do anything that it can.",
     )
     algorithms: Patterns = Field(
         default=(), description="Patterns of custom algorithms, as module:Class, whose client-side logic may run here."

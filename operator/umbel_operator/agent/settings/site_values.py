@@ -9,6 +9,7 @@ from typing import Annotated
 from pydantic import AfterValidator, Field
 from pydantic_core import PydanticCustomError
 
+from umbel.common.script_command import LONGEST_REFERENCE
 from umbel.manifest.errors import shown
 from umbel.manifest.fields.scalars import Integer
 
@@ -58,6 +59,7 @@ EVERY: tuple[str, ...] = ("*",)
 SecretKey = Annotated[str, Field(strict=True, max_length=253), AfterValidator(_key)]
 Pattern = Annotated[str, Field(strict=True, min_length=1, max_length=512), AfterValidator(_pattern)]
 Patterns = Annotated[tuple[Pattern, ...], Field(max_length=256)]
+CommandPattern = Annotated[str, Field(strict=True, min_length=1, max_length=LONGEST_REFERENCE)]
 Cidr = Annotated[str, Field(strict=True, max_length=64), AfterValidator(_network)]
 Port = Annotated[Integer, Field(ge=1, le=65535)]
 SubPath = Annotated[str, Field(strict=True, max_length=1024), AfterValidator(_inside)]

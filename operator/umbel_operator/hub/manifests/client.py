@@ -46,6 +46,7 @@ def federated_client(
     said = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
     app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
+    script = app.reference if app.script else ""
     algorithm = strategy if ":" in strategy else ""
     server = ServerModel.model_construct(url=url, name=server_name(job.name, job.namespace)) if url else None
     earlier = EarlierJobModel.model_construct(name=continues["name"], uid=continues["uid"]) if continues else None
@@ -54,7 +55,7 @@ def federated_client(
         silo=participant.name,
         desired_state=desired,
         trust_domain=settings.trust_domain,
-        app=AppModel.model_construct(image=app.image, client=app.client, **_given(algorithm=algorithm)),
+        app=AppModel.model_construct(image=app.image, client=app.client, **_given(script=script, algorithm=algorithm)),
         dataset=participant.dataset,
         resources=ResourcesModel.model_construct(**participant.resources.model_dump(mode="json")),
         privacy=PrivacyModel.model_construct(

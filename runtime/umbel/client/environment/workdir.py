@@ -21,6 +21,8 @@ log = logging.getLogger("umbel.client")
 SOURCE = "UMBEL_WORKDIR_SOURCE"
 NAME = "umbel-work"
 
+_entered: tuple[str, str] | None = None  # the arguments of `enter`, with which a child process can do the same
+
 
 def is_read_only() -> bool:
     return not os.access(".", os.W_OK)
@@ -35,14 +37,31 @@ def provided(parent: Path, *, alone: bool) -> Iterator[str]:
     if not os.path.isdir(os.environ.get(SOURCE, "")) and not is_read_only():
         yield ""
         return
-    overlay, link = _overlay(parent), parent / NAME
+    with _prepared(_overlay(parent), parent, alone=alone):
+        yield str(parent)
+
+
+@contextlib.contextmanager
+def for_child(parent: Path, *, shared: bool) -> Iterator[tuple[str, str]]:
+    """Yields the arguments of `enter` for a child process. ``shared``: if this process has a working directory of its
+    own, the child gets the same."""
+    if _entered and shared:
+        yield _entered
+        return
+    with _prepared(overlay := _overlay(parent, _entered[1] if _entered else ""), parent, alone=True):
+        yield str(parent), str(overlay.source)
+
+
+@contextlib.contextmanager
+def _prepared(overlay: Overlay, parent: Path, *, alone: bool) -> Iterator[None]:
+    link = parent / NAME
     if alone:
         overlay.prune()  # what a killed client has left may be out of date
     parent.mkdir(parents=True, exist_ok=True)
     with contextlib.suppress(FileExistsError):
         link.symlink_to(overlay.path.relative_to(overlay.root.parent))
     try:
-        yield str(parent)
+        yield
     finally:
         if alone:
             overlay.prune()
@@ -50,11 +69,13 @@ def provided(parent: Path, *, alone: bool) -> Iterator[str]:
                 link.unlink(missing_ok=True)
 
 
-def enter(parent: str) -> None:
+def enter(parent: str, source: str = "") -> None:
     """Moves this process into the working directory below ``parent``, for the rest of its life."""
+    global _entered
     if not parent:
         return
-    overlay = _overlay(Path(parent))
+    overlay = _overlay(Path(parent), source)
+    _entered = os.path.abspath(parent), str(overlay.source)
     overlay.fill()
     if shared := next((path for path in overlay.uncopied if os.access(path, os.W_OK)), None):
         text = f"{shared} is too large to be copied for each silo; do not save a checkpoint under its name"
@@ -65,6 +86,6 @@ def enter(parent: str) -> None:
     sys.addaudithook(overlay.audit)
 
 
-def _overlay(parent: Path) -> Overlay:
-    named = os.environ.get(SOURCE, "")
+def _overlay(parent: Path, source: str = "") -> Overlay:
+    named = source or os.environ.get(SOURCE, "")
     return Overlay(Path(named) if os.path.isdir(named) else Path.cwd(), parent / f".{NAME}")

@@ -79,6 +79,7 @@ class TaskRequest:
     committed_round: int = 0
     best_round: int | None = None
     steps: int = 0  # if not 0, the training stops after so many
+    published: Mapping[str, float] = field(default_factory=dict)  # as in the protocol's `Committed`
 
     @property
     def version(self) -> int:
@@ -131,6 +132,7 @@ class DeclinedReply:
     reason: str
     unsupported: bool = False
     failure: Message | None = None
+    done: bool = False  # see `umbel.sdk.api.Done`
 
 
 Result = TrainingReply | EvaluationReply | DeclinedReply

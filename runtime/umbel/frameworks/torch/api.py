@@ -11,8 +11,8 @@ import torch
 from umbel.frameworks.common.adapter import Evaluate, Steps, Train
 from umbel.frameworks.common.examples import Count, ExamplesOf
 from umbel.frameworks.torch.adapter import Source, TorchClient
-from umbel.frameworks.torch.managed_module import as_sent, as_tensor, by_plain_name, names_by_tensor
 from umbel.frameworks.torch.parallel.client import Parallel, ParallelClient
+from umbel.frameworks.torch.tensors import as_sent, as_tensor, by_plain_name, names_by_tensor
 from umbel.sdk.api import Client
 from umbel.sdk.model_file import ModelFile
 from umbel.sdk.model_file import ModelFileError as ModelFileError

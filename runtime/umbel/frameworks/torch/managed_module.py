@@ -6,21 +6,25 @@ same objects. So an optimizer, a closure or a compiled graph that the script kee
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
 import torch
-from torch.nn.parallel import DataParallel, DistributedDataParallel
-from torch.optim.swa_utils import AveragedModel
 
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.inferred.torch.kept_optimizers import KeptOptimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState
 from umbel.frameworks.torch.module_snapshot import FrozenSample, ModuleSnapshot, OriginalTensor, is_frozen
-from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors, Unsupported
-from umbel.sdk.arrays import as_array
+from umbel.frameworks.torch.tensors import (
+    as_received,
+    as_sent,
+    by_plain_name,
+    names_by_tensor,
+    refuse_sharded,
+    registered_tensors,
+)
+from umbel.sdk.api import Buffer, Frozen, ReturnError, Tensors
 from umbel.sdk.context import Context
 
 CHANGED = {  # the key: whether the tensor is a parameter
@@ -30,10 +34,6 @@ CHANGED = {  # the key: whether the tensor is a parameter
     False: "held infinities when the module was made, so it stays in the silo; the script changed it: let the factory "
     "begin with finite values",
 }
-SHARDED = (
-    'is sharded by FSDP or as a DTensor outside of `parallel`; write federate(…, parallel="fsdp"), or give '
-    "`parallel` the function that calls fully_shard"
-)
 
 
 class ManagedModule:
@@ -47,7 +47,7 @@ class ManagedModule:
         self._module = made
         self.refuse_sharded()
         self._tensors = by_plain_name(made)
-        self._wrapped = dict(zip(self._tensors, _tensors(made), strict=True))
+        self._wrapped = dict(zip(self._tensors, registered_tensors(made), strict=True))
         self._names = names_by_tensor(self._tensors)
         self._keys: dict[str, str | None] = {name: name for name in self._tensors}
         self.frozen = {name: FrozenSample(t) for name, t in self._tensors.items() if is_frozen(t)}
@@ -244,74 +244,6 @@ class ManagedModule:
         Only a job that an older version has started has them."""
         others = parameters.keys() - self._keys.values()
         return {name: parameters[name] for name in others & self._module.state_dict().keys()} if others else {}
-
-
-def as_tensor(array: Any) -> torch.Tensor:
-    if array.dtype.name == "bfloat16":
-        return torch.from_numpy(array.view(np.uint16)).view(torch.bfloat16)
-    return torch.from_numpy(array)
-
-
-def as_sent(tensor: torch.Tensor) -> Any:
-    """Converts a tensor of the module. Complex numbers are sent as pairs of real ones."""
-    return as_array(torch.view_as_real(tensor.detach().resolve_conj()) if tensor.is_complex() else tensor)
-
-
-def as_received(array: Any, own: torch.Tensor) -> torch.Tensor:
-    """Converts an array of the job's model for the module's ``own`` tensor."""
-    value = as_tensor(array)
-    return torch.view_as_complex(value) if own.is_complex() and value.shape[-1:] == (2,) else value
-
-
-def _tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:
-    """Returns the parameters and registered buffers of `state_dict`. A layer may put other tensors there, such as the
-    constants of its quantization, which every silo makes for itself."""
-    found = {n: t for n, t in module.state_dict(keep_vars=True).items() if isinstance(t, torch.Tensor)}
-    registered = {*module.parameters(), *module.buffers()}
-    others = [name for name, tensor in found.items() if tensor not in registered and not tensor.requires_grad]
-    addresses = {tensor.data_ptr() for tensor in registered if not tensor.is_sparse} if others else set()
-    for name in others:
-        if found[name].data_ptr() not in addresses:  # else it is a detached parameter or buffer
-            del found[name]
-    return found
-
-
-def refuse_sharded(model: torch.nn.Module | Mapping[str, Any]) -> None:
-    """Raises Unsupported if a module or a `state_dict` is spread over ranks. A tensor of it has no memory of its own to
-    read, or only a part of the values."""
-    fsdp, tensors = sys.modules.get("torch.distributed.fsdp"), sys.modules.get("torch.distributed.tensor")
-    kinds = ((fsdp, "FSDPModule"), (fsdp, "FullyShardedDataParallel"), (tensors, "DTensor"))
-    sharded = tuple(getattr(package, name) for package, name in kinds if hasattr(package, name))
-    if not sharded:
-        return
-    parts = model.items() if isinstance(model, Mapping) else (*model.named_modules(), *model.named_parameters())
-    for name, part in parts:
-        if isinstance(part, sharded):
-            raise Unsupported(f"{repr(name) if name else 'the module'} {SHARDED}")
-
-
-def by_plain_name(module: torch.nn.Module) -> dict[str, torch.Tensor]:
-    """Returns the tensors of `state_dict` by their names in the plain module, without the prefixes that are added by
-    compiling it, by averaging its steps, or by training on several devices."""
-    wrapping = DataParallel | DistributedDataParallel | AveragedModel
-    wrappers = [path for path, part in module.named_modules() if isinstance(part, wrapping)]
-    return {plain(name, wrappers): tensor for name, tensor in _tensors(module).items()}
-
-
-def names_by_tensor(tensors: Mapping[str, torch.Tensor]) -> list[list[str]]:
-    """Returns the names of each tensor. Tied weights have several."""
-    names: dict[int, list[str]] = {}
-    for name, tensor in tensors.items():
-        names.setdefault(id(tensor), []).append(name)
-    return list(names.values())
-
-
-def plain(name: str, wrappers: list[str]) -> str:
-    for path in sorted(wrappers, key=len, reverse=True):
-        inner = f"{path}.module." if path else "module."
-        if name.startswith(inner):
-            name = f"{path}.{name.removeprefix(inner)}" if path else name.removeprefix(inner)
-    return ".".join(part for part in name.split(".") if part != "_orig_mod")
 
 
 def computed(module: torch.nn.Module, name: str) -> torch.Tensor | None:

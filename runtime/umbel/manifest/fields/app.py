@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import ConfigDict, Field, model_validator
 from pydantic_core import PydanticCustomError
 
+from umbel.common.script_command import ARGUMENT, INSIDE, SCRIPT, ScriptCommand
 from umbel.manifest.fields.config import Config
 from umbel.manifest.fields.scalars import (
     GLOB,
@@ -39,13 +40,37 @@ class App(Part):
     )
     client: Annotated[str, Field(strict=True, max_length=253, pattern=OBJECT)] = Field(
         description="The umbel.Client, as module:object. With a program, it is the object that has the "
-        "questions. Not needed for spec.analysis."
+        "questions. Not needed for spec.analysis or with `script`."
+    )
+    script: Annotated[str, Field(strict=True, max_length=253, pattern=SCRIPT)] | None = Field(
+        default=None,
+        description="In place of `client`: a training script that uses `umbel.script`, as a path relative to the "
+        "manifest. The job ends when the scripts do, and spec.rounds.total is a cap.",
+    )
+    args: tuple[Annotated[str, Field(strict=True, max_length=200, pattern=ARGUMENT)], ...] | None = Field(
+        default=None,
+        max_length=96,
+        description="The script's arguments. `{data}` stands for the path of the silo's dataset.",
+    )
+    sample: Annotated[str, Field(strict=True, max_length=253, pattern=INSIDE)] | None = Field(
+        default=None,
+        description="A file or folder with a few public or blank rows, relative to the manifest. The server runs the "
+        "script up to its loop with this as `{data}`, to get the initial model. Every silo can read it.",
     )
     program: Annotated[str, Field(strict=True, max_length=253, pattern=OBJECT)] | None = Field(
         default=None,
         description="A function, as module:function, that runs in place of training and asks the silos questions.",
     )
     config: Config = Field(default_factory=dict, description="Your own settings; the client gets them with every call.")
+
+    @property
+    def command(self) -> ScriptCommand | None:
+        return ScriptCommand(self.script, self.args or (), self.sample or "") if self.script else None
+
+    @property
+    def reference(self) -> str:
+        """What a silo runs: the client as module:object, or the script with its arguments."""
+        return self.command.reference if self.command else self.client
 
 
 class Initial(Part):

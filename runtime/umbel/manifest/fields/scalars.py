@@ -11,6 +11,7 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PlainSerializer, model_validator
 from pydantic.alias_generators import to_camel
 
+from umbel.common.script_command import ARGUMENT, INSIDE, SCRIPT
 from umbel.manifest.rules import OBJECT as OBJECT
 
 LABEL = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
@@ -44,6 +45,9 @@ PATTERN_WORDS = {
         "is not of the form module:object",
         "write it like my_package.client:app; rename the file if its name has a '-'",
     ),
+    SCRIPT: ("is not a Python file in the job's folder", "write it like train.py or src/train.py"),
+    INSIDE: ("is not a path in the job's folder", "write it like sample or sample/rows.csv"),
+    ARGUMENT: ("has a '$' or a control character", "write the argument without it"),
     METRIC: ("is not a metric's name", "use letters, digits, '_', '-', '.' and '/', beginning with a letter"),
     QUANTITY: ("is not a quantity", "write it like 500m, 2 or 10Gi"),
     IMAGE: ("is not an image reference", "write it like registry.example.org/team/app@sha256:<64 hex digits>"),

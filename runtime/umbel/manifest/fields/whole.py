@@ -23,6 +23,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, model_validator
 
+from umbel.common.script_command import STAND_IN
 from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Metadata, Model
 from umbel.manifest.fields.config import Settings
@@ -170,6 +171,8 @@ class Spec(Part):
             return data
         stock = {} if data.get("analysis") is None else STOCK_APP
         given = {key: value for key, value in (data.get("app") or {}).items() if value is not None}
+        if "script" in given:
+            stock = stock | {"client": STAND_IN}
         return {**data, "app": stock | given}
 
     def analysis_json(self) -> dict[str, Any] | None:

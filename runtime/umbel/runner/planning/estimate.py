@@ -49,7 +49,7 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
         config.write_text(json.dumps(dict(job.spec.app.config)), "utf-8")
         child = subprocess.run(
             [
-                *(sys.executable, "-m", "umbel.client.initial", "--client", job.spec.app.client),
+                *(sys.executable, "-m", "umbel.client.initial", "--client", job.spec.app.reference),
                 *("--seed", str(job.spec.seed), "--config", f"@{config}"),
                 *("--local-parameters", json.dumps(list(job.spec.model.local_parameters))),
                 *("--training", json.dumps(training_of(job))),

@@ -128,7 +128,7 @@ def _main(request: Path, out: Path) -> None:
     job, data = FederatedJob.model_validate(given["job"]), {name: Path(path) for name, path in given["data"].items()}
     if given["try_train"]:
         workdir.enter(str(scratch))  # as in a silo, so that the script does not write into the user's folder
-    app = load(job.spec.app.client, [given["folder"]])
+    app = load(job.spec.app.reference, [given["folder"]])
     if not isinstance(app, Adapter):
         out.write_text(f"{NOT_TRIED}: `federate` has not made this client" if given["try_train"] else "", "utf-8")
         return

@@ -115,7 +115,7 @@ def _read(
     _check_different(variants)
     if any(variant.job.spec.app.program for variant in variants):
         raise CliError("an analysis or a program has no rounds to compare; use `umbel simulate`")
-    for client in dict.fromkeys(variant.job.spec.app.client for variant in variants):
+    for client in dict.fromkeys(variant.job.spec.app.reference for variant in variants):
         _check_loads(client, path)
     return variants
 

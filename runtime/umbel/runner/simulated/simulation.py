@@ -21,7 +21,7 @@ from umbel.partition import parts
 from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
-from umbel.rounds.saved_state import UNCHANGED
+from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
@@ -34,6 +34,7 @@ from umbel.runner.status import Status
 from umbel.server.initial_model import InitialModelError
 from umbel.server.storage import tensors
 from umbel.server.storage.model_uri import ModelUriError
+from umbel.simulation import scripts
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
@@ -114,7 +115,7 @@ def _train(
 ) -> SimulationResult:
     """Only this function refers to the user's client, so that its data can be freed when it returns."""
     parts.recent_digests.clear()
-    app = load(plan.job.spec.app.client, [machines.source])
+    app = load(plan.job.spec.app.reference, [machines.source])
     with rewound_without_checkpoint(run, presenter.note):
         simulator = create_simulator(app, plan, run.path, faults, machines)
     run.facts.partitions = list(simulator.clients.partitions)
@@ -195,13 +196,15 @@ class _Progress:
                 record = made.to_json() | details(simulator, made, self._faults)
                 history.write(json.dumps(record, separators=(",", ":")) + "\n")
                 self._take(records.parse(record))
+            if isinstance(simulator, Simulator):
+                scripts.finish(simulator, self._faults)
         except KeyboardInterrupt:
             stopped = True
         finally:
             self._write_model()
         self._show()
         end = simulator.end
-        if end and end.message.endswith(UNCHANGED):
+        if end and end.message.endswith((UNCHANGED, SOME_ENDED, TOO_FEW)):
             self._presenter.note(end.message)
         outcome = end.outcome if end and not stopped else STOPPED
         reason = f"{end.reason}: {end.message}" if end and outcome == "Failed" else end.reason if end else ""

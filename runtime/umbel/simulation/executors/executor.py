@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from umbel.client.loader import LoadError, load
+from umbel.client.scripts.client import ScriptClient
 from umbel.core.task_batch import Bytes, JoinedJob, TaskBatch
 from umbel.sdk.api import Client
 from umbel.sdk.many import ManyClients
@@ -16,6 +17,7 @@ from umbel.simulation.batched import BatchedClients
 from umbel.simulation.clients import ClientError
 from umbel.simulation.dry_run import dry_run
 from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.scripts import ScriptedSilos
 from umbel.simulation.settings import SimulationPlan
 from umbel.tensors import allocator
 
@@ -40,6 +42,8 @@ class WorkerSetup:
 
 def clients_of(app: Client, plan: SimulationPlan, job: JoinedJob) -> OneByOne:
     """Clients trained at once share their settings: where silos have some of their own, each is trained by itself."""
+    if isinstance(app, ScriptClient):
+        return ScriptedSilos(app, plan, job)
     if isinstance(app, ManyClients) and not plan.config.own:
         return BatchedClients(app, plan, job)
     return OneByOne(app, plan, job)
@@ -54,7 +58,7 @@ class Executor:
         logger.propagate = False
         logger.addHandler(logging.FileHandler(setup.log, delay=True) if setup.log else logging.NullHandler())
         try:
-            app = load(setup.plan.job.spec.app.client, [setup.source])
+            app = load(setup.plan.job.spec.app.reference, [setup.source])
         except LoadError as error:
             raise ClientError(str(error)) from error
         self._clients = clients_of(app, setup.plan, setup.job)

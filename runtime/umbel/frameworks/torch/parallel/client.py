@@ -19,8 +19,8 @@ from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 from umbel.frameworks.common.examples import Loader, sampler_of_ranks
 from umbel.frameworks.inferred.torch import optimizer_state
 from umbel.frameworks.torch.adapter import TorchClient
-from umbel.frameworks.torch.managed_module import as_tensor
 from umbel.frameworks.torch.parallel.led_client import LedClient
+from umbel.frameworks.torch.tensors import as_tensor
 from umbel.sdk.api import Evaluation, Unsupported, Update
 from umbel.sdk.arrays import as_array
 from umbel.sdk.batches import Batches

@@ -10,8 +10,9 @@ import torch
 from torch.distributed.fsdp import FSDPModule, FullyShardedDataParallel
 from torch.distributed.tensor import DTensor
 
-from umbel.frameworks.torch.managed_module import SHARDED, ManagedModule, as_received, as_sent, by_plain_name
+from umbel.frameworks.torch.managed_module import ManagedModule
 from umbel.frameworks.torch.parallel.group import RankGroup
+from umbel.frameworks.torch.tensors import SHARDED, as_received, as_sent, by_plain_name
 from umbel.sdk.api import ReturnError, Unsupported
 
 DIVERGED = (

@@ -1,0 +1,65 @@
+"""``python -m umbel.client.scripts DESCRIPTOR``: runs a job's script as ``python train.py`` would."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import sys
+import traceback
+from multiprocessing.connection import Connection
+
+from umbel import script
+from umbel.client.environment import workdir
+from umbel.common import lifeline
+from umbel.common.failure import CODE, Failure
+from umbel.errors import described, place_of
+from umbel.script.messages import EndedBadly
+from umbel.script.run import ScriptRun
+from umbel.script.silo_link import SiloLink
+from umbel.sdk import seeding
+from umbel.sdk.api import Unsupported
+
+NO_LOOP = "{} has ended before its first round; loop over `umbel.script.rounds(…)`"
+
+
+def main() -> int:
+    lifeline.hold()
+    os.set_inheritable(descriptor := int(sys.argv[1]), False)
+    connection = Connection(descriptor)
+    sys.argv, paths, seed, directory = connection.recv()
+    file, silo = sys.argv[0], SiloLink(connection)
+    sys.path[:0] = [os.path.dirname(file), *paths]
+    workdir.enter(*directory)
+    script._run = run = ScriptRun(silo)
+    os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
+    try:
+        with seeding.while_importing(seed):  # alike in all silos, so that they make the same model
+            runpy.run_path(file, run_name="__main__")
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:
+        if not isinstance(error, SystemExit) or error.code:
+            silo.send(_failed(error, os.path.basename(file)))
+            return 1
+    if not run.started:
+        silo.send(EndedBadly(NO_LOOP.format(os.path.basename(file)), True, CODE, ""))
+        return 1
+    run.end()
+    return 0
+
+
+def _failed(error: BaseException, name: str) -> EndedBadly:
+    failure = Failure.of(error)
+    if isinstance(error, Unsupported):
+        return EndedBadly(f"{place_of(error)}: {error}", True, failure.reason, failure.exception)
+    if isinstance(error, SystemExit):
+        text = f"{name} called sys.exit({error.code!r})" + "; check spec.app.args" * (error.code == 2)
+    else:
+        traceback.print_exception(error)
+        text = f"{name} raised {' '.join(described(error).split())}"
+    place = "" if isinstance(error, SyntaxError) else f" ({place_of(error)})"  # its text has the place
+    return EndedBadly(text + place, False, failure.reason, failure.exception)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,179 @@
+"""Presents a script to the participant as a client, so that every strategy, codec and protection works with it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from umbel.client.scripts.process import ScriptProcess
+from umbel.common.script_command import DATA, ScriptCommand
+from umbel.manifest import rules
+from umbel.manifest.traits import Trait
+from umbel.script.messages import CORRECTION, MODEL, Answer, LoopReached, ScriptTask, Trained, Validated
+from umbel.script.weights import digest_of
+from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Unsuitable, Unsupported, Update
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.steps import Progress
+from umbel.tensors.codecs import TOPK
+
+SAVED = "umbel/script"  # the checkpoint's name in ctx.state
+
+
+class ScriptClient(Client):
+    """The client of a job with spec.app.script. After a failure, the next task starts the script again.
+
+    Args:
+        paths: The job's folders. The script is looked for in them, and then in those of PYTHONPATH, as in an image.
+
+    Raises:
+        Unsuitable: The script is in none of these.
+    """
+
+    logged = False  # the script's output goes to a file in the silo's state directory
+    restarts = False  # for a trial: the script is started again after each training
+
+    def __init__(self, command: ScriptCommand, paths: Iterable[str]) -> None:
+        self._command = command
+        self._paths = [os.path.abspath(path) for path in paths]
+        folders = [*self._paths, *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))]
+        found = next((folder for folder in folders if Path(folder, command.script).is_file()), None)
+        if found is None:
+            raise Unsuitable(f"there is no file {command.script}; name it relative to the manifest's folder")
+        self._folder = Path(found).absolute()
+        self._process: ScriptProcess | None = None
+        self._started: LoopReached | None = None
+        self._untold: tuple[Remark, ...] = ()  # those of an evaluation are passed on with the next training
+        self._version = -1  # the newest one that the process has got
+
+    def close(self) -> None:
+        if self._process is not None:
+            self._process.close()
+        self._process, self._version = None, -1
+
+    # ---- at the server
+
+    def initial(self, ctx: Context) -> Tensors:
+        """Runs the script on the sample, up to its loop. A silo's own initial model could reveal its data."""
+        if not (sample := self._folder / self._command.sample).exists():
+            raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
+        try:
+            with contextlib.closing(self._start(sample, ctx.seed, None)) as process:
+                process.ask(ScriptTask("initial"), {}, (arrays := Tensors()).__setitem__, Progress())
+        except Unsupported as error:
+            raise Unsuitable(f"spec.app.script: {error}") from None
+        self._initial = model = process.started.model
+        arrays |= {name: Buffer(arrays[name]) for name in model.buffers}
+        arrays |= {name: Frozen(arrays[name]) for name in model.frozen}
+        arrays.tied, arrays.addresses = [names for names in model.tied if len(names) > 1], model.addresses or {}
+        return arrays
+
+    def check_job(self, job: Context) -> None:
+        """The manifest's checks have done this."""
+
+    def check_model(self, job: Context, zeros: object) -> None:
+        """Raises Unsuitable if the model of `initial` cannot be trained with the job's strategy."""
+        if _is_watched(job) and self._initial.addresses is None:
+            raise Unsuitable(f"spec.app.script: {job.strategy} needs a torch module; use FedAvg, or `federate`")
+
+    # ---- in a silo
+
+    def num_examples(self, ctx: Context) -> int:
+        if ctx.world_size > 1:
+            raise Unsuitable("a script cannot run as several ranks; use `federate` with `parallel`")
+        return (self._started or self._running(ctx).started).examples
+
+    def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
+        terms, progress = ctx._terms, ctx._progress
+        task = ScriptTask("train", share=progress.share, most_steps=progress.most_steps, watched=_is_watched(ctx))
+        task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
+        trained = self._ask(replace(task, plain_rate=terms.plain_rate), parameters, ctx)
+        if not isinstance(trained, Trained):
+            raise Done("the script has ended")
+        terms.used, terms.corrected = True, set(trained.corrected)
+        if trained.done or trained.paused:
+            progress.report(trained.done, trained.planned or None)
+        progress.stopped = trained.paused
+        ctx.state[SAVED] = np.frombuffer(self._running(ctx).saved, np.uint8)
+        if self.restarts:
+            self.close()
+        return Update(parameters, trained.metrics)
+
+    def evaluate(self, parameters: dict[str, Any], ctx: Context) -> Evaluation:
+        evaluated = self._ask(ScriptTask("evaluate"), parameters, ctx)
+        self._untold += ctx._progress.remarks
+        if not isinstance(evaluated, Validated):
+            raise Done("the script does not validate this model")
+        return Evaluation(*evaluated)
+
+    def finished(self, parameters: dict[str, Any], ctx: Context) -> None:
+        """Lets the script leave its loop, and run to its end."""
+        self._ask(ScriptTask("finish"), parameters, ctx)
+
+    def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
+        version = ctx.round - (task.kind == "train")
+        if version < self._version:  # the server has gone back to an earlier checkpoint
+            self.close()
+        ctx._progress.remarks, self._untold = self._untold, ()
+        try:
+            process = self._running(ctx)
+            if self._version < 0:
+                _check_layout(process.started, parameters)
+                task = replace(task, saved=ctx.state[SAVED].tobytes() if SAVED in ctx.state else b"")
+            self._version = version
+            task = replace(task, round=ctx.round, digest=digest_of(parameters.items()), plain_mean=_is_plain_mean(ctx))
+            task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
+            tensors = {MODEL: parameters, CORRECTION: ctx._terms.correction or {}}
+            return process.ask(task, tensors, lambda name, array: _take(parameters[name], array), ctx._progress)
+        except BaseException:
+            self.close()
+            raise
+
+    def _running(self, ctx: Context) -> ScriptProcess:
+        if self._process is None:
+            if self._command.reads_data and ctx.dataset.path is None:
+                remedy = f"give it with --data {ctx.dataset.name}=PATH, or in the site file"
+                raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
+            self._process = self._start(ctx.dataset.path or Path(), ctx.seed, ctx.state_dir)
+            self._started = self._process.started
+        return self._process
+
+    def _start(self, data: Path, seed: int, folder: Path | None) -> ScriptProcess:
+        arguments = [word.replace(DATA, str(data.absolute())) for word in self._command.args]
+        command = [str(self._folder / self._command.script), *arguments]
+        return ScriptProcess(command, self._paths, seed, folder and folder.absolute(), logged=self.logged)
+
+
+def _take(into: Any, array: Any) -> None:
+    np.copyto(into, array, casting="unsafe")
+
+
+def _is_watched(ctx: Context) -> bool:
+    """Whether the strategy changes the gradients, or needs the number of the optimizer's steps."""
+    return bool(ctx.strategy_parameters.get("mu")) or ctx._terms.needed or rules.has(ctx.strategy, Trait.STEP_COUNTS)
+
+
+def _is_plain_mean(ctx: Context) -> bool:
+    """Whether the next model is the weighted mean of the silos' weights."""
+    whole_step = ctx.strategy_parameters.get("serverLearningRate", 1) == 1
+    return rules.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and ctx._job.codec != TOPK
+
+
+def _check_layout(started: LoopReached, parameters: Mapping[str, Any]) -> None:
+    """Raises Unsuitable if the script has made another model in this silo than the job has."""
+    model = started.model
+    own = {names[0] for names in model.tied if parameters.keys().isdisjoint(names)} - set(model.frozen)
+    for name in sorted({*own, *parameters}):
+        here, there = model.shapes.get(name), parameters[name].shape if name in parameters else None
+        if here != there:
+            here_is, there_is = ("is missing" if shape is None else f"has shape {shape}" for shape in (here, there))
+            raise Unsuitable(
+                f"{started.place}: {name!r} {here_is} in this silo's model, but {there_is} in the job's; "
+                "make the same model from every dataset and from spec.app.sample"
+            )

@@ -1,0 +1,130 @@
+"""Starts a script's process, and serves it while it works on a task."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+import tempfile
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from multiprocessing import Pipe
+from pathlib import Path
+from typing import Any
+
+from umbel.client.environment import workdir
+from umbel.common import lifeline
+from umbel.common.failure import CODE, KILLED, MEMORY, describe_end
+from umbel.script.messages import STOP, Answer, EndedBadly, LoopReached, NamedArray, Nothing, ScriptTask
+from umbel.sdk.api import ScriptFailed, Unsuitable
+from umbel.sdk.reported_metrics import Remark
+from umbel.sdk.steps import Progress
+
+POLL_SECONDS = 0.02  # between two looks at whether the round is about to close
+END_SECONDS = 30.0  # for the exit handlers of a script that has come to its end
+LOG = "script.log"
+
+
+class ScriptProcess:
+    """A script that has reached its loop. Raises ScriptFailed or Unsuitable if it does not, as `ask` does later.
+
+    Args:
+        command: The script's file, and its arguments.
+        paths: Folders for its import path.
+        folder: Where its working directory is. With None, all that it writes is thrown away.
+        logged: Its output goes to a file in that folder.
+    """
+
+    def __init__(
+        self, command: Sequence[str], paths: Sequence[str], seed: int, folder: Path | None, *, logged: bool = False
+    ) -> None:
+        self.ended = False
+        self.saved = bytearray()  # the checkpoint that came with the last answer
+        self._name = os.path.basename(command[0])
+        held = contextlib.ExitStack()
+        self.close = weakref.finalize(self, held.close)
+        output = held.enter_context((folder / LOG).open("ab")) if folder and logged else None
+        own = folder or Path(held.enter_context(tempfile.TemporaryDirectory(prefix="umbel-script-")))
+        directory = held.enter_context(workdir.for_child(own, shared=folder is not None))
+        self._connection, theirs = Pipe()
+        held.enter_context(self._connection)
+        with theirs:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", "umbel.client.scripts", str(theirs.fileno())],
+                pass_fds=[theirs.fileno()],
+                stdin=subprocess.DEVNULL,
+                stdout=output if folder else subprocess.DEVNULL,
+                stderr=output,
+                env={**os.environ, lifeline.VARIABLE: str(os.getpid())},
+            )
+        held.callback(self._process.wait)
+        held.callback(self._process.kill)
+        started = self._serve((list(command), list(paths), seed, directory), {}, lambda *_: None, Progress())
+        assert isinstance(started, LoopReached)
+        self.started = started
+
+    def ask(
+        self,
+        task: ScriptTask,
+        tensors: Mapping[str, Mapping[str, Any]],
+        take: Callable[[str, Any], None],
+        progress: Progress,
+    ) -> Answer:
+        """Returns the script's answer. It may fetch ``tensors``, and those that it sends are passed to ``take``."""
+        if self.ended:
+            return Nothing(ended=True)
+        answer = self._serve(task, tensors, take, progress)
+        if isinstance(answer, Nothing) and answer.ended:
+            self.ended = True
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(END_SECONDS)
+            self.close()
+        return answer
+
+    def _serve(
+        self,
+        request: object,
+        tensors: Mapping[str, Mapping[str, Any]],
+        take: Callable[[str, Any], None],
+        progress: Progress,
+    ) -> Answer:
+        self.saved = bytearray()
+        try:
+            self._connection.send(request)
+            while not isinstance(message := self._receive(progress), Answer):
+                if isinstance(message, NamedArray):
+                    take(*message)
+                elif isinstance(message, bytes):
+                    self.saved += message
+                elif isinstance(message, Remark):
+                    progress.remarks += (message,)
+                elif isinstance(message, EndedBadly):
+                    kind = Unsuitable if message.misuse else ScriptFailed
+                    raise _described(kind(message.text), message.reason, message.exception)
+                else:
+                    for name, array in tensors[message].items():
+                        self._connection.send(NamedArray(name, array))
+                    self._connection.send(None)
+            return message
+        except (EOFError, ConnectionError):
+            how = describe_end(self._process.wait())
+            self.close()
+            raise _described(ScriptFailed(f"{self._name} {how}"), MEMORY if how == KILLED else CODE, "") from None
+        except BaseException:
+            self.close()
+            raise
+
+    def _receive(self, progress: Progress) -> Any:
+        while not self._connection.poll(POLL_SECONDS):
+            if self._process.poll() is not None and not self._connection.poll():  # its workers keep the pipe open
+                raise EOFError
+            if not progress.stopped and progress.stop_here():
+                self._connection.send(STOP)
+        return self._connection.recv()
+
+
+def _described(error: Exception, reason: str, exception: str) -> Exception:
+    """Adds what `umbel.common.failure` would have found in the script's own exception."""
+    vars(error).update(failure=reason, exception=exception)
+    return error

@@ -1,0 +1,52 @@
+"""``umbel run --dry-run --try-restart``: finds out whether a script's ``keep`` names all that has to last.
+
+It simulates a few rounds twice, the second time with a restart of every script after every training.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from umbel.client.loader import load
+from umbel.client.scripts.client import ScriptClient
+from umbel.errors import CliError
+from umbel.job import FederatedJob
+from umbel.simulation.create_simulator import create_simulator
+from umbel.simulation.settings import prepare
+
+ROUNDS = 3
+REMEDY = "name in `keep` whatever the script carries from epoch to epoch, unless its training is not repeatable at all"
+
+
+def try_restart(job: FederatedJob, folder: Path, data: Mapping[str, Path]) -> str:
+    """Returns a sentence about the two models. Raises UmbelError if the script fails."""
+    if not job.spec.app.script:
+        raise CliError("--try-restart is for a job with spec.app.script; for a client of `federate`, use --try-train")
+    (rounds, steady), (_, restarted) = (_simulated(job, folder, data, restarts) for restarts in (False, True))
+    distances = {name: np.abs(np.float64(steady[name]) - np.float64(restarted[name])).max(initial=0) for name in steady}
+    worst = max(distances, key=distances.__getitem__)
+    if not distances[worst]:
+        return f"Restarts: the model of round {rounds} is the same with and without them."
+    return f"warning: restarts change {worst!r} of round {rounds} by up to {distances[worst]:.2g}; {REMEDY}"
+
+
+def _simulated(job: FederatedJob, folder: Path, data: Mapping[str, Path], restarts: bool) -> tuple[int, dict[str, Any]]:
+    plan = prepare(job, {}, {"data": {name: str(path) for name, path in data.items()}})
+    app, faults = load(job.spec.app.reference, [str(folder)]), list[str]()
+    assert isinstance(app, ScriptClient)
+    app.restarts = restarts
+    with tempfile.TemporaryDirectory(prefix="umbel-trial-") as scratch:
+        simulator = create_simulator(app, plan, Path(scratch), faults.append)
+        with contextlib.closing(simulator.clients):
+            for record in simulator.run():
+                if record.outcome != "Committed":
+                    raise CliError(f"--try-restart: round {record.round} has failed: {'; '.join(faults[-1:])}")
+                if record.round == ROUNDS:
+                    break
+    return simulator.version, dict(simulator.layout.views(simulator.model))

@@ -1,0 +1,110 @@
+"""Federates a training script as it is. Outside a job these functions do nothing, so the script still trains alone.
+
+In a job, the script runs once in each silo, and keeps running. At the end of a round it hands over its weights, and
+gets the global ones in place. Its optimizer, its schedulers and its variables simply live on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from umbel.script.run import ScriptRun
+
+__all__ = ["exchange", "report", "rounds", "steps"]
+
+_Item = TypeVar("_Item")
+
+_run: ScriptRun | None = None  # set by the process that a silo starts for the script
+
+
+def rounds(
+    items: Iterable[_Item], model: Any, *, examples: int, keep: Sequence[Any] = (), every: int = 1
+) -> Iterator[_Item]:
+    """Yields the script's epochs, and makes rounds of them. The job ends when the scripts of its silos do.
+
+    Args:
+        items: What the script loops over, such as ``range(epochs)``. The loop also ends when the job does.
+        model: A torch module, or a dict of NumPy arrays or JAX pytrees. The global weights are written into it. Of a
+            peft model, the frozen weights are not sent. A tensor with infinities stays in the silo.
+        examples: The number of this silo's training examples. It is the silo's weight in the average.
+        keep: What has to survive a restart: objects with ``state_dict``, such as optimizers, and dicts, lists, arrays
+            or random generators that the script changes in place. The default generators are always saved.
+        every: The number of items in a round. With steps as items, it is the number of steps.
+
+    Example:
+        ```python
+        # train.py
+        import numpy as np
+        from umbel import script
+
+        values, model = np.array([2.0, 4.0]), {"mean": np.zeros(1)}
+        for epoch in script.rounds(range(2), model, examples=len(values)):
+            model["mean"] += 0.5 * (values.mean() - model["mean"])
+        ```
+
+        >>> run = umbel.simulate(umbel.Job(script="train.py", privacy={"minExamples": 1}), quiet=True)
+        >>> run.model["mean"].tolist()
+        [2.25]
+    """
+    if not isinstance(every, int) or every < 1:
+        raise ValueError(f"umbel.script.rounds: every is {every!r}; it must be an integer, 1 or more")
+    return iter(items) if _run is None else _run.rounds(items, model, examples, keep, every)
+
+
+def steps(loader: Iterable[_Item]) -> Iterable[_Item]:
+    """Returns the batches of an epoch, which end early if the round closes before this silo is done.
+
+    Without it, a silo that is too slow for a round's deadline sends nothing.
+
+    Args:
+        loader: Exactly the batches that the epoch trains on. Partial work is scaled by its length, if it has one.
+            In a job, the result is an iterator, so take ``len`` of the loader itself.
+
+    Example:
+        >>> list(umbel.script.steps(["batch 1", "batch 2"]))
+        ['batch 1', 'batch 2']
+    """
+    return loader if _run is None else _run.steps(loader)
+
+
+def exchange(**metrics: Any) -> None:
+    """Ends a round: sends the weights, and returns with the global ones in their place.
+
+    Call it after an epoch's training and before its validation. If you leave it out, it happens at the end of the
+    loop's body. It does nothing for an item that is not the last of its round.
+
+    One more call after the loop is a closing round. It makes the job's model the mean of what the scripts have done
+    since, such as loading their best or averaged weights. That needs FedAvg or FedProx.
+
+    Args:
+        metrics: Metrics of the training, such as ``loss=0.3``.
+
+    Example:
+        >>> model = {"mean": np.zeros(1)}
+        >>> for epoch in umbel.script.rounds(range(2), model, examples=20):
+        ...     model["mean"] += 1
+        ...     umbel.script.exchange(loss=0.3)
+        >>> model["mean"].tolist()  # outside a job, the script's own weights stay
+        [2.0]
+    """
+    if _run is not None:
+        _run.exchange(metrics)
+
+
+def report(examples: int, /, **metrics: Any) -> dict[str, Any]:
+    """Reports the validation of the global model, and returns the same metrics pooled over all silos.
+
+    Every silo gets the same values, so all lower their rate, or stop, in the same round. If the job withholds a value,
+    the result is the last one that it has published, or NaN before the first. It is never the silo's own.
+
+    Args:
+        examples: The number of held-out examples.
+        metrics: Means over them, or results of `umbel.metrics`. Each name is ``loss`` or one of ``spec.metrics``.
+
+    Example:
+        >>> umbel.script.report(40, loss=0.25)  # outside a job
+        {'loss': 0.25}
+    """
+    return metrics if _run is None else _run.report(examples, metrics)

@@ -1,0 +1,104 @@
+"""What a script's process and its silo say to each other.
+
+The silo sends a task, and the script runs until it can answer it. Meanwhile it may ask for the task's tensors, which
+are passed one at a time, so that neither process holds another copy of the model. Messages are pickled: both processes
+run the job's own code, as the same user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from umbel.sdk.reported_metrics import Remark
+
+STOP = "stop"  # from the silo: the round is about to close
+MODEL, CORRECTION = "model", "correction"  # from the script: send these tensors, and then None
+
+
+@dataclass(frozen=True)
+class ScriptTask:
+    """What the silo wants next.
+
+    Attributes:
+        digest: That of the task's model.
+        saved: What the script has saved with the last committed round. Only its first task has it.
+        metrics: The names that the job has declared.
+        published: The last published value of each metric.
+        share: The part of its steps for which a simulated silo has time.
+        most_steps: If not 0, the training stops after so many.
+        watched: The strategy changes the gradients, or counts the optimizer's steps.
+        plain_mean: The next model is the mean of the weights that the silos send, as a closing round needs.
+    """
+
+    kind: Literal["initial", "train", "evaluate", "finish"]
+    round: int = 0
+    digest: bytes = b""
+    saved: bytes = b""
+    metrics: Collection[str] = ()
+    published: Mapping[str, float] = field(default_factory=dict)
+    share: float = 1.0
+    most_steps: int = 0
+    strategy: str = ""
+    parameters: Mapping[str, float] = field(default_factory=dict)
+    plain_rate: float | None = None
+    watched: bool = False
+    plain_mean: bool = False
+
+
+class ModelDescription(NamedTuple):
+    """A script's model. ``tied`` has the names of each tensor, and ``addresses`` where torch keeps its values."""
+
+    shapes: Mapping[str, tuple[int, ...]]
+    tied: Sequence[Sequence[str]]
+    buffers: Collection[str] = ()
+    frozen: Collection[str] = ()
+    addresses: Mapping[str, int] | None = None
+
+
+class LoopReached(NamedTuple):
+    """The script has reached its loop, at ``place``."""
+
+    examples: int
+    model: ModelDescription
+    place: str
+
+
+class NamedArray(NamedTuple):
+    name: str
+    array: object
+
+
+class Trained(NamedTuple):
+    """Follows a checkpoint and the trained tensors. ``planned`` is 0 if unknown. ``paused``: the time was up."""
+
+    metrics: Mapping[str, float]
+    done: int
+    planned: int
+    paused: bool
+    corrected: Collection[str]
+
+
+class Validated(NamedTuple):
+    examples: int
+    metrics: Mapping[str, float]
+
+
+class Nothing(NamedTuple):
+    """The script has nothing (more) to send for this task. ``ended``: nor for any later one."""
+
+    ended: bool = False
+
+
+class EndedBadly(NamedTuple):
+    """The script has ended with an error. ``misuse``: Umbel has refused what it does, whatever its data."""
+
+    text: str
+    misuse: bool
+    reason: str
+    exception: str
+
+
+Answer = LoopReached | Trained | Validated | Nothing
+Message = Answer | EndedBadly | NamedArray | Remark | str | bytes  # bytes are a part of a checkpoint

@@ -1,0 +1,70 @@
+"""The weights of a script's torch module. Using this module imports torch."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Sequence
+
+import torch
+
+from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
+from umbel.frameworks.torch.tensors import as_received, as_sent, by_plain_name, names_by_tensor, refuse_sharded
+from umbel.script.errors import ScriptError
+from umbel.script.messages import ModelDescription, ScriptTask
+from umbel.script.weights import Named, Weights
+from umbel.sdk.context import Context
+from umbel.sdk.reported_metrics import Remark
+
+
+class TorchWeights(Weights):
+    """A module's parameters and buffers, by the names that they have at the start of the loop.
+
+    A tensor with infinities, such as a mask, cannot be averaged, so it stays in the silo. So do the frozen weights of
+    a peft model. Other frozen weights are sent, because the script may train them later.
+    """
+
+    def __init__(self, module: torch.nn.Module) -> None:
+        refuse_sharded(module, "is sharded, which a script's model cannot be; use `federate` with `parallel`")
+        self._module = module
+        self._first = {name: tensor for name, tensor in by_plain_name(module).items() if tensor.isfinite().all()}
+        parameters = set(module.parameters())
+        buffers = {name for name, tensor in self._first.items() if tensor not in parameters}
+        untrained = {name for name, tensor in self._first.items() if not tensor.requires_grad} - buffers
+        self.description = ModelDescription(
+            {name: (*tensor.shape, *[2] * tensor.is_complex()) for name, tensor in self._first.items()},
+            names_by_tensor(self._first),
+            buffers,
+            untrained if hasattr(module, "peft_config") else (),
+            {name: tensor.data_ptr() for name, tensor in self._first.items()},
+        )
+
+    def _tensors(self) -> dict[str, torch.Tensor]:
+        """Pruning gives a parameter another name, and moving the module replaces its buffers."""
+        present = by_plain_name(self._module)
+        tensors = {name: present.get(name, first) for name, first in self._first.items()}
+        known = set(tensors.values())
+        for name, tensor in present.items():
+            if tensor.requires_grad and (tensor not in known or name in self.description.frozen):
+                raise ScriptError(f"{name!r} is trained, but is not in the job's model; set it up before `rounds`")
+        return tensors
+
+    def _get(self, names: Collection[str]) -> Named:
+        tensors = self._tensors()
+        return ((name, as_sent(tensors[name])) for name in names)
+
+    def _set(self, arrays: Named) -> None:
+        tensors = self._tensors()
+        for name, array in arrays:
+            tensors[name].detach().copy_(as_received(array, tensors[name]))
+
+    def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
+        tensors = self._tensors()
+        added = {tensors[name]: as_received(array, tensors[name]) for name, array in correction}
+        self._context = Context(strategy=task.strategy, strategy_parameters=task.parameters)
+        mu = task.parameters.get("mu", 0.0)
+        steps = OptimizerSteps(self._module, mu, correction=added, plain_rate=task.plain_rate, ctx=self._context)
+        self._steps = until.enter_context(steps)
+
+    def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
+        corrected = [name for name, tensor in self._tensors().items() if tensor in self._steps.corrected]
+        return self._steps.deepest, corrected, self._context._progress.remarks

@@ -1,0 +1,114 @@
+"""Reads and sets the weights of a script's model in place, so that whatever refers to them goes on working."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from typing import Any
+
+import numpy as np
+import xxhash
+
+from umbel.script.errors import ScriptError
+from umbel.script.messages import ModelDescription, ScriptTask
+from umbel.sdk.reported_metrics import Remark
+
+Named = Iterable[tuple[str, Any]]
+
+
+def digest_of(arrays: Named) -> bytes:
+    hashed = xxhash.xxh3_128()
+    for _, array in arrays:
+        hashed.update(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
+    return hashed.digest()
+
+
+class Weights(ABC):
+    """The tensors of a script's model. ``description`` has their names and shapes at the start of the loop."""
+
+    description: ModelDescription
+    _names: Collection[str] = ()  # those of the job's model
+
+    @abstractmethod
+    def _get(self, names: Collection[str]) -> Named: ...
+
+    @abstractmethod
+    def _set(self, arrays: Named) -> None: ...
+
+    def get(self, names: Collection[str] = ()) -> Iterator[tuple[str, Any]]:
+        """Yields these tensors, or else those of the job's model. Raises ScriptError if a shape has changed."""
+        for name, array in self._get(names or self._names):
+            if array.shape != (first := self.description.shapes[name]):
+                raise ScriptError(f"{name!r} has changed its shape from {first} to {array.shape}; keep the first shape")
+            yield name, array
+
+    def set(self, arrays: Named) -> None:
+        names: list[str] = []
+
+        def noted() -> Named:
+            for name, array in arrays:
+                names.append(name)
+                yield name, array
+
+        self._set(noted())
+        self._names = sorted(names)
+
+    def digest(self, names: Collection[str] = ()) -> bytes:
+        return digest_of(self.get(names))
+
+    def watch(self, task: ScriptTask, correction: Named, until: contextlib.ExitStack) -> None:
+        """Adds the strategy's terms to the gradients of the optimizers' steps, and counts these."""
+        raise ScriptError(f"{task.strategy} needs a torch module; use another strategy, or `federate`")
+
+    def watched(self) -> tuple[int, Sequence[str], Collection[Remark]]:
+        """Returns the steps since `watch`, the names of the tensors that have got the terms, and any notices."""
+        raise NotImplementedError
+
+
+class TreeWeights(Weights):
+    """A dict of NumPy arrays or of JAX pytrees. The script reads its entries in each epoch."""
+
+    def __init__(self, tree: MutableMapping[str, Any]) -> None:
+        self._tree = tree
+        shapes = {name: np.shape(leaf) for name, leaf in self._leaves().items()}
+        self.description = ModelDescription(shapes, [[name] for name in shapes])
+
+    def _leaves(self) -> dict[str, Any]:
+        if jax := sys.modules.get("jax"):
+            paths = jax.tree.leaves_with_path(dict(self._tree))
+            return {jax.tree_util.keystr(path, simple=True, separator="."): leaf for path, leaf in paths}
+        if nested := [name for name, value in self._tree.items() if isinstance(value, Mapping | list | tuple)]:
+            raise ScriptError(f"the model's {nested[0]!r} is no array; give `rounds` a flat dict of NumPy arrays")
+        return dict(self._tree)
+
+    def _get(self, names: Collection[str]) -> Named:
+        leaves = self._leaves()
+        if changed := leaves.keys() ^ self.description.shapes.keys():
+            raise ScriptError(f"the model has gained or lost {min(changed)!r}; make all its arrays before `rounds`")
+        return ((name, np.asarray(leaves[name])) for name in names)
+
+    def _set(self, arrays: Named) -> None:
+        leaves, jax = self._leaves(), sys.modules.get("jax")
+        for name, array in arrays:
+            if isinstance(own := leaves[name], np.ndarray) and own.flags.writeable:
+                own[...] = array
+            elif jax and isinstance(own, jax.Array):
+                leaves[name] = jax.device_put(array.astype(own.dtype), own.sharding)
+            else:
+                leaves[name] = array.astype(np.asarray(own).dtype)[()]
+        self._tree.update(jax.tree.structure(dict(self._tree)).unflatten(list(leaves.values())) if jax else leaves)
+
+
+def weights_of(model: Any) -> Weights:
+    torch = sys.modules.get("torch")
+    if torch and isinstance(model, torch.nn.Module):
+        from umbel.script.torch_weights import TorchWeights
+
+        return TorchWeights(model)
+    if not isinstance(model, MutableMapping) or not model:
+        raise ScriptError(f"the model is a {type(model).__name__}; give `rounds` a torch module, or a dict of arrays")
+    if torch and any(isinstance(value, torch.Tensor) for value in model.values()):
+        raise ScriptError("the model is a dict of torch's tensors; give `rounds` their module, or a ParameterDict")
+    return TreeWeights(model)

@@ -1,0 +1,57 @@
+"""Simulates the silos of a job with a script. Each has the script in a process of its own, as a real silo does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from umbel.client.scripts.client import ScriptClient
+from umbel.core.task_batch import JoinedJob, TaskBatch
+from umbel.sdk.api import Unsupported
+from umbel.sdk.steps import Progress
+from umbel.simulation.clients import ClientError
+from umbel.simulation.one_by_one import OneByOne
+from umbel.simulation.settings import SimulationPlan
+from umbel.simulation.simulator import Simulator
+
+
+class ScriptedSilos(OneByOne):
+    """The silos of the manifest, each with its running script. Their output goes to their state directories."""
+
+    def __init__(self, app: ScriptClient, plan: SimulationPlan, job: JoinedJob) -> None:
+        app.logged = True
+        super().__init__(app, plan, job)
+
+    def finish(self, newest_for: Callable[[str], TaskBatch], complain: Callable[[str], None]) -> None:
+        for silo, app in self._copies.items():
+            work = self._participant.own_models(newest_for(silo))
+            try:
+                app.finished(*self.arguments(work, 0, progress := Progress()))
+            except Unsupported as error:
+                raise ClientError(f"{silo}: {error}") from error
+            for remark in progress.remarks:
+                complain(f"{silo}: {remark.text}")
+
+    def close(self) -> None:
+        for app in self._copies.values():
+            assert isinstance(app, ScriptClient)
+            app.close()
+
+
+def finish(simulator: Simulator, complain: Callable[[str], None]) -> None:
+    """If the job is complete, lets its scripts run to their ends. Raises ClientError."""
+    if isinstance(simulator.clients, ScriptedSilos) and simulator.end and simulator.end.outcome == "Complete":
+        simulator.clients.finish(simulator.newest_for, complain)
+
+
+def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
+    """Raises ClientError for a simulation that a script cannot do. ``spread``: over workers, or a Dask cluster."""
+    rounds = plan.job.spec.rounds
+    refused = {
+        "a population": not plan.silos,
+        "a baseline": bool(plan.baseline),
+        "a central test set": bool(plan.settings.test),
+        "a sample of the silos in each round": (rounds.updates or 0) < len(plan.silos) or rounds.mode == "Buffered",
+        "--workers or --engine": spread,
+    }
+    for what in (what for what, is_asked in refused.items() if is_asked):
+        raise ClientError(f"spec.app.script: cannot be simulated with {what}; leave that out, or use `federate`")

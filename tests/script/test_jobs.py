@@ -1,0 +1,121 @@
+"""Jobs with a NumPy script: what it computes, how it ends, and what a mistake in it leads to."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+from commands import umbel as command
+
+import umbel
+
+from .study import Study, outcomes, result
+
+pytestmark = pytest.mark.process
+
+LINEAR = ("linear.py", "--data", "{data}")
+STOPPING = (*LINEAR, "--epochs=30", "--rate=0.6", "--patience=1", "--best")
+
+
+def reference(study: Study, epochs: int, rate: float, patience: int) -> tuple[np.ndarray, list[float]]:
+    """Federated averaging of linear.py, without Umbel. Returns the best model, and the pooled losses."""
+    halves = [np.split(rows, 2) for rows in study.rows]
+    held_out, sizes = np.concatenate([half[1] for half in halves]), [len(half[0]) for half in halves]
+    orders, velocities = [np.random.default_rng(1) for _ in halves], np.zeros((len(halves), 3))
+    models, losses = [np.zeros(3)], []
+    while len(losses) < epochs and (not losses or len(losses) - 1 - np.argmin(losses) <= patience):
+        trained = np.tile(models[-1], (len(halves), 1))
+        for w, velocity, order, (train, _) in zip(trained, velocities, orders, halves, strict=True):
+            for batch in np.array_split(order.permutation(train), 4):
+                velocity[:] = 0.5 * velocity + batch[:, :3].T @ (batch[:, :3] @ w - batch[:, 3]) / len(batch)
+                w -= rate * velocity
+        models.append(np.average(trained, axis=0, weights=sizes))
+        losses.append(np.mean((held_out[:, :3] @ models[-1] - held_out[:, 3]) ** 2))
+        rate *= 0.9 if losses[-1] == min(losses) else 0.45
+    return models[1 + np.argmin(losses)], losses
+
+
+def test_unlike_silos_lower_their_rate_and_stop_together_in_every_way_to_run(tmp_path: Path) -> None:
+    study = Study(tmp_path, [0, 1, 2])
+    best, losses = reference(study, 30, 0.6, 1)
+    assert 3 < len(losses) < 30
+    simulated = study.simulate(*STOPPING, privacy={})
+    study.mark("silo-2", "dies")
+    real = study.run(*STOPPING, privacy={}, server={"spool": "Encrypted"})
+    masked = study.run(*STOPPING, privacy={"secureAggregation": "Everyone"})
+    for run in (simulated, real, masked):
+        assert (run.outcome, run.reason.partition(":")[0]) == ("Complete", "ScriptsEnded")
+        assert outcomes(run).count("Committed") == len(losses) + 1  # with the closing round
+        np.testing.assert_allclose(run.model["w"], best, atol=1e-5)
+        for silo in study.data:
+            np.testing.assert_allclose(result(run.path / "silos" / silo)["seen"].ravel(), losses, atol=1e-5)
+    assert [outcomes(run).count("Abandoned") for run in (simulated, real, masked)] == [0, 1, 0]
+    assert real.model["w"].tolist() == simulated.model["w"].tolist()
+
+
+def test_the_cap_ends_the_loop_and_the_script_gets_pooled_metrics(tmp_path: Path, capsys) -> None:
+    study = Study(tmp_path, [0, 1])
+    run = study.simulate(*LINEAR, "--auc", rounds=2, metrics=["auc"], model={"keep": {"metric": "loss"}})
+    assert (run.outcome, run.reason) == ("Complete", "AllRoundsCommitted")
+    assert "raise spec.rounds.total" in "".join(capsys.readouterr())
+    held_out = np.concatenate([np.split(rows, 2)[1] for rows in study.rows])
+    scores, positive = held_out[:, :3] @ run.model["w"], held_out[:, 3] > 0
+    own = result(run.path / "silos" / "silo-1")
+    assert own["w"].tolist() == run.model["w"].tolist()
+    assert own["seen"][-1, 1] == pytest.approx(np.mean(scores[positive, None] > scores[~positive]), abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("quorum", "rounds", "said"),
+    [(2, 3, "1 of 2 scripts have ended after 3 rounds"), (1, 4, "1 of them lacked silos whose scripts had ended")],
+)
+def test_the_job_says_if_only_some_scripts_end(tmp_path: Path, capsys, quorum: int, rounds: int, said: str) -> None:
+    study = Study(tmp_path, [0, 1])
+    study.mark("silo-1", "shorter")
+    run = study.simulate(*LINEAR, rounds={"quorum": quorum})
+    assert (run.outcome, run.reason, outcomes(run)) == ("Complete", "SomeScriptsEnded", ["Committed"] * rounds)
+    assert said in " ".join("".join(capsys.readouterr()).split())
+
+
+def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) -> None:
+    run = Study(tmp_path, [0]).simulate(*LINEAR, "--slip=other weights")
+    assert np.isnan(result(run.path)["seen"]).all()
+    assert "the metrics are not the global model's" in " ".join("".join(capsys.readouterr()).split())
+
+
+@pytest.mark.parametrize(
+    ("args", "spec", "said"),
+    [
+        (["--slip=no loop"], {}, "spec.app.script: linear.py has ended before its first round"),
+        (["--colour=red"], {}, r"linear.py called sys.exit\(2\); check spec.app.args \(linear.py, line \d+"),
+        (["--slip=early report"], {}, r"linear.py, line \d+, in <module>: `report` comes before `exchange`"),
+        (["--slip=shape"], {}, r"linear.py, line \d+, in <module>: 'w' has changed its shape from \(3,\) to \(5,\)"),
+        (["--auc"], {}, r"linear.py, line \d+, in <module>: `report` is given auc, which the job lacks"),
+        ([], {"strategy": "FedProx"}, "spec.app.script: FedProx needs a torch module"),
+        (["--rate=1.5", "--best"], {"strategy": "FedAvgM"}, "`exchange` after the loop needs a plain mean"),
+        (["--slip=late error"], {"rounds": 4}, r"linear.py raised KeyError: 'no such file' \(linear.py, line \d+"),
+        ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),
+    ],
+)
+def test_a_mistake_ends_a_simulation_with_one_message(tmp_path: Path, args: list[str], spec: dict, said: str) -> None:
+    with pytest.raises(umbel.UmbelError, match=said):
+        Study(tmp_path, [0]).simulate(*LINEAR, *args, **spec)
+
+
+def test_a_silo_with_another_layout_is_named_before_it_trains(tmp_path: Path) -> None:
+    (study := Study(tmp_path, [0])).mark("silo-1", "wider")
+    with pytest.raises(umbel.UmbelError, match=r"line \d+, in <module>: 'w' has shape \(4,\) in this silo's model"):
+        study.simulate(*LINEAR)
+
+
+@pytest.mark.parametrize(("slip", "said"), [("", "is the same with and without"), ("forgotten", "restarts change 'w'")])
+def test_a_dry_run_tries_restarts(tmp_path: Path, slip: str, said: str) -> None:
+    manifest = (study := Study(tmp_path, [0])).manifest(*LINEAR, f"--slip={slip}")
+    assert said in command("run", manifest, f"--data=silo-1={study.data['silo-1']}", "--dry-run", "--try-restart")
+
+
+def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys) -> None:
+    run = Study(tmp_path, [0]).run(*LINEAR, "--epochs=1", "--slip=late error")
+    assert run.outcome == "Failed"
+    assert "linear.py raised KeyError: 'no such file' (linear.py," in " ".join("".join(capsys.readouterr()).split())

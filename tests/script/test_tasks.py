@@ -1,0 +1,103 @@
+"""One silo's script under the tasks that deadlines, repeated attempts and restarts bring. The test is the server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from umbel.client.loader import load
+from umbel.core.task_batch import JoinedJob
+from umbel.sdk.api import Done
+from umbel.sdk.context import Context, Dataset
+from umbel.sdk.steps import Progress
+from umbel.tensors.layout import Layout
+
+from .study import Study
+
+pytestmark = pytest.mark.process
+
+JOB = JoinedJob("", 0, {}, Layout(()), ranges={"loss": (0.0, np.inf)})
+
+
+class Alone:
+    """The only silo of a job, so that a committed update is the next model."""
+
+    def __init__(self, study: Study, folder: Path, args: str = "") -> None:
+        self.client: Any = load(f"linear.py --data {{data}} {args}", [str(study.folder)])
+        self._fields: dict[str, Any] = {"dataset": Dataset("", study.data["silo-1"]), "state_dir": folder, "_job": JOB}
+        self.model, self.state, self.round, self.published = np.zeros(3), {}, 0, {}
+
+    def _context(self, round: int, **more: Any) -> Context:
+        named = {"state": dict(self.state), "_published": self.published, **self._fields, **more}
+        return Context(round=round, strategy="FedAvg", **named)
+
+    def train(self, *, commit: bool = True, **limit: Any) -> tuple[int, int]:
+        context = self._context(self.round + 1, _progress=Progress(**limit))
+        update = self.client.fit({"w": self.model.copy()}, context)
+        if commit:
+            self.model, self.state, self.round = update.parameters["w"], context.state, self.round + 1
+        return context._progress.done, context._progress.planned
+
+    def evaluate(self) -> None:
+        self.published = self.client.evaluate({"w": self.model.copy()}, self._context(self.round)).metrics
+
+
+@pytest.fixture
+def study(tmp_path: Path) -> Study:
+    return Study(tmp_path, [0])
+
+
+@pytest.fixture
+def silos(study: Study, tmp_path: Path) -> Iterator[Any]:
+    made: list[Alone] = []
+    yield lambda args="": made.append(Alone(study, tmp_path / f"state-{len(made)}", args)) or made[-1]
+    for silo in made:
+        silo.client.close()
+
+
+def test_a_repeated_attempt_goes_on_and_trains_nothing_twice(study: Study, silos: Any) -> None:
+    silo = silos()
+    for _ in range(4):
+        assert silo.train(commit=False, share=0.25) == (1, 4)
+        assert silo.train(commit=False, most_steps=1) == (1, 4)  # as under masks, where it has to be the same update
+        assert silo.train(commit=False, share=0.5) == (3, 4)
+        assert silo.train(commit=False) == silo.train() == (4, 4)
+        silo.evaluate()
+        silo.evaluate()
+    assert silo.model.tolist() == study.alone("linear.py", "--data", "{data}")["w"].tolist()
+    with pytest.raises(Done):
+        silo.train()
+
+
+@pytest.mark.parametrize("args", ["--rate=1.2 --best", "--epochs=8 --every=2"])
+def test_a_restart_at_any_point_changes_nothing(silos: Any, args: str) -> None:
+    steady, restarted = silos(args), silos(args)
+    for silo, restart in ((steady, lambda: None), (restarted, restarted.client.close)):
+        for share in (1.0, 0.25, 1.0, 1.0):
+            silo.train(share=share)
+            restart() if silo.round % 2 == 0 else None
+            silo.evaluate()
+            restart() if silo.round % 2 == 1 else None
+        if "--best" in args:
+            silo.train()
+            restart()
+        with pytest.raises(Done):
+            silo.train()
+    assert restarted.model.tolist() == steady.model.tolist()
+
+
+def test_a_server_that_goes_back_a_round_gets_that_round_again(silos: Any) -> None:
+    silo = silos()
+    silo.train()
+    silo.evaluate()
+    earlier = silo.model, silo.state, silo.round, silo.published
+    silo.train()
+    silo.evaluate()
+    second = silo.model.tolist()
+    silo.model, silo.state, silo.round, silo.published = earlier
+    silo.train()
+    assert silo.model.tolist() == second
