@@ -77,6 +77,7 @@ def test_no_model_compares_its_fields_itself() -> None:
     found = [it.__pydantic_decorators__ for it in parts]
     assert {name for it in found for name in (*it.model_validators, *it.field_validators)} == {
         "_drop_nulls",
+        "_generate_name",
         "_stock_app",
     }
 
