@@ -42,7 +42,7 @@ def test_unlike_silos_lower_their_rate_and_stop_together_in_every_way_to_run(tmp
     assert 3 < len(losses) < 30
     simulated = study.simulate(*STOPPING, privacy={})
     study.mark("silo-2", "dies")
-    real = study.run(*STOPPING, privacy={}, server={"spool": "Encrypted"})
+    real = study.run(*STOPPING, privacy={}, server={"spool": "Encrypted"}, preflight=True)
     masked = study.run(*STOPPING, privacy={"secureAggregation": "Everyone"})
     for run in (simulated, real, masked):
         assert (run.outcome, run.reason.partition(":")[0]) == ("Complete", "ScriptsEnded")
@@ -113,6 +113,11 @@ def test_a_silo_with_another_layout_is_named_before_it_trains(tmp_path: Path) ->
 def test_a_dry_run_tries_restarts(tmp_path: Path, slip: str, said: str) -> None:
     manifest = (study := Study(tmp_path, [0])).manifest(*LINEAR, f"--slip={slip}")
     assert said in command("run", manifest, f"--data=silo-1={study.data['silo-1']}", "--dry-run", "--try-restart")
+
+
+def test_a_preflight_finds_a_mistake_before_round_1(tmp_path: Path) -> None:
+    run = Study(tmp_path, [0]).run(*LINEAR, "--slip=early report", preflight=True)
+    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "PreflightFailed")
 
 
 def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys) -> None:
