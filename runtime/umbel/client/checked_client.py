@@ -22,6 +22,7 @@ from umbel.client.usercode import breakpoints
 from umbel.client.usercode.memory import Buffers
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest, TrainingReply
 from umbel.common.failure import CODE, DATA, Failure
+from umbel.common.script_command import ScriptCommand
 from umbel.core.caller import Unfinished, UserCodeCaller
 from umbel.core.participant import Participant
 from umbel.core.silo_state import State
@@ -154,7 +155,7 @@ class CheckedClient(UserCodeCaller):
         self._stopped, self._task = stopped, task
         if self.files is not None and self.files.is_lost(task):
             self.remark(self._info.silo, notices.MODEL, LOST + (BIASES if self.job.replies else ""), LOST)
-        if task.train and task.round > 1 and self._trained_before:
+        if task.train and task.round > 1 and self._trained_before and not ScriptCommand.of(self._info.client):
             self.remark(self._info.silo, notices.MODEL, notices.NEW_PROCESS, notices.NEW_PROCESS)
         result, state = self._attempt(task, state, dropped)
         if isinstance(result, TrainingReply) and self.files is not None and not dropped():
