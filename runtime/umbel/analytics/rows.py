@@ -8,6 +8,7 @@ from typing import TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.manifest.expressions.earlier_steps import columns_used
 from umbel.manifest.expressions.grammar import columns_in, parse_expression
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal
@@ -27,10 +28,26 @@ def analysis_of(ctx: QuestionContext) -> Analysis:
     if ctx.analysis is None:
         raise Refusal("NotApproved", "the job has no spec.analysis")
     if Analysis not in ctx.cache:
-        TableSettings.model_validate(ctx.table).check_rules(ctx.analysis)
-        ctx.cache[Analysis] = Analysis.model_validate(ctx.analysis)
+        settings = TableSettings.model_validate(ctx.table)
+        settings.check_rules(ctx.analysis)
+        ctx.cache[Analysis] = _sitting_out(Analysis.model_validate(ctx.analysis), settings)
     analysis: Analysis = ctx.cache[Analysis]
     return analysis
+
+
+def _sitting_out(analysis: Analysis, settings: TableSettings) -> Analysis:
+    """Gives each step that uses a column which the silo has not collected a filter that none of its rows passes.
+
+    All questions and checks then agree that the silo is not in that step.
+    """
+    steps = list(analysis.steps)
+    for index, step in enumerate(steps if settings.not_collected else ()):
+        used = {own for name in columns_used(analysis, index) for own in (name, *analysis.ancestors(name))}
+        read = {name: column for name, column in analysis.columns.items() if name in used and not column.compute}
+        if absent := [name for name, column in read.items() if settings.lacks(column.from_ or name)]:
+            nobody = step.settings.model_copy(update={"where": f"`{absent[0]}` is not missing"})
+            steps[index] = step.model_copy(update={step.kind: nobody})
+    return analysis.model_copy(update={"steps": tuple(steps)})
 
 
 def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:

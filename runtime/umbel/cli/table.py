@@ -14,11 +14,13 @@ from umbel.cli.options import Manifest
 from umbel.errors import CliError
 from umbel.manifest.notation import Loader
 from umbel.manifest.read import load
+from umbel.tables.columns import columns_of
 from umbel.tables.errors import TableError
 from umbel.tables.settings import LocalValues, TableSettings
 
 if TYPE_CHECKING:
     from umbel.tables.overview import TableOverview
+    from umbel.tables.table import Table
 
 FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
@@ -45,7 +47,6 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
     """
     try:
         from umbel.tables.overview import TableOverview
-        from umbel.tables.table import Table
     except ImportError as error:
         raise CliError(f"reading tables needs {error.name}; run pip install pyarrow python-calamine") from None
     chosen = _settings(settings, options)
@@ -53,12 +54,36 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
         if job is None:
             survey = TableOverview.of_file(path, chosen, rows)
         else:
-            with Table.open(path, _columns(job), chosen) as table:
+            with _opened(path, _columns(job), chosen) as table:
                 survey = TableOverview.of_table(table, rows)
     except TableError as error:
         raise CliError(error.text) from None
     _show(survey)
     return 0
+
+
+def _opened(path: Path, columns: Mapping[str, Any], settings: TableSettings) -> Table:
+    """Raises CliError with the faults of all columns: after each, it reads the file again without that column."""
+    from umbel.tables.table import Table
+
+    faults: list[str] = []
+    declared = columns_of(columns)
+    while True:
+        try:
+            table = Table.open(path, columns, settings)
+        except TableError as error:
+            faults += [error.text, *(f"{path}: {text}" for text in error.further)]
+            sources = {column.source for column in declared.values() if not column.compute}
+            named = sources & {error.detail, *error.detail.split(", ")}
+            if skipped := [source for source in named if not settings.lacks(source)]:
+                settings = settings.model_copy(update={"not_collected": [*(settings.not_collected or ()), *skipped]})
+                if not all(map(settings.lacks, sources)):
+                    continue
+        else:
+            if not faults:
+                return table
+            table.close()
+        raise CliError("\n".join(dict.fromkeys(faults)))
 
 
 def _columns(path: Path) -> Mapping[str, Any]:

@@ -21,11 +21,18 @@ EPOCH = datetime.date(1970, 1, 1)
 DAY_ZERO = datetime.date(1899, 12, 30)  # of spreadsheets, where a reference to an empty cell gives 0
 FIRST_DAY, LAST_DAY = (datetime.date.min - EPOCH).days, (datetime.date.max - EPOCH).days
 DAY_FIRST, MONTH_FIRST = "DayFirst", "MonthFirst"
-_TIME = r"(?:[T ]\d\d?:\d\d(?::\d\d(?:\.\d+)?)?(?: ?[AP]M|Z|[-+]\d\d(?::?\d\d)?)?)?"
+_ZONE = r"(?: ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?))?"
+_TIME = rf"(?:[T :]\d\d?[:.]\d\d(?:[:.]\d\d(?:[:.]\d+)?)?(?: ?[AP]M)?{_ZONE})?"
 _YEAR_FIRST = re.compile(rf"(\d{{4}})([-/.])(\d\d?)\2(\d\d?){_TIME}", re.ASCII)
+# As registries write it. With the year last, the "month" would be 18 or more, so such a date is not taken for this.
+_DIGITS = re.compile(r"(1[89]\d\d|20\d\d|9999)()(\d\d)(\d\d)", re.ASCII)
 _YEAR_LAST = re.compile(rf"(\d\d?)([-/.])(\d\d?)\2(\d{{4}}){_TIME}", re.ASCII)
-_MONTH_NAME = re.compile(rf"(\d\d?)([- ]?)([A-Za-z]{{3}})\2(\d{{4}}){_TIME}", re.ASCII)  # as SAS and Stata export it
-_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_WITH_NAME = (  # as SAS, Stata and Oracle export it, and as SQL Server does
+    re.compile(rf"(?P<day>\d\d?)([-/ ]?)(?P<month>[A-Za-z]+)\2(?P<year>\d{{4}}){_TIME}", re.ASCII),
+    re.compile(rf"(?P<month>[A-Za-z]+) (?P<day>\d\d?),? (?P<year>\d{{4}}){_TIME}", re.ASCII),
+)
+_NAMES = "january february march april may june july august september october november december"
+_MONTHS = {name[:length]: str(number) for number, name in enumerate(_NAMES.split(), 1) for length in (3, None)}
 
 
 def day_number(date: datetime.date) -> float:
@@ -42,12 +49,14 @@ def date_readings(text: str) -> dict[str, datetime.date]:
 
     A typed cell of a workbook or a Parquet file is read from its `str`, which has the year first.
     """
-    if match := _YEAR_FIRST.fullmatch(text):
+    if match := _YEAR_FIRST.fullmatch(text) or _DIGITS.fullmatch(text):
         parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), match.group(1, 3, 4))
     elif match := _YEAR_LAST.fullmatch(text):
         parts = {DAY_FIRST: match.group(4, 3, 1), MONTH_FIRST: match.group(4, 1, 3)}
-    elif (match := _MONTH_NAME.fullmatch(text)) and match[3].lower() in _MONTHS:
-        parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), (match[4], str(_MONTHS.index(match[3].lower()) + 1), match[1]))
+    elif (match := _WITH_NAME[0].fullmatch(text) or _WITH_NAME[1].fullmatch(text)) and match[
+        "month"
+    ].lower() in _MONTHS:
+        parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), (match["year"], _MONTHS[match["month"].lower()], match["day"]))
     else:
         return {}
     found = {}
@@ -55,6 +64,17 @@ def date_readings(text: str) -> dict[str, datetime.date]:
         with contextlib.suppress(ValueError):
             found[order] = datetime.date(int(year), int(month), int(day))
     return found
+
+
+def formatted_date(text: str, form: str) -> datetime.date | None:
+    """Returns the date if the text has the site's format. Without separators, every part must have all its digits."""
+    if text.isdigit() and len(text) == 7:  # a number has lost its leading zero
+        text = f"0{text}"
+    try:
+        moment = datetime.datetime.strptime(text, form)
+    except ValueError:
+        return None
+    return None if text.isdigit() and moment.strftime(form) != text else moment.date()
 
 
 def certain_dates(texts: Iterable[str]) -> set[datetime.date]:

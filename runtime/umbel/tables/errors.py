@@ -31,11 +31,12 @@ class TableError(Refusal):
     """A fault in a silo's table.
 
     ``text`` stays in the silo. ``detail`` goes to the hub with the reason, so it may hold only what the job itself
-    says, such as its names for the columns.
+    says, such as its names for the columns. ``further`` has the texts of other bad values in the same column.
     """
 
     def __init__(self, reason: Reason, text: str, detail: str = "") -> None:
         super().__init__(reason, detail, text)
+        self.further: Sequence[str] = ()
 
 
 class AbsentColumns(TableError):

@@ -35,7 +35,7 @@ def converter_of(
 def check_mapped_columns(settings: TableSettings, header: Sequence[str]) -> None:
     """Raises TableError if `localValues` has a misspelled name, which would have no effect."""
     for name in settings.local_values or ():
-        if key(settings.local_name(DeclaredColumn(name, name))) not in map(key, header):
+        if key(settings.local_name(DeclaredColumn(name, name))) not in map(key, header) and not settings.lacks(name):
             raise TableError(
                 "ColumnMissing", f"`localValues` has {name}, but there is no such column; correct the name"
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal, Self
 
@@ -73,6 +74,9 @@ class TableSettings(BaseModel):
     local_values: dict[str, LocalValues] | None = Field(
         None, description="The file's own codes or unit, for each column in which they differ from the study's."
     )
+    not_collected: list[str] | None = Field(
+        None, description="The study's columns that this silo never recorded. It sits out the steps that use them."
+    )
     names: list[str] | None = Field(
         None, min_length=1, description="The names of all columns, in order, for a file without a header."
     )
@@ -84,6 +88,10 @@ class TableSettings(BaseModel):
     date_order: Literal["DayFirst", "MonthFirst"] | None = Field(
         None,
         description="How to read a date like 03/04/2020. By default, a date like 25/04/2020 in its column decides.",
+    )
+    date_format: str | None = Field(
+        None,
+        description="The format of all dates that are text or plain numbers, like %d%m%Y. By default it is detected.",
     )
     encoding: str | None = Field(
         None, description="The encoding of a text file. UTF-8, UTF-16 and Windows-1252 are detected."
@@ -116,6 +124,15 @@ class TableSettings(BaseModel):
         given = "\t" if given in ("tab", "\\t") else given
         if given is not None and (len(given) != 1 or not given.isascii() or given in '"\r\n\0'):
             raise ValueError("must be one character such as `;`, or `tab`")
+        return given
+
+    @field_validator("date_format")
+    @classmethod
+    def _whole_date(cls, given: str | None) -> str | None:
+        """A year of two digits is refused, because its century would be a guess."""
+        parts = re.sub("[bB]", "m", "".join(re.findall("%(.?)", given or "")))
+        if given is not None and (len({*parts}) < len(parts) or not {*"Ymd"} <= {*parts} <= {*"YmdHIMSfpzaA"}):
+            raise ValueError("must have %Y, %d and one of %m, %b and %B, each once, like %d%m%Y")
         return given
 
     @field_validator("encoding")
@@ -160,15 +177,19 @@ class TableSettings(BaseModel):
         renamed = {key(offered): local for offered, local in self.local_names.items()}
         return renamed.get(key(column.source), column.source)
 
+    def lacks(self, source: str) -> bool:
+        return key(source) in map(key, self.not_collected or ())
+
     def values_of(self, column: DeclaredColumn) -> LocalValues | None:
         return {key(name): values for name, values in (self.local_values or {}).items()}.get(key(column.source))
 
     def mappings(self) -> Iterator[str]:
-        """Yields a line for each column that the site renames, recodes or converts."""
+        """Yields a line for each column that the site renames, recodes, converts or lacks."""
         for source, column in columns_of(dict.fromkeys([*self.local_names, *(self.local_values or ())])).items():
             name, values = self.local_name(column), self.values_of(column)
             if said := [f"read from {name}"] * (name != source) + [*(values.in_words() if values else ())]:
                 yield f"{source}: {'; '.join(said)}"
+        yield from (f"{source}: not collected" for source in self.not_collected or ())
 
     def check_offered(self, columns: Iterable[DeclaredColumn]) -> None:
         """A computed column can use only declared columns, so it is enough to check those that are read."""
@@ -177,7 +198,7 @@ class TableSettings(BaseModel):
             raise TableError("ColumnNotOffered", f"{named} identifies a person, so no job may use it", named)
         if self.columns is None:
             return
-        offered = {key(name) for name in self.columns}
+        offered = {key(name) for name in (*self.columns, *(self.not_collected or ()))}
         sources = dict.fromkeys(column.source for column in columns if not column.compute)
         if refused := ", ".join(source for source in sources if key(source) not in offered):
             text = f"this silo does not offer {refused}; it offers {', '.join(self.columns) or 'no column'}"

@@ -121,9 +121,13 @@ def positions(header: Sequence[str], wanted: Sequence[str]) -> dict[str, int]:
 def _absent(absent: Sequence[str], header: Sequence[str], *, none: bool) -> str:
     text = f"there is no column {', '.join(map(quoted, absent))}"
     by_key = {key(name): name for name in header if name}
-    if close := difflib.get_close_matches(key(absent[0]), by_key, 1):
-        return f"{text}; if {quoted(by_key[close[0]])} is meant, set `localNames: {{{absent[0]}: {by_key[close[0]]}}}`"
+    never = "If it was never recorded, list it in `notCollected`"
+    # Names that differ in a number, like apgar1 and apgar5, are different variables.
+    alike = [name for name in by_key if re.findall(r"\d+", name) == re.findall(r"\d+", absent[0])]
+    if close := difflib.get_close_matches(key(absent[0]), alike, 1):
+        meant = by_key[close[0]]
+        return f"{text}; if {quoted(meant)} is meant, set `localNames: {{{absent[0]}: {meant}}}`. {never}"
     if none:
         return f"{text}; set `names` if the file has no header, or `localNames` if it has other names"
     shown = ", ".join(map(quoted, list(by_key.values())[:30])) + (", …" if len(by_key) > 30 else "")
-    return f"{text}; the table has {shown}; set `localNames` if one of these is meant"
+    return f"{text}; the table has {shown}; set `localNames` if it has another name there. {never}"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Self
 from xml.etree import ElementTree
 
+import numpy as np
 import pyarrow as pa
 import xxhash
 from python_calamine import CalamineError
@@ -143,7 +144,9 @@ class Table:
         return source
 
     def _parse(self) -> dict[str, str]:
-        read = {name: column for name, column in self.columns.items() if not column.compute}
+        absent = _not_collected(self.columns, self.settings)
+        present = {name: column for name, column in self.columns.items() if name not in absent}
+        read = {name: column for name, column in present.items() if not column.compute}
         local = {name: self.settings.local_name(column) for name, column in read.items()}
         source = self._source(read, local)
         numeric = {local[name]: column.source for name, column in read.items() if self._is_stored_as_numbers(column)}
@@ -155,11 +158,12 @@ class Table:
         }
         for name in (name for name, column in read.items() if column.date):
             cells = (block.cells[local[name]] for block in source.blocks())
-            converters[name].choose_date_order(self.settings.date_order, cells)
-        computed, persons = _ComputedColumns(self.columns), PersonNumbers(self.settings.person or "")
+            converters[name].choose_date_notation(self.settings, cells)
+        computed, persons = _ComputedColumns(present), PersonNumbers(self.settings.person or "")
         for block in source.blocks():
             values = {name: convert(block.cells[local[name]], block.rows) for name, convert in converters.items()}
             computed.add_to(values, block.rows)
+            values |= {name: np.full(len(block.rows), np.nan) for name in absent}
             if self.settings.person:
                 values[PERSON] = persons(block.cells[self.settings.person], block.rows)
             with _storing():
@@ -172,6 +176,18 @@ class Table:
             self._store.finish()
         counted = {"persons": f"{self.persons:,}"} if self.settings.person else {}
         return source.facts | self.settings.facts | marks.facts | counted
+
+
+def _not_collected(columns: Mapping[str, DeclaredColumn], settings: TableSettings) -> set[str]:
+    """Returns the columns that the silo lacks, and all that follow from them, even `death is not missing`."""
+    inputs = {
+        name: {*columns_in(parse_expression(own.compute))} if own.compute else set() for name, own in columns.items()
+    }
+    absent = {name for name, column in columns.items() if not column.compute and settings.lacks(column.source)}
+    for name in graphlib.TopologicalSorter(inputs).static_order():
+        if inputs.get(name, set()) & absent:
+            absent.add(name)
+    return absent
 
 
 class _ComputedColumns:
@@ -265,6 +281,9 @@ def reading(path: Path) -> Iterator[None]:
     except UnicodeError:
         text = "the text is not in the expected encoding; set `encoding`, or save the file as UTF-8"
         raise TableError("TableUnreadable", f"{path}: {text}") from None
+    except MemoryError:
+        text = "it does not fit into memory; raise the limit, or save it as CSV or Parquet, which are read in parts"
+        raise TableError("TableTooLarge", f"{path}: {text}") from None
     except DAMAGED as error:
         cause = getattr(error, "strerror", None) or f"the file is damaged, or is no table ({error})"
         raise TableError("TableUnreadable", f"{path}: {cause}") from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import math
 import re
 from collections.abc import Callable, Iterable, Sequence
@@ -14,9 +15,10 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from umbel.tables.columns import DeclaredColumn, Label, tidy
-from umbel.tables.dates import DAY_ZERO, certain_dates, date_readings, day_number, proven_order
+from umbel.tables.dates import DAY_ZERO, certain_dates, date_readings, day_number, formatted_date, proven_order
 from umbel.tables.errors import HIDDEN_ZERO, NO_RESULT, Reason, TableError, quoted
 from umbel.tables.notation import TRUTH, Notation, is_text, may_contain, plain, readings
+from umbel.tables.settings import TableSettings
 from umbel.tables.source import Cells
 from umbel.tables.totals import TotalsRowCheck
 
@@ -25,6 +27,7 @@ MISSING = ("", "NA", "N/A", "#N/A", "#NV", "<NA>", "NaN", "NULL", "\\N", "?", ".
 MISSING_KEYS = frozenset(text.casefold() for text in MISSING)
 ERROR = re.compile(r"#[A-Z/0]{3,}[!?]")  # of a spreadsheet, like #DIV/0!
 FIRST_YEAR_OF_CODES = 4000  # databases write "not yet" as 9999-12-31, 8888-08-08 or 4712-12-31
+MOST_FAULTS = 5  # the bad values of one column that are reported
 YES_NO = {**TRUTH, "yes": 1.0, "no": 0.0}
 
 
@@ -56,11 +59,14 @@ class Converter:
             if (number := _number_of(level)) is not None:
                 self._similar.setdefault(number, set()).add(index)
         self._date_order: str | None = None
+        self._date_format: str | None = None
         self._words = YES_NO if any(isinstance(level, bool) for level in column.declared) else TRUTH
 
-    def choose_date_order(self, setting: str | None, column: Iterable[Cells]) -> None:
-        """Takes the order of day and month from the site's setting, or else from the whole column."""
-        self._date_order = setting or proven_order(column, self._missing_dates)
+    def choose_date_notation(self, settings: TableSettings, column: Iterable[Cells]) -> None:
+        """Takes the format or the order of day and month from the site's settings, or else from the whole column."""
+        self._date_format = settings.date_format
+        if not self._date_format:
+            self._date_order = settings.date_order or proven_order(column, self._missing_dates)
 
     def __call__(self, cells: Cells, rows: Sequence[int]) -> Values:
         is_float32 = not isinstance(cells, list) and pa.types.is_float32(cells.type)
@@ -105,14 +111,18 @@ class Converter:
 
     def _each_distinct(self, cells: Cells, rows: Sequence[int]) -> Values:
         distinct, indices = distinct_cells(cells)
-        found = np.empty(len(distinct))
+        found, faults = np.empty(len(distinct)), list[TableError]()
         for index, cell in enumerate(distinct):
             try:
                 found[index] = self._value(cell)
             except _BadCell as fault:
                 place = f"row {rows[int(np.argmax(indices == index))]}, column {self._column.source}"
-                text = f"{place}: {quoted(cell)} {fault.text}"
-                raise TableError(fault.reason, text, self._column.source) from None
+                faults.append(TableError(fault.reason, f"{place}: {quoted(cell)} {fault.text}", self._column.source))
+                if len(faults) == MOST_FAULTS:
+                    break
+        if faults:
+            faults[0].further = [fault.text for fault in faults[1:]]
+            raise faults[0]
         return found.take(indices)
 
     def _value(self, cell: Any) -> float:
@@ -131,25 +141,30 @@ class Converter:
         if text.casefold() in MISSING_KEYS:
             return math.nan
         if self._column.date:
-            return self._day(text)
+            return self._day(re.sub(r"^(\d+)\.0$", r"\1", text), is_typed=isinstance(cell, datetime.date))
         number = float(cell) if is_number else self._notation.number(text)
         if number is None or math.isinf(number):
             raise self._not_a_number(text)
         return number
 
-    def _day(self, text: str) -> float:
+    def _day(self, text: str, *, is_typed: bool) -> float:
         if _number_of(text) in self._missing_numbers:
             return math.nan
+        if self._date_format and not is_typed:
+            if (stated := formatted_date(text, self._date_format)) is None:
+                fault = f"does not fit the `dateFormat` {self._date_format}"
+                raise _BadCell("NotADate", f"{fault}; correct one of the two, or list it in `missing`")
+            text = stated.isoformat()
         found = date_readings(str(DAY_ZERO) if text == "00:00:00" else text)  # as Excel's formats give that day
         if not found:
-            raise _BadCell(
-                "NotADate", "is not a date like 2020-01-31 or 31.01.2020; correct it, or list it in `missing`"
-            )
+            remedy = "correct it, list it in `missing`, or set `dateFormat`"
+            raise _BadCell("NotADate", f"is not a date like 2020-01-31 or 31.01.2020; {remedy}")
         if {*found.values()} <= self._missing_dates:  # a code need not have the column's order of day and month
             return math.nan
         if DAY_ZERO in found.values():
-            fault = "is what a spreadsheet makes of an empty date"
-            raise _BadCell("NotADate", f"{fault}; empty the cell, or list '{DAY_ZERO}' in `missing`")
+            fault = "is what a spreadsheet makes of an empty date, and of one before 1900"
+            remedy = f"write an early date as text, and otherwise empty the cell, or list '{DAY_ZERO}' in `missing`"
+            raise _BadCell("NotADate", f"{fault}; {remedy}")
         if len({*found.values()}) > 1 and not self._date_order:
             raise _BadCell(
                 "AmbiguousDate", "can have the day or the month first; set `dateOrder` to DayFirst or MonthFirst"

@@ -68,3 +68,27 @@ def test_a_wrong_setting_is_named(table, tmp_path):
     (tmp_path / "table.yaml").write_text("colums: [age]")
     fault = umbel("table", table, "--settings", tmp_path / "table.yaml", fails=True)
     assert "table.yaml: colums: is no setting; there are columns, localNames" in fault
+
+
+def test_with_a_job_it_lists_the_faults_of_all_columns(tmp_path):
+    (tmp_path / "job.yaml").write_text(JOB.replace("columns: {", "columns: {dose: {}, kg: {}, "), "utf-8")
+    (tmp_path / "t.csv").write_text("age,ward,kg\n<5,Nord,70\n40,West,80\n61,Ost,75\n")
+    said = umbel("table", tmp_path / "t.csv", "--job", tmp_path / "job.yaml", fails=True)
+    for fault in (
+        "no column 'dose'",
+        "row 2, column age: '<5'",
+        "row 3, column ward: 'West'",
+        "row 4, column ward: 'Ost'",
+    ):
+        assert said.count(fault) == 1
+
+
+def test_a_workbook_that_exhausts_the_memory_gets_a_message(tmp_path, monkeypatch):
+    """A real limit would end the test's own process, so the loader is replaced."""
+
+    def exhausted(*_):
+        raise MemoryError
+
+    monkeypatch.setattr("umbel.tables.workbook._loader_of", exhausted)
+    (path := tmp_path / "t.xlsx").write_bytes(b"\xd0\xcf\x11\xe0")
+    assert "does not fit into memory" in umbel("table", path, fails=True)

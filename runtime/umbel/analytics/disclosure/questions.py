@@ -20,7 +20,7 @@ from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.persons import Headcount
 from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
 from umbel.analytics.thresholds import counts_small_silos, rules_on_sum, silo_minimum
-from umbel.manifest.fields.analysis import Describe, Glm, Survival, Trees
+from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
 from umbel.tables.table import table_of
 
@@ -284,7 +284,8 @@ class DisclosureQuestions:
 
         A silo with fewer than `minExamples` of them says only that, unless the analysis counts small silos.
         """
-        analysis, own = step_of(ctx, step, Describe, Glm, Survival, Trees)
+        analysis, _ = step_of(ctx, step, Describe, Glm, Survival, Trees)
+        own = Analysis.model_validate(ctx.analysis).steps[step].settings  # with its own filter, whatever the silo lacks
         heads = Headcount()
         for batch in selected(ctx, analysis, own, [next(iter(table_of(ctx).columns))]):
             heads.add(batch)

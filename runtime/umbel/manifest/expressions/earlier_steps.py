@@ -10,7 +10,7 @@ from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Tr
 from umbel.manifest.formula import parse_formula
 
 
-def _columns_used(analysis: Analysis, index: int) -> list[str]:
+def columns_used(analysis: Analysis, index: int) -> list[str]:
     """Returns the columns that a valid step names, also by default or in its filter."""
     step = analysis.steps[index].settings
     names: list[str | None] = [*columns_in(parse_expression(step.where))] if step.where else []
@@ -31,7 +31,7 @@ def _columns_used(analysis: Analysis, index: int) -> list[str]:
 
 def results_used(analysis: Analysis, index: int) -> list[EarlierResult]:
     """Returns the results from which the columns of a valid step are computed."""
-    return sorted({result for name in _columns_used(analysis, index) for result in analysis.results(name)})
+    return sorted({result for name in columns_used(analysis, index) for result in analysis.results(name)})
 
 
 def all_results(analysis: Analysis) -> list[EarlierResult]:
