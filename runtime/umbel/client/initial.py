@@ -54,7 +54,7 @@ class InitialModel(NamedTuple):
 
     ``arrays``: all arrays but the frozen ones, of which ``frozen`` has the digests and ``frozen_bytes`` the size.
     ``aliases``: for each name of a tied tensor that is left out, the name that stands for it. ``private``: all names of
-    the private tensors.
+    the private tensors. ``specs``: the type and the shape of each shared or frozen tensor.
     """
 
     arrays: dict[str, Array]
@@ -63,6 +63,7 @@ class InitialModel(NamedTuple):
     frozen_bytes: int
     aliases: dict[str, str]
     private: frozenset[str]
+    specs: dict[str, tuple[str, tuple[int, ...]]]
 
 
 def make(
@@ -89,7 +90,21 @@ def make(
         raise InitialError("every weight of the model is frozen; leave something to train")
     buffers = [name for name, value in returned.items() if isinstance(value, Buffer)]
     frozen_bytes = sum({array.ctypes.data: array.nbytes for array in still.values()}.values())
-    return InitialModel(arrays, buffers, {n: digest(a) for n, a in still.items()}, frozen_bytes, aliases, private)
+    frozen = {name: digest(array) for name, array in still.items()}
+    specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | still).items() if name not in private}
+    return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs)
+
+
+def converted(app: Client, files: Sequence[Path]) -> dict[str, Array]:
+    """Returns the tensors that the app's library finds in a checkpoint under other names. Call it after `make`. Raises
+    JobRefused."""
+    try:
+        return app.converted(files) if isinstance(app, Adapter) else {}
+    except Exception as error:  # each library has its own exceptions
+        fault = f"the model's library cannot load it ({described(error)})"
+        raise JobRefused(
+            f"spec.model.initial.uri: {fault}; remove spec.model.initial and load it in your code"
+        ) from None
 
 
 def check_job(
@@ -198,7 +213,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--local-parameters", type=json.loads, default=[])
     parser.add_argument("--training", type=_config, help="the strategy and the rounds, for `check_job`")
     parser.add_argument("--optional", action="store_true", help="write nothing if the client has no `initial`")
-    parser.add_argument("--names-only", action="store_true", help="write every tensor as an empty one")
+    parser.add_argument("--checkpoint", type=Path, nargs="+", help="write only the values converted from these files")
     parser.add_argument("--out", type=Path, required=True)
     return parser.parse_args(arguments)
 
@@ -215,7 +230,7 @@ def main(arguments: list[str] | None = None) -> int:
         check = partial(check_job, app, given.training, given.seed, given.config, given.local_parameters)
         if given.training:
             check(made=False)  # a job that starts from a file goes on if `initial` fails
-        made = make(app, given.seed, given.config, given.local_parameters, views=given.names_only)
+        made = make(app, given.seed, given.config, given.local_parameters, views=bool(given.checkpoint))
         if given.training:
             check(made=True)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
@@ -226,8 +241,8 @@ def main(arguments: list[str] | None = None) -> int:
             "stays": private + made.frozen_bytes,
             "aliases": made.aliases,
         }
-        if given.names_only:
-            arrays = {name: np.empty(0, array.dtype) for name, array in arrays.items()}
+        if given.checkpoint:
+            arrays, said["umbel.specs"] = converted(app, given.checkpoint), made.specs
         write_tensors(given.out, arrays, {name: json.dumps(value) for name, value in said.items()})
     except JobRefused as error:
         return _refused(str(error), exit_codes.MISCONFIGURED)

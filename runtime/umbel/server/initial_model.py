@@ -12,7 +12,7 @@ import json
 import os
 import sys
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -31,7 +31,7 @@ from umbel.manifest.traits import Trait
 from umbel.server.storage import model_uri, shards
 from umbel.server.storage.tensors import CODES, read_arrays
 from umbel.tensors.frozen import digest
-from umbel.tensors.layout import DTYPES, HALVES, Array, Layout, is_float
+from umbel.tensors.layout import DTYPES, HALVES, WRAPPERS, Array, Layout, is_float
 from umbel.wire import forks
 from umbel.wire.spawn import Command, spawn
 
@@ -54,8 +54,10 @@ class LoadedModel:
     ``arrays``: the tensors by name. ``buffers``: the names of those that are not trained. ``frozen``: digests of
     weights that every silo has already, by name. ``marked``: whether the source says which tensors are buffers; files
     of other programs do not. ``aliases``: for other names of tied tensors, the name that stands for them.
-    ``dtypes``: the job's types of those tensors that the file has in lower precision, by name.
-    ``in_file_precision``: the same model with nothing widened, as 0.2.0 read it.
+    ``dtypes``: the job's types where they may differ from the file's, by name. ``in_file_precision``: the model with
+    the file's own tensors and types, as 0.2.0 read it. ``files``: where the arrays are from. ``specs``: what the app
+    says of its shared and frozen tensors. If the job starts from a file, the app's ``arrays`` are only those that its
+    library has converted from that file.
     """
 
     arrays: Mapping[str, Array]
@@ -65,6 +67,8 @@ class LoadedModel:
     aliases: Mapping[str, str] = field(default_factory=dict)
     dtypes: Mapping[str, str] = field(default_factory=dict)
     in_file_precision: LoadedModel | None = None
+    files: tuple[Path, ...] = ()
+    specs: Mapping[str, tuple[str, Sequence[int]]] = field(default_factory=dict)
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -74,28 +78,35 @@ class LoadedModel:
 
 
 async def initial_model(
-    job: FederatedJob, paths: list[str], folders: Iterable[Path] = (), temporary: Path | None = None
+    job: FederatedJob,
+    paths: list[str],
+    folders: Iterable[Path] = (),
+    temporary: Path | None = None,
+    *,
+    check: bool = False,
 ) -> LoadedModel:
     """Returns the model that ``spec.model.initial`` names.
 
     ``paths``: folders from which the app is imported. ``folders``: where a relative path to a model file is looked up.
-    ``temporary``: the folder for temporary files, if not the system's. Raises InitialModelError or ModelUriError.
+    ``temporary``: the folder for temporary files, if not the system's. ``check``: compare a file with the app even if a
+    server would not. Raises InitialModelError or ModelUriError.
     """
     initial = job.spec.model.initial
     if initial.from_ != "Checkpoint":
         made = await from_app(job, paths, temporary)
         assert made is not None, "it is not optional"
         return made
-    found = from_file(str(initial.uri), folders, temporary)
-    if not needs_app(found, job):  # its framework may not fit into the server's memory
-        return found
-    try:
-        return fitted(found, await from_app(job, paths, temporary, found))
-    except UnfitClient:
-        raise
-    except InitialModelError as error:
-        print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
-        return found
+    with opened(str(initial.uri), folders, temporary) as found:
+        if not (check or needs_app(found, job)):  # its framework may not fit into the server's memory
+            return found
+        try:
+            app = await from_app(job, paths, temporary, found)
+        except UnfitClient:
+            raise
+        except InitialModelError as error:
+            print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
+            return found
+        return fitted(found, app)
 
 
 def needs_app(found: LoadedModel, job: FederatedJob) -> bool:
@@ -121,28 +132,54 @@ def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
 
 
 def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
-    """Returns a file's model with the app's names and buffers, and without the frozen weights that every silo has.
+    """Returns the app's tensors with the file's values, and without the frozen weights that every silo has.
 
-    Half precision is widened to the app's type, or each round would round small updates away. If the app has no
-    `initial`, the file is used as it is.
+    A file that names its buffers declares the job's tensors itself, so it is only checked. If the app has no `initial`,
+    the file is used as it is. Raises InitialModelError.
     """
     if app is None:
         return found
-    named = _without_prefix(found.arrays, {*app.arrays, *app.frozen}, app.aliases)
+    converted = {} if found.marked else app.arrays
+    named = _without_prefix({**found.arrays, **converted}, set(app.specs), app.aliases)
     given = {app.aliases.get(name, name): array for name, array in named.items() if app.aliases.get(name) not in named}
+    _check_values(given, app, found.marked)
     if found.marked:
         return LoadedModel(given, [name for name in found.buffers if name in given], found.frozen)
 
-    def without(frozen: Mapping[str, str]) -> LoadedModel:
-        arrays = {name: array for name, array in given.items() if name not in frozen}
-        return LoadedModel(arrays, [name for name in app.buffers if name in arrays], frozen) if arrays else found
+    def of(names: Iterable[str], frozen: Mapping[str, str]) -> LoadedModel:
+        arrays = {name: given[name] for name in names if name not in frozen}
+        return LoadedModel(arrays, [name for name in app.buffers if name in arrays], frozen)
 
-    same = {n: d for n, d in app.frozen.items() if n not in given or digest(given[n]) == d}
-    halves = {name: array for name, array in given.items() if array.dtype.name in HALVES and name not in same}
-    widened = {n: d for n, d in app.frozen.items() if n in halves and digest(halves[n].astype(np.float32)) == d}
-    wide = {name: array.dtype.name for name, array in app.arrays.items() if array.dtype.name in ("float32", "float64")}
-    dtypes = {name: wide[name] for name in halves if name in wide}
-    return replace(without(same | widened), dtypes=dtypes, in_file_precision=without(same))
+    def same(convert: bool) -> dict[str, str]:
+        values = ((n, given[n].astype(app.specs[n][0], copy=False) if convert else given[n]) for n in in_both)
+        other = {name for name, array in values if digest(array) != app.frozen[name]}
+        return {name: value for name, value in app.frozen.items() if name not in other}
+
+    in_both, dtypes = given.keys() & app.frozen.keys(), {name: dtype for name, (dtype, _) in app.specs.items()}
+    model = of((name for name in given if name in app.specs), same(convert=True))
+    return replace(model, dtypes=dtypes, in_file_precision=of(given, same(convert=False)))
+
+
+def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) -> None:
+    """Raises InitialModelError unless the file has values for each of the app's tensors that is not frozen."""
+    plain = {WRAPPERS.sub("", name): array for name, array in given.items()} if marked else {}  # by an older version
+    values, remedy = {**plain, **given}, "name a checkpoint of this model, or remove spec.model.initial and load it"
+    needed = [name for name in app.specs if name not in app.frozen]
+    if missing := [name for name in needed if name not in values]:
+        surplus = next((f" (it has {name!r})" for name in given if name not in app.specs), "")
+        fault = f"lacks {len(missing)} of the model's {len(needed)} tensors, such as {missing[0]!r}{surplus}"
+        raise InitialModelError(f"{model_uri.INITIAL}: {fault}; {remedy} in your code")
+    for name in (name for name in app.specs if name in values):
+        (dtype, shape), array = app.specs[name], values[name]
+        if array.shape != tuple(shape):
+            fault = f"has shape {array.shape}, but {tuple(shape)} in the model; {remedy} in your code"
+        elif marked and dtype in HALVES and array.dtype.name != dtype:
+            fault = f"is {array.dtype}, but {dtype} in the model; convert it, or remove the file's metadata `buffers`"
+        elif dtype == "float16" and array.size and max(array.max(), -array.min()) > np.finfo(np.float16).max:
+            fault = "has values that are too large for the model's float16; use bfloat16 or float32"
+        else:
+            continue
+        raise InitialModelError(f"{model_uri.INITIAL}: {name!r} {fault}")
 
 
 def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mapping[str, str]) -> Mapping[str, Array]:
@@ -156,15 +193,23 @@ def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mappi
     return arrays
 
 
-def from_file(uri: str, folders: Iterable[Path] = (), temporary: Path | None = None) -> LoadedModel:
-    """Returns the model in the file, the shards or the folder at a URI. The other arguments are those of
-    `initial_model`. Raises ModelUriError or InitialModelError."""
+@contextlib.contextmanager
+def opened(uri: str, folders: Iterable[Path] = (), temporary: Path | None = None) -> Iterator[LoadedModel]:
+    """Yields the model in the file, the shards or the folder at a URI. Its arrays outlast the context, but a download's
+    ``files`` do not. The other arguments are those of `initial_model`. Raises ModelUriError or InitialModelError."""
     with _scratch_in(temporary) as scratch:
         path = model_uri.fetch(uri, Path(scratch), folders)
         try:
-            return read_safetensors(path)
+            found = read_safetensors(path)
         except ValueError as error:
             raise InitialModelError(f"{model_uri.INITIAL}: {error}") from None
+        yield found
+
+
+def from_file(uri: str, folders: Iterable[Path] = ()) -> LoadedModel:
+    """Returns the model that `opened` yields."""
+    with opened(uri, folders) as found:
+        return found
 
 
 def _scratch_in(folder: Path | None) -> tempfile.TemporaryDirectory[str]:
@@ -179,8 +224,7 @@ async def from_app(
 ) -> LoadedModel | None:
     """Run the app's `initial` in a child process. Raises InitialModelError.
 
-    ``file``: the model with which the job starts. Then the arrays are empty, and the result is None if the app has no
-    `initial`.
+    ``file``: the model with which the job starts. Then the result is None if the app has no `initial`.
     """
     with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
@@ -198,7 +242,7 @@ async def from_app(
             *("--training", f"@{training}"),
         ]
         if file is not None:
-            arguments += ["--optional", "--names-only"]
+            arguments += ["--optional", "--checkpoint", *(str(path.absolute()) for path in file.files)]
         code, stderr = await _run_initial(arguments)
         if code != 0:
             kind = UnfitClient if code == exit_codes.MISCONFIGURED else InitialModelError
@@ -265,9 +309,10 @@ def read_safetensors(path: Path) -> LoadedModel:
             blocks = (array.reshape(-1)[start : start + BLOCK] for start in range(0, array.size, BLOCK))
             if is_float(array.dtype) and not all(map(is_finite, blocks)):
                 raise ValueError(f"tensor {name!r} holds a value that is not finite; correct the file")
-    frozen, aliases = (json.loads(metadata.get(key, "{}")) for key in ("frozen", "aliases"))
-    buffers = _buffers(metadata.get("buffers", "[]"), list(arrays))
-    return LoadedModel(arrays, buffers, frozen, "buffers" in metadata, aliases)
+    frozen, aliases, specs = (json.loads(metadata.get(key, "{}")) for key in ("frozen", "aliases", "umbel.specs"))
+    buffers = _buffers(metadata.get("buffers", "[]"), [*arrays, *specs])
+    files = [path.parent / file for file in shards.read_index(path).shards] if shards.is_index(path.name) else [path]
+    return LoadedModel(arrays, buffers, frozen, "buffers" in metadata, aliases, files=tuple(files), specs=specs)
 
 
 def _read_file(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:

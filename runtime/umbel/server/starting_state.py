@@ -23,8 +23,8 @@ from umbel.sizing.machine import disk_space
 from umbel.tensors.layout import Array, Layout, matches
 
 STAYS_HALF = (
-    "spec.continueFrom: the model keeps the earlier job's half precision, which can lose small updates; "
-    "to train in the app's precision, start a new job without it"
+    "spec.continueFrom: the model keeps the earlier job's types, although half precision can lose small updates; "
+    "to train in the app's types, start a new job without it"
 )
 
 
@@ -111,7 +111,7 @@ async def _initial_state(
 
 
 def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]) -> LoadedModel:
-    """A job of 0.2.0 has the half precision of its initial file. Its stored state depends on that, so it stays."""
+    """A job of an earlier release has the types of its initial file. Its stored state depends on that, so it stays."""
 
     def fits(model: LoadedModel) -> bool:
         return not earlier_job.difference(earlier, model.layout(_without_local(model.arrays, local)))

@@ -146,21 +146,22 @@ def _from_checkpoint(
 ) -> tuple[initial_model.LoadedModel, dict[str, Array]]:
     """Returns the file's model as a server reads it, and the app's own arrays if they are needed."""
     model = plan.job.spec.model
-    found = initial_model.from_file(str(model.initial.uri))
-    if not (initial_model.needs_app(found, plan.job) or found.frozen):
-        return found, {}
-    try:
-        made = _made(app, plan)
-    except ClientError as error:
-        if model.local_parameters or found.frozen:
-            raise
-        if not isinstance(error.__cause__, Unsupported):
-            complain(initial_model.without_app(found, plan.job, str(error)))
-        return found, {}
-    if fault := difference(found.frozen, made.frozen):  # a real silo checks this
-        raise ClientError(f"spec.model.initial: {fault}")
-    shared = {name: array for name, array in made.arrays.items() if name not in made.private}
-    of_app = initial_model.LoadedModel(shared, made.buffers, made.frozen, aliases=made.aliases)
+    with initial_model.opened(str(model.initial.uri)) as found:
+        try:
+            made = _made(app, plan)
+        except ClientError as error:
+            if model.local_parameters or found.frozen:
+                raise
+            if not (found.marked or isinstance(error.__cause__, Unsupported)):
+                complain(initial_model.without_app(found, plan.job, str(error)))
+            return found, {}
+        if fault := difference(found.frozen, made.frozen):  # a real silo checks this
+            raise ClientError(f"spec.model.initial: {fault}")
+        try:
+            converted = initial.converted(app, found.files)
+        except initial.JobRefused as error:
+            raise ClientError(str(error)) from None
+    of_app = initial_model.LoadedModel(converted, made.buffers, made.frozen, aliases=made.aliases, specs=made.specs)
     return initial_model.fitted(found, of_app), made.arrays
 
 

@@ -173,7 +173,7 @@ def test_one_mistyped_pattern_among_several_is_refused():
 def test_a_job_starts_from_a_file_with_the_other_name_of_a_tied_tensor(wrap, tmp_path):
     save_model(wrap(saved := tied()), tmp_path / "file")
     made = make(federate(tied), 0, {})
-    found = fitted(read_safetensors(tmp_path / "file"), LoadedModel(made.arrays, [], aliases=made.aliases))
+    found = fitted(read_safetensors(tmp_path / "file"), LoadedModel({}, [], aliases=made.aliases, specs=made.specs))
     assert set(found.arrays) == {"words.weight", "body.weight"}
     assert found.arrays["words.weight"].tolist() == saved.head.weight.tolist()
 

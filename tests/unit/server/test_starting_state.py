@@ -187,7 +187,7 @@ async def test_the_app_says_which_tensors_of_a_foreign_file_are_buffers_or_froze
         ones = np.ones(3)
         return {"w": ones, "mean": umbel.buffer(ones), "same": Frozen(ones), "other": Frozen(ones)}""",
     )
-    arrays = {"w": np.ones(2), "mean": np.ones(2), "same": np.ones(3), "other": np.zeros(3)}
+    arrays = {"w": np.ones(3), "mean": np.ones(3), "same": np.ones(3), "other": np.zeros(3)}
     save_file(arrays, tmp_path / "m", {"format": "pt"})
     found = await of_file(tmp_path, str(tmp_path / "m"))
     assert {t.name: t.buffer for t in found.down.tensors} == {"w": False, "mean": True, "other": False}

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, Self
 
 from umbel.frameworks.common import remedies
@@ -136,6 +137,10 @@ class Adapter(Client):
 
     def check_job(self, job: Context) -> None:
         """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
+
+    def converted(self, files: Sequence[Path]) -> dict[str, Any]:
+        """Returns the tensors that the framework finds in a checkpoint under other names. It follows `initial`."""
+        return {}
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
         """Raises Unsupported if the model that `initial` has just made cannot be trained in such rounds. There is no

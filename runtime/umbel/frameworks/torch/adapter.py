@@ -17,6 +17,7 @@ import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy, deepcopy
 from functools import cached_property, partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 import torch
@@ -31,6 +32,7 @@ from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState, ScriptVariables
 from umbel.frameworks.lightning import hooks as lightning_hooks
+from umbel.frameworks.torch import pretrained
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.managed_module import ManagedModule, call_factory, in_training_mode
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
@@ -142,6 +144,9 @@ class TorchClient(Adapter):
 
     def initial(self, ctx: Context) -> dict[str, Any]:
         return self._module(self._same_context(ctx)).initial(views=ctx._only_initial)
+
+    def converted(self, files: Sequence[Path]) -> dict[str, Any]:
+        return pretrained.converted(self._made[0].module, files)
 
     def check_dp_sgd(self, ctx: Context) -> str:
         """Returns a line on how this silo would train under ``ctx._dp_sgd``. Raises Unsupported."""

@@ -75,7 +75,7 @@ def _size_of_checkpoint(job: FederatedJob, folder: Path) -> ModelSize | None:
     if not (folder / str(job.spec.model.initial.uri).removeprefix("file://")).exists():
         return None
     try:
-        found = asyncio.run(initial_model(job, [str(folder)], [folder]))
+        found = asyncio.run(initial_model(job, [str(folder)], [folder], check=True))
         return ModelSize(found.layout(found.arrays).without(job.spec.model.local_parameters))
     except (InitialModelError, ModelUriError, LayoutError) as error:
         raise CliError(str(error)) from None

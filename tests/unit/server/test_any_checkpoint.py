@@ -1,0 +1,108 @@
+"""Names, shapes and types come from the app, and only the values from a checkpoint."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from safetensors.numpy import save_file
+
+import umbel
+from umbel.errors import CliError
+from umbel.job import load, resolve
+from umbel.runner.planning.estimate import model_size
+from umbel.server.initial_model import InitialModelError, LoadedModel, fitted, initial_model
+from umbel.tensors.frozen import digest
+
+ONE_SILO_MOVES = """
+import numpy as np
+import umbel
+
+class App(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1, "bfloat16")}
+
+    def num_examples(self, ctx):
+        return 20
+
+    def fit(self, parameters, ctx):
+        return umbel.Update({"w": (parameters["w"] + (ctx.silo == "silo-1") * 2**-7).astype("bfloat16")})
+
+app = App()
+"""
+VISION = """
+import umbel
+from transformers import ViTConfig, ViTForImageClassification
+
+def network():
+    sizes = dict(hidden_size=8, intermediate_size=8, num_hidden_layers=1, num_attention_heads=1)
+    return ViTForImageClassification(ViTConfig(image_size=4, patch_size=2, **sizes))
+
+app = umbel.torch.federate(network, lambda model, batches: None, None, lambda ctx: (20 * [[0]], None))
+"""
+
+
+def manifest(folder: Path, module: str, code: str, rounds: int = 1) -> Path:
+    (folder / f"{module}.py").write_text(code)
+    model = {"initial": {"from": "Checkpoint", "uri": str(folder / "model.safetensors")}}
+    job = umbel.Job(f"{module}:app", rounds=rounds, evaluation={"everyRounds": 0}, model=model)
+    (folder / "job.yaml").write_text(job.yaml())
+    return folder / "job.yaml"
+
+
+def test_a_wider_file_with_a_surplus_tensor_loses_no_update(tmp_path: Path) -> None:
+    save_file({"w": np.ones(1, "float32"), "mask": np.ones(4, "float32")}, tmp_path / "model.safetensors")
+    run = umbel.simulate(manifest(tmp_path, "one_moves", ONE_SILO_MOVES, 12), out=tmp_path / "run", quiet=True)
+    assert {name: (a.dtype.name, a.tolist()) for name, a in run.model.items()} == {"w": ("bfloat16", [1 + 4 * 2**-7])}
+
+
+def test_a_frozen_tensor_is_recognized_in_the_type_of_the_app() -> None:
+    values, specs = np.full(2, 1.001, "float32"), {"w": ("bfloat16", (2,)), "base": ("bfloat16", (2,))}
+    app = LoadedModel({}, [], {"base": digest(values.astype("bfloat16"))}, specs=specs)
+    found = fitted(LoadedModel({"w": values, "base": values}, [], marked=False), app)
+    assert (list(found.arrays), found.frozen) == (["w"], app.frozen)
+
+
+@pytest.mark.parametrize(
+    ("arrays", "marked", "fault"),
+    [
+        ({"v": np.ones(2)}, False, r"lacks 1 of the model's 1 tensors, such as 'w' \(it has 'v'\); name a checkpoint"),
+        ({"w": np.ones(3)}, False, r"'w' has shape \(3,\), but \(2,\) in the model"),
+        ({"w": np.array([0, -1e5])}, False, "'w' has values that are too large for the model's float16"),
+        ({"w": np.ones(2)}, True, "'w' is float64, but float16 in the model"),
+    ],
+)
+def test_what_cannot_be_matched_is_refused(arrays: Any, marked: bool, fault: str) -> None:
+    with pytest.raises(InitialModelError, match=rf"^spec\.model\.initial\.uri: {fault}"):
+        fitted(LoadedModel(arrays, [], marked=marked), LoadedModel({}, [], specs={"w": ("float16", (2,))}))
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("metadata", [None, {"buffers": "[]"}])
+def test_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_path: Path, metadata: Any) -> None:
+    save_file({"other": np.ones(1, "bfloat16")}, tmp_path / "model.safetensors", metadata)
+    path = manifest(tmp_path, "another_kind", ONE_SILO_MOVES)
+    with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
+        model_size(resolve(load(path)), tmp_path)
+    with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
+        umbel.simulate(path, out=tmp_path / "run", quiet=True)
+
+
+@pytest.mark.frameworks
+async def test_transformers_renames_the_tensors_of_its_own_checkpoint(tmp_path: Path) -> None:
+    from safetensors.numpy import load_file
+
+    path = manifest(tmp_path, "vision", VISION)
+    base = runpy.run_path(str(tmp_path / "vision.py"))["network"]()
+    base.save_pretrained(tmp_path)
+    stored, right = load_file(tmp_path / "model.safetensors"), {n: t.tolist() for n, t in base.state_dict().items()}
+    assert stored.keys() != right.keys()
+    found = await initial_model(resolve(load(path)), [str(tmp_path)])
+    assert {name: array.tolist() for name, array in found.arrays.items()} == right
+
+    save_file({n: a for n, a in stored.items() if n != "classifier.bias"}, tmp_path / "model.safetensors")
+    with pytest.raises(umbel.UmbelError, match=r"lacks 1 of .* such as 'classifier\.bias'"):
+        umbel.simulate(path, out=tmp_path / "run", quiet=True)
