@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -12,6 +13,7 @@ from umbel_operator.agent.settings.site import Pods
 from umbel_operator.quantity import parse
 
 GPU, NODES, TASKS = "nvidia.com/gpu", "umbel.dev/nodes", "umbel.dev/tasks"
+ANY_GPU = re.compile(r"[^/]+/gpu(\.shared)?|nvidia\.com/mig-.+|gpu\.intel\.com/(i915|xe)")
 MAX_POD_TASKS = 64  # as for `umbel client --ranks`
 
 
@@ -48,7 +50,7 @@ def allocation(client: FederatedClient, pods: Pods) -> Allocation:
         tasks=max(1, _whole(limits.get(TASKS)), nodes),
         nodes=nodes or None,
         cpus_per_task=whole_cpus(limits),
-        gpus_per_task=_whole(limits.get(GPU)),
+        gpus_per_task=sum(_whole(amount) for name, amount in limits.items() if name.endswith("/gpu")),
         memory=parse(memory) if memory is not None else None,
     )
 
@@ -58,7 +60,7 @@ def pod_resources(client: FederatedClient, pods: Pods) -> dict[str, dict[str, st
     tasks = allocation(client, pods).tasks
     return {
         group: {
-            name: _times(amount, tasks) if tasks > 1 and name in ("cpu", GPU) else amount
+            name: _times(amount, tasks) if tasks > 1 and (name == "cpu" or ANY_GPU.fullmatch(name)) else amount
             for name, amount in amounts.items()
             if name not in (TASKS, NODES)  # no node offers these two
         }
@@ -79,7 +81,9 @@ def _times(quantity: str, factor: int) -> str:
 
 def over_in_all(client: FederatedClient, pods: Pods) -> str | None:
     """Returns the first resource whose total is above the site's ceiling for one client; None if there is none."""
-    found = sorted(allocation(client, pods).in_all().items())
+    totals = allocation(client, pods).in_all()
+    gpus = {name: totals[GPU] for name in effective(client, pods)["limits"] if name.endswith("/gpu")}
+    found = sorted((totals | gpus).items())
     return next((name for name, amount in found if name in pods.ceilings and amount > parse(pods.ceilings[name])), None)
 
 

@@ -12,12 +12,18 @@ REMEDIES: dict[int, str] = {
 }
 
 
-def too_slow(task: pb.Task, *, done: bool = False) -> str:
-    """``done``: the work was finished, but its result was still being sent."""
+def too_slow(task: pb.Task, *, fetching: bool = False, done: bool = False) -> str:
+    """``fetching``: the model had not arrived. ``done``: the work was finished, but its result was still being sent."""
     seconds = f"{task.seconds_left:.0f}" if task.seconds_left >= 1 else f"{task.seconds_left:.1g}"
+    timeout = f"{'evaluation' if task.phase == pb.EVALUATE else 'rounds'}.timeoutSeconds"
+    if fetching:
+        return f"the model's download was not done in {seconds} s: raise {timeout}, or set spec.compression"
     if task.phase == pb.EVALUATE:
-        return f"the evaluation was not done in {seconds} s: raise evaluation.timeoutSeconds"
-    return f"{'trained, but not sent' if done else 'not done'} in {seconds} s: raise rounds.timeoutSeconds"
+        return f"the evaluation was not done in {seconds} s: raise {timeout}"
+    if done:
+        remedy = f"raise {timeout} and rounds.graceSeconds, or set spec.compression"
+        return f"trained, but the upload was not done in {seconds} s: {remedy}"
+    return f"not done in {seconds} s: raise {timeout}"
 
 
 def refused(reason: int, max_abs: float) -> str:

@@ -29,6 +29,8 @@ class RunningTask:
     compressed: list[memoryview] | None = None
     masked: Callable[[], Iterator[memoryview]] | None = None  # yields the update under secure aggregation
     steps: int | None = None  # see `repeat`
+    fetching: bool = False  # the model is being downloaded
+    upload_began: float | None = None  # of an update that the server has not answered
     _tell: Callable[[], None] = lambda: None
 
     def listen(self, tell: Callable[[], None]) -> None:

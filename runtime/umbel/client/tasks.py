@@ -22,9 +22,11 @@ from umbel.client.link import CurrentLink, Link
 from umbel.client.messages import declare
 from umbel.client.protection import Protection
 from umbel.client.running_task import RunningTask
+from umbel.client.upload_time import UploadTime
 from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
 from umbel.common.backoff import Backoff
+from umbel.core.stopping_time import lead_seconds
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire import zstd
@@ -56,6 +58,7 @@ class TaskRunner:
         self._guard = guard
         self._request = pb.GetModelRequest()  # has the number of received bytes of the `_wanted` model
         self._wanted = ""  # the model's digest
+        self._upload_time = UploadTime()
         self._running: RunningTask | None = None
         self._working: asyncio.Task[None] | None = None
         self._leaving = False
@@ -93,8 +96,11 @@ class TaskRunner:
         The server closes a round a moment before this clock would. If a result was sent completely, the server's answer
         says whether it came too late.
         """
-        if not running.sent and asyncio.get_running_loop().time() > running.deadline - LATE_SECONDS:
-            text = explanations.too_slow(running.task, done=running.reply is not None)
+        now = asyncio.get_running_loop().time()
+        if running.upload_began is not None and now > running.deadline - LATE_SECONDS:
+            self._upload_time.missed(now - running.upload_began)
+        if not running.sent and now > running.deadline - LATE_SECONDS:
+            text = explanations.too_slow(running.task, fetching=running.fetching, done=running.reply is not None)
             log.warning("round %d: %s", running.task.round, text)
             self._code.notices.tell(notices.ROUND, text)
 
@@ -147,7 +153,9 @@ class TaskRunner:
             self._wanted, request.offset = digest, 0
         request.job_uid, request.model_version, request.codec = self._code.job_uid, version, codec
         into = transfer.model[len(transfer.model) - codecs.encoded_length(codec, transfer.broadcast) :]
+        began, missing = (clock := asyncio.get_running_loop().time)(), len(into) - request.offset
         received = await link.connection.get_model(request, into)
+        self._upload_time.downloaded(missing, clock() - began)
         if received.hex() != digest:
             raise TransportError("the received model is not the announced one", retry=True)
         await self._protection.aggregation.received(transfer, into.data)
@@ -189,9 +197,17 @@ class TaskRunner:
             await self.fetch(link, task.model_version, task.model_digest, task.model_codec)
             return True
 
+        running.fetching = True
         await self._retry(running, fetched)
-        performing = self._code.perform(running)
-        reply = await (performing if self._guard is None else self._guard.watch(running, performing))
+        running.fetching = False
+        loop, upload = asyncio.get_running_loop(), self._upload_time.seconds(self._code.transfer.length)
+        lead = lead_seconds(task.grace_seconds, upload, running.deadline - loop.time())
+        warning = loop.call_at(running.deadline - lead, running.wrap_up)
+        try:
+            performing = self._code.perform(running)
+            reply = await (performing if self._guard is None else self._guard.watch(running, performing))
+        finally:
+            warning.cancel()
         running.reply = await self._protection.seal(running, reply, self._code.transfer)
 
     async def _recount(self) -> None:
@@ -231,10 +247,16 @@ class TaskRunner:
                 self._recovering = asyncio.get_running_loop().create_task(self._recover())
             return True
         if isinstance(reply, pb.UpdateHeader):
-            header = reply
+            header, clock = reply, asyncio.get_running_loop().time
+            began = running.upload_began = running.upload_began or clock()
             if header.codec in zstd.COMPRESSIBLE and zstd.FEATURE in link.features and running.compressed is None:
                 await self._compress(running, header)
             ack = await link.connection.put_update(header, lambda: self._frames(running, header))
+            if ack.code == pb.ACCEPTED:
+                self._upload_time.uploaded(clock() - began)
+            elif ack.code == pb.ROUND_CLOSED:
+                self._upload_time.missed(clock() - began)
+            running.upload_began = began if ack.code == pb.TRY_AGAIN else None
         else:
             ack = await link.connection.put_evaluation(reply)
         if ack.code == pb.REJECTED:

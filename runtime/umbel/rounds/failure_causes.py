@@ -41,6 +41,6 @@ def _causes(job: FederatedJob, attempt: Attempt, outcomes: RoundOutcomes) -> Ite
         yield count, f"the update was refused: {reason}{limit}"
     if outcomes.timed_out:
         seconds = job.spec.rounds.timeout_seconds
-        yield outcomes.timed_out, f"the training was not done in {seconds} s: raise rounds.timeoutSeconds"
+        yield outcomes.timed_out, f"the training or a transfer was not done in {seconds} s: raise rounds.timeoutSeconds"
     if outcomes.lost:
         yield outcomes.lost, "the client was gone"

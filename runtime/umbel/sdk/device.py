@@ -19,11 +19,11 @@ def device(local_rank: int, surroundings: Mapping[str, str] = os.environ, device
     Slurm and other schedulers show each process only its own GPU, as number 0. A process that sees all GPUs of its node
     takes the one with the number of its rank. The workers of a simulation take the GPUs in turn.
     """
-    count = _count(surroundings, devices)
+    count = visible_gpus(surroundings, devices)
     return f"cuda:{(local_rank + int(surroundings.get(WORKER, 0))) % count}" if count else "cpu"
 
 
-def _count(surroundings: Mapping[str, str], devices: Path) -> int:
+def visible_gpus(surroundings: Mapping[str, str] = os.environ, devices: Path = DEVICES) -> int:
     """Counts the GPUs that this process sees. torch would know best, but takes seconds to import, so it is asked only
     if the user's code has imported it."""
     torch = sys.modules.get("torch")

@@ -170,7 +170,7 @@ def test_the_message_of_a_failed_job_has_causes_and_remedies_and_names_no_silo(p
     late.join_all()
     late.wait(300)
     assert (
-        "in 4 silos the training was not done in 100 s: raise rounds.timeoutSeconds"
+        "in 4 silos the training or a transfer was not done in 100 s: raise rounds.timeoutSeconds"
         in last(late.done, do.Finish).message
     )
     assert not any(silo in message for silo in ("s0", "s1", "s2", "s3"))

@@ -1,4 +1,4 @@
-"""Reports a GPU that the job has requested and that the user's code cannot see. The client goes on, on the CPU."""
+"""Compares the GPUs that the user's code sees with those that the job has requested, and with the number of ranks."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import logging
 import os
 from pathlib import Path
 
-from umbel.sdk.device import device
+from umbel.sdk.device import device, visible_gpus
 
 log = logging.getLogger("umbel.client")
 
@@ -15,7 +15,10 @@ MISSING = "gpu-missing"  # a file in the state directory, by which the agent lea
 
 
 def check(state: Path) -> None:
-    """Call this after the user's module is imported, because only then torch is asked."""
+    """Call this after the user's module is imported, because only then torch is asked.
+
+    Without the GPU that it has requested, the client goes on, on the CPU.
+    """
     if not os.environ.get(REQUESTED):
         return
     if device(0) != "cpu":
@@ -27,3 +30,13 @@ def check(state: Path) -> None:
         "in slurm.container.options"
     )
     (state / MISSING).touch()
+
+
+def too_few(ranks: int) -> str:
+    """Returns the fault if so many ranks, which all see the same GPUs, would share one; NCCL refuses that."""
+    if not 0 < (count := visible_gpus()) < ranks:
+        return ""
+    return (
+        f"{ranks} ranks need one GPU each, but this machine shows {count}; lower --ranks (UMBEL_RANKS, "
+        "umbel.dev/tasks), request more GPUs, or train on the CPU by setting CUDA_VISIBLE_DEVICES to nothing"
+    )

@@ -47,7 +47,10 @@ class TrainingRequests:
             workdir.enter(self._setup.workdir)
             self._app = load(self._setup.client, self._setup.paths)
             gpus.check(Path(self._setup.state))
-        return isinstance(self._app, LedClient)
+        leads, by_slurm = isinstance(self._app, LedClient), bool(self._place.node)  # Slurm may hide the others' GPUs
+        if leads and not by_slurm and self._place.size > 1 and (fault := gpus.too_few(self._place.size)):
+            raise AppError(fault)
+        return leads
 
     def join(self, request: ChildMessage) -> int:
         """Returns the receipt of the silo's last update."""

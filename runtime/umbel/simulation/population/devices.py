@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable, Sequence
 
 from umbel.common.values import value
+from umbel.core.stopping_time import lead_seconds
 from umbel.rounds.actions import SendTask
 from umbel.simulation.settings import SimulationPlan
 
@@ -80,7 +81,7 @@ class Devices:
             chance, moment = self._draws(f"{task.silo}/{task.round}/{task.attempt}")
             if chance < self._device.drop_out:
                 return Participation(now + moment * min(whole, task.seconds_left), task.silo, 0.0)
-        until_notice = task.seconds_left - task.grace_seconds
+        until_notice = task.seconds_left - lead_seconds(task.grace_seconds, up, task.seconds_left - down)
         if down + training > until_notice and self._takes_partial:
             in_time = until_notice > down and until_notice + up <= task.seconds_left
             return (

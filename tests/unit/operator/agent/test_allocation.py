@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from unit.operator.agent.bench import SLURM
 from unit.operator.agent.silo import client, site_file
 
+from umbel_operator.agent.allocation import pod_resources
 from umbel_operator.agent.backends.slurm.job import SlurmJob
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
 from umbel_operator.agent.policy import OVER_CEILING, decide
@@ -43,6 +44,8 @@ def asking(**limits: Any) -> FederatedClient:
         ({"memory": "8Gi"}, {TASKS: 3, "memory": "4Gi"}, "memory"),  # it may be three nodes
         ({GPU: 4}, {TASKS: 4, GPU: 1}, None),
         ({GPU: 4}, {TASKS: 4, GPU: 2}, GPU),
+        ({"amd.com/gpu": 4}, {TASKS: 4, "amd.com/gpu": 1}, None),
+        ({"amd.com/gpu": 4}, {TASKS: 4, "amd.com/gpu": 2}, "amd.com/gpu"),
         ({NODES: 1}, {TASKS: 2}, NODES),
         ({NODES: 1}, {TASKS: 2, NODES: 1}, None),
         ({TASKS: 2}, {NODES: 3}, TASKS),
@@ -90,3 +93,11 @@ def test_an_allowed_client_never_requests_more_than_the_ceilings(
     }
     for name, most in ceilings.items():
         assert got[name] <= parse(most)
+
+
+@pytest.mark.parametrize(
+    ("name", "total"),
+    [("amd.com/gpu", "4"), ("nvidia.com/mig-1g.5gb", "4"), ("gpu.intel.com/xe", "4"), ("rdma/hca", "1")],
+)
+def test_each_rank_of_a_pod_gets_a_gpu_of_any_vendor(name: str, total: str) -> None:
+    assert pod_resources(asking(**{TASKS: 4, name: 1}), site_file().pods)["limits"][name] == total

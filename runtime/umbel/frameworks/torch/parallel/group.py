@@ -13,9 +13,23 @@ import torch
 import torch.distributed as dist
 from torch.distributed.tensor import DTensor, distribute_tensor
 
+from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 
 LOOPBACK = "127.0.0.1"
+
+
+def check_devices(store: dist.Store, rank: int, size: int, device: torch.device) -> None:
+    """Raises Unsupported unless each rank has a GPU of its own, or none has any. Under a scheduler, only its UUID tells
+    one rank's ``cuda:0`` from another's."""
+    store.set(
+        f"umbel/gpu/{rank}", "cpu" if device.type == "cpu" else str(torch.cuda.get_device_properties(device).uuid)
+    )
+    found = [store.get(f"umbel/gpu/{other}") for other in range(size)]
+    if 0 < (count := len(set(found) - {b"cpu"})) < size:
+        raise Unsupported(
+            f"{size} ranks need one GPU each, but they have {count}; request one for each, or fewer ranks"
+        )
 
 
 class RankGroup:
@@ -30,14 +44,17 @@ class RankGroup:
         address = urlsplit(ctx.rendezvous)
         host, port = address.hostname or "", address.port or 0
         os.environ.update(RANK=str(self.rank), WORLD_SIZE=str(self.size), MASTER_ADDR=host, MASTER_PORT=str(port))
-        os.environ["LOCAL_RANK"] = str(ctx.local_rank)
+        # accelerate takes this for the GPU's number, which is 0 at every rank if Slurm hides the others.
+        os.environ["LOCAL_RANK"] = str(ctx.local_rank if self.device.index is None else self.device.index)
         if self.device.type == "cpu":
             os.environ["ACCELERATE_USE_CPU"] = "true"  # or each rank's Trainer would train alone
         else:
             torch.cuda.set_device(self.device)
         if not dist.is_initialized():
             backend = "gloo" if self.device.type == "cpu" else "cpu:gloo,cuda:nccl"
-            dist.init_process_group(backend, store=self._store(host, port), rank=self.rank, world_size=self.size)
+            store = self._store(host, port)
+            check_devices(store, self.rank, self.size, self.device)
+            dist.init_process_group(backend, store=store, rank=self.rank, world_size=self.size)
         self._messages = dist.new_group(backend="gloo")
 
     def _store(self, host: str, port: int) -> dist.Store:
