@@ -355,6 +355,26 @@ spec:
               fieldPath: .server.spool
               optionalOldSelf: true
             - rule: >-
+                !(self.strategy.name in ['SCAFFOLD', 'Ditto', 'APFL'] && (has(self.compression.updates)
+                && self.compression.updates == 'Int4')) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['SCAFFOLD', 'Ditto', 'APFL'] && (has(oldSelf.value().compression.updates) && oldSelf.value().compression.updates
+                == 'Int4')
+              messageExpression: >-
+                'Int4 is incompatible with strategy %s, which has client-side logic; use Int8, or another
+                strategy'.format([self.strategy.name])
+              fieldPath: .compression.updates
+              optionalOldSelf: true
+            - rule: >-
+                !(self.strategy.name in ['SCAFFOLD', 'Ditto', 'APFL'] && (has(self.compression.model)
+                && self.compression.model == 'Int4')) || oldSelf.hasValue() && oldSelf.value().strategy.name
+                in ['SCAFFOLD', 'Ditto', 'APFL'] && (has(oldSelf.value().compression.model) && oldSelf.value().compression.model
+                == 'Int4')
+              messageExpression: >-
+                'Int4 is incompatible with strategy %s, which has client-side logic; use Int8, or another
+                strategy'.format([self.strategy.name])
+              fieldPath: .compression.model
+              optionalOldSelf: true
+            - rule: >-
                 !(self.strategy.name in ['FedNova', 'SCAFFOLD'] && (has(self.rounds.partialUpdates) &&
                 self.rounds.partialUpdates == 'Rescale')) || oldSelf.hasValue() && oldSelf.value().strategy.name
                 in ['FedNova', 'SCAFFOLD'] && (has(oldSelf.value().rounds.partialUpdates) && oldSelf.value().rounds.partialUpdates
@@ -423,6 +443,12 @@ spec:
               message: an encoded update is incompatible with spec.privacy.secureAggregation, whose masked
                 values cannot be compressed; leave it out
               fieldPath: .compression.updates
+            - rule: >-
+                !(has(self.privacy.secureAggregation) && (has(self.compression.model) && self.compression.model
+                == 'Int4'))
+              message: Int4 is incompatible with spec.privacy.secureAggregation, under which each silo
+                verifies the whole model; use Int8
+              fieldPath: .compression.model
             - rule: '!(has(self.privacy.secureAggregation) && (has(self.siloSelector)))'
               message: siloSelector is incompatible with spec.privacy.secureAggregation, for which every
                 silo approves its peers; list the silos in spec.silos
@@ -461,9 +487,9 @@ spec:
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
                 && (has(self.rounds.partialUpdates) && (self.rounds.partialUpdates == 'Rescale' || self.rounds.partialUpdates
-                == 'AsIs' && self.strategy.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam',
-                'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'Ditto',
-                'APFL'])))
+                == 'AsIs' && self.strategy.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad', 'FedYogi',
+                'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                'Ditto', 'APFL'])))
               message: 'partial work is incompatible with spec.privacy.secureAggregation: Everyone, since
                 a server could cut the work of all silos but one; leave it out, or use Quorum'
               fieldPath: .rounds.partialUpdates
@@ -1677,11 +1703,11 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - rule: >-
-                    self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx',
+                    self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx',
                     'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL', 'FedBuff', 'FedPer', 'FedRep', 'FedBN', 'FedSGD'] || self.name.matches(r'^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$')
                   messageExpression: >-
-                    "unknown strategy '%s'; use one of FedAvg, FedAvgM, FedAdagrad, FedYogi, FedAdam,
+                    "unknown strategy '%s'; use one of FedAvg, FedAvgM, DiLoCo, FedAdagrad, FedYogi, FedAdam,
                     FedProx, FedNova, q-FedAvg, Median, TrimmedMean, Krum, MultiKrum, FedAsync, SCAFFOLD,
                     Ditto, APFL (a class of your own is named as module:Class)".format([self.name])
                   fieldPath: .name
@@ -1715,101 +1741,101 @@ spec:
                     'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
-                    'is incompatible with strategy %s; leave it out, or use FedAvgM or FedNova'.format([self.name])
+                    'is incompatible with strategy %s; leave it out, or use FedAvgM or DiLoCo or FedNova'.format([self.name])
                   fieldPath: .parameters.momentum
                 - rule: >-
-                    !has(self.parameters.beta1) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx', 'FedNova',
-                    'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
+                    !has(self.parameters.beta1) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedProx',
+                    'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.beta1
                 - rule: >-
-                    !has(self.parameters.tau) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx', 'FedNova',
-                    'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
+                    !has(self.parameters.tau) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedProx',
+                    'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
                     'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.tau
                 - rule: >-
-                    !has(self.parameters.biasCorrection) || !(self.name in ['FedAvg', 'FedAvgM', 'FedProx',
-                    'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
-                    'Ditto', 'APFL'])
+                    !has(self.parameters.biasCorrection) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo',
+                    'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                    'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedAdagrad or FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.biasCorrection
                 - rule: >-
-                    !has(self.parameters.beta2) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
+                    !has(self.parameters.beta2) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
                     'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedYogi or FedAdam'.format([self.name])
                   fieldPath: .parameters.beta2
                 - rule: >-
-                    !has(self.parameters.mu) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
-                    'Ditto', 'APFL'])
+                    !has(self.parameters.mu) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                    'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedProx or FedNova'.format([self.name])
                   fieldPath: .parameters.mu
                 - rule: >-
-                    !has(self.parameters.clientLearningRate) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
-                    'FedYogi', 'FedAdam', 'FedProx', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
-                    'Ditto', 'APFL'])
+                    !has(self.parameters.clientLearningRate) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo',
+                    'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum',
+                    'FedAsync', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedNova or q-FedAvg or SCAFFOLD'.format([self.name])
                   fieldPath: .parameters.clientLearningRate
                 - rule: >-
-                    !has(self.parameters.cap) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
-                    'SCAFFOLD', 'Ditto', 'APFL'])
+                    !has(self.parameters.cap) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'FedProx', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum',
+                    'FedAsync', 'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedNova'.format([self.name])
                   fieldPath: .parameters.cap
                 - rule: >-
-                    !has(self.parameters.q) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'FedProx', 'FedNova', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
-                    'SCAFFOLD', 'Ditto', 'APFL'])
+                    !has(self.parameters.q) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum',
+                    'FedAsync', 'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use q-FedAvg'.format([self.name])
                   fieldPath: .parameters.q
                 - rule: >-
-                    !has(self.parameters.trim) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'Krum', 'MultiKrum', 'FedAsync',
-                    'SCAFFOLD', 'Ditto', 'APFL'])
+                    !has(self.parameters.trim) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'Krum', 'MultiKrum',
+                    'FedAsync', 'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use TrimmedMean'.format([self.name])
                   fieldPath: .parameters.trim
                 - rule: >-
-                    !has(self.parameters.faulty) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
+                    !has(self.parameters.faulty) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'FedAsync',
                     'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use Krum or MultiKrum'.format([self.name])
                   fieldPath: .parameters.faulty
                 - rule: >-
-                    !has(self.parameters.kept) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'FedAsync',
-                    'SCAFFOLD', 'Ditto', 'APFL'])
+                    !has(self.parameters.kept) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
+                    'FedAsync', 'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use MultiKrum'.format([self.name])
                   fieldPath: .parameters.kept
                 - rule: >-
-                    !has(self.parameters.a) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi',
-                    'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum',
-                    'SCAFFOLD', 'Ditto', 'APFL'])
+                    !has(self.parameters.a) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
+                    'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
+                    'MultiKrum', 'SCAFFOLD', 'Ditto', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use FedAsync'.format([self.name])
                   fieldPath: .parameters.a
                 - rule: >-
-                    !has(self.parameters.lambda) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
+                    !has(self.parameters.lambda) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
                     'MultiKrum', 'FedAsync', 'SCAFFOLD', 'APFL'])
                   messageExpression: >-
                     'is incompatible with strategy %s; leave it out, or use Ditto'.format([self.name])
                   fieldPath: .parameters.lambda
                 - rule: >-
-                    !has(self.parameters.alpha) || !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad',
+                    !has(self.parameters.alpha) || !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad',
                     'FedYogi', 'FedAdam', 'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum',
                     'MultiKrum', 'FedAsync', 'SCAFFOLD', 'Ditto'])
                   messageExpression: >-
@@ -1830,6 +1856,16 @@ spec:
                     'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
                   messageExpression: >-
                     'spec.strategy.parameters.%s: unknown parameter of FedAvgM; use one of serverLearningRate,
+                    momentum'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
+                    'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
+                    'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
+                  fieldPath: .parameters
+                - rule: >-
+                    self.name != 'DiLoCo' || size(self.parameters.filter(key, !(key in ['serverLearningRate',
+                    'momentum', 'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate',
+                    'cap', 'q', 'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))) == 0
+                  messageExpression: >-
+                    'spec.strategy.parameters.%s: unknown parameter of DiLoCo; use one of serverLearningRate,
                     momentum'.format([self.parameters.filter(key, !(key in ['serverLearningRate', 'momentum',
                     'beta1', 'tau', 'biasCorrection', 'beta2', 'mu', 'clientLearningRate', 'cap', 'q',
                     'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
@@ -1999,30 +2035,30 @@ spec:
                     'trim', 'faulty', 'kept', 'a', 'lambda', 'alpha']))[0]])
                   fieldPath: .parameters
                 - rule: >-
-                    !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx',
-                    'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
-                    'Ditto', 'APFL']) || !has(self.parameters.serverLearningRate) || self.parameters.serverLearningRate
+                    !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad', 'FedYogi', 'FedAdam',
+                    'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                    'SCAFFOLD', 'Ditto', 'APFL']) || !has(self.parameters.serverLearningRate) || self.parameters.serverLearningRate
                     > 0.0
                   messageExpression: >-
                     '%s is not more than 0; use more than 0'.format([self.parameters.serverLearningRate])
                   fieldPath: .parameters.serverLearningRate
                 - rule: >-
-                    !(self.name in ['FedAvg', 'FedAvgM', 'FedAdagrad', 'FedYogi', 'FedAdam', 'FedProx',
-                    'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync', 'SCAFFOLD',
-                    'Ditto', 'APFL']) || !has(self.parameters.serverLearningRate) || self.parameters.serverLearningRate
+                    !(self.name in ['FedAvg', 'FedAvgM', 'DiLoCo', 'FedAdagrad', 'FedYogi', 'FedAdam',
+                    'FedProx', 'FedNova', 'q-FedAvg', 'Median', 'TrimmedMean', 'Krum', 'MultiKrum', 'FedAsync',
+                    'SCAFFOLD', 'Ditto', 'APFL']) || !has(self.parameters.serverLearningRate) || self.parameters.serverLearningRate
                     <= 1000.0
                   messageExpression: >-
                     '%s is more than 1000; use at most 1000'.format([self.parameters.serverLearningRate])
                   fieldPath: .parameters.serverLearningRate
                 - rule: >-
-                    !(self.name in ['FedAvgM', 'FedNova']) || !has(self.parameters.momentum) || self.parameters.momentum
-                    >= 0.0
+                    !(self.name in ['FedAvgM', 'DiLoCo', 'FedNova']) || !has(self.parameters.momentum)
+                    || self.parameters.momentum >= 0.0
                   messageExpression: >-
                     '%s is less than 0; use at least 0'.format([self.parameters.momentum])
                   fieldPath: .parameters.momentum
                 - rule: >-
-                    !(self.name in ['FedAvgM', 'FedNova']) || !has(self.parameters.momentum) || self.parameters.momentum
-                    < 1.0
+                    !(self.name in ['FedAvgM', 'DiLoCo', 'FedNova']) || !has(self.parameters.momentum)
+                    || self.parameters.momentum < 1.0
                   messageExpression: >-
                     '%s is not less than 1; use less than 1'.format([self.parameters.momentum])
                   fieldPath: .parameters.momentum
@@ -2744,11 +2780,11 @@ spec:
                 type: object
                 properties:
                   updates:
-                    description: 'Encoding of updates. It reduces their size to 1/2 (BFloat16), 1/4 (Int8)
-                      or 1/16 (TopK). A client without support sends them uncompressed. Auto: None over
-                      gRPC, Int8 over HTTP.'
+                    description: 'Encoding of updates. It reduces float32 to 1/2 (BFloat16), 1/4 (Int8),
+                      0.13 (Int4) or 1/16 (TopK). A client without support sends them uncompressed, but
+                      is refused with Int4. Auto: None over gRPC, Int8 over HTTP.'
                     type: string
-                    enum: [None, BFloat16, Int8, TopK, Auto]
+                    enum: [None, BFloat16, Int8, Int4, TopK, Auto]
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf
@@ -2756,10 +2792,11 @@ spec:
                         this one with spec.continueFrom
                       reason: FieldValueForbidden
                   model:
-                    description: Encoding of the model that is sent to the silos. It reduces its size
-                      to 1/2 (BFloat16) or 1/4 (Int8). The final model is exact.
+                    description: 'Encoding of the model that is sent to the silos. It reduces float32
+                      to 1/2 (BFloat16) or 1/4 (Int8). The final model is exact. Int4: the model changes
+                      by 4-bit differences, and a silo that has the previous model gets only the difference.'
                     type: string
-                    enum: [None, BFloat16, Int8]
+                    enum: [None, BFloat16, Int8, Int4]
                     default: None
                     x-kubernetes-validations:
                     - rule: self == oldSelf

@@ -23,6 +23,7 @@ COLUMNS = {
     "Synchronous": compatibility.SYNCHRONOUS,
     "Buffered": equals("rounds.mode", "Buffered"),
     "Int8": equals("compression.updates", "Int8"),
+    "Int4": equals("compression.updates", "Int4"),
     "TopK": compatibility.TOPK,
     "private parameters": compatibility.PRIVATE_PARAMETERS,
     "custom weights": compatibility.WEIGHTS,
@@ -106,6 +107,7 @@ RESTRICTIONS = """\
 |---|---|---|
 | secure aggregation | `rounds.mode` must be `Synchronous`. | The masks that hide the updates belong to one round. |
 | | `compression.updates` is not available. | Masked values cannot be compressed. |
+| | `compression.model` must not be `Int4`. | Each silo verifies the whole model. |
 | | `silos` must list {fewest} to {most} silos. | Each silo agrees on a mask with every other one. |
 | | `siloSelector` is not available. | Every silo approves its peers. |
 | | `server.spool` is not available. | The sum is unmasked in memory. |

@@ -37,6 +37,9 @@ def examples(ctx):
 
 def trainer(model, data, ctx):
     """The trainer of one round. The learning rate falls over all rounds."""
+    for name, parameter in model.named_parameters():
+        if ctx.config.get("freezeFirst") and "lora_A" in name:  # here, so that the model's file still has it
+            parameter.requires_grad_(False)
     arguments = TrainingArguments(
         output_dir=ctx.state_dir,
         max_steps=ctx.config["steps"],

@@ -11,6 +11,7 @@ spec:
     config:
       model: distilbert/distilgpt2  # or the absolute path of a folder that `save_pretrained` wrote, with the tokenizer
       steps: 8
+      freezeFirst: false  # true: train only the second factors, whose mean is then that of the products
   rounds:
     total: 4
     timeoutSeconds: 300

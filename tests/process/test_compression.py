@@ -19,7 +19,12 @@ INT8 = (2048 + 2 * 4) + (320 + 4) + (32 + 10) * 4  # two matrices with their sca
 
 @pytest.mark.parametrize(
     ("updates", "model", "transport", "part"),
-    [("Auto", "BFloat16", "http", 9640 / INT8), ("BFloat16", "Int8", "grpc", 2), ("TopK", "None", "grpc", 15.96)],
+    [
+        ("Auto", "BFloat16", "http", 9640 / INT8),
+        ("BFloat16", "Int8", "grpc", 2),
+        ("TopK", "None", "grpc", 15.96),
+        ("Int4", "Int4", "http", 7.52),
+    ],
 )
 def test_encoded_updates_give_the_model_that_a_simulation_gives(
     tmp_path: Path, updates: str, model: str, transport: str, part: float
@@ -48,6 +53,8 @@ def test_encoded_updates_give_the_model_that_a_simulation_gives(
         assert (one.bytes_saved > 0) == (one.counts["full"] > 0)
         assert one.bytes_up + one.bytes_saved == other.bytes_up + other.bytes_saved == one.counts["full"] * 9640
         assert one.update_error == pytest.approx(other.update_error, rel=0.01)
-    assert (told[0][-1].update_error > 0) == (updates != "TopK")
-    received = {"Int8": 0.27, "BFloat16": 0.51, "None": 1.01}[model] * 9640 * 3
+    assert (told[0][-1].update_error > 0) == (updates not in ("TopK", "Int4"))
+    received = {"Int8": 0.27, "BFloat16": 0.51, "None": 1.01, "Int4": 0.58}[model] * 9640 * 3
     assert 0 < real.history[0]["bytesDown"] <= 2 * received  # the initial model, and the next one for its evaluation
+    if model == "Int4":
+        assert real.history[1]["bytesDown"] == virtual.history[1]["bytesDown"] == pytest.approx(encoded, rel=0.01)

@@ -13,6 +13,7 @@ ADAPTIVE = {"serverLearningRate": 0.1, "beta1": 0.8, "tau": 0.05}
 PARAMETERS: dict[str, dict[str, float]] = {
     "FedAvg": {},
     "FedAvgM": {"momentum": 0.5},
+    "DiLoCo": {"momentum": 0.5},
     "FedAdagrad": ADAPTIVE,
     "FedYogi": {**ADAPTIVE, "beta2": 0.9},
     "FedAdam": {**ADAPTIVE, "beta2": 0.9},
@@ -39,8 +40,8 @@ AXES: dict[str, tuple[Any, ...]] = {
         *("client restart", *(f"server restart {phase}" for phase in CRASHES)),
     ),
     "mode": ("Synchronous", "Buffered"),
-    "codec": ("None", "BFloat16", "Int8", "TopK"),
-    "model_codec": ("None", "BFloat16", "Int8"),
+    "codec": ("None", "BFloat16", "Int8", "Int4", "TopK"),
+    "model_codec": ("None", "BFloat16", "Int8", "Int4"),
     "dtype": ("float32", "float64", "float16", "bfloat16"),
     "buffers": (False, True),
     "private": (False, True),
@@ -67,6 +68,7 @@ REFUSED = {
         for setting, field in (
             (("mode", "Buffered"), "spec.rounds.mode"),
             *((("codec", codec), "spec.compression.updates") for codec in AXES["codec"][1:]),
+            (("model_codec", "Int4"), "spec.compression.model"),
             *((("algorithm", name), "spec.strategy.name") for name in SINGLE_UPDATES),
         )
     },
@@ -74,6 +76,11 @@ REFUSED = {
         (("algorithm", name), ("noise", unit)): "spec.strategy.name"
         for unit in ("Member", "Example")
         for name in MORE_THAN_AN_UPDATE
+    },
+    **{
+        (("algorithm", name), (axis, "Int4")): f"spec.compression.{field}"
+        for name in ("SCAFFOLD", "Ditto", "APFL", "FedDyn")
+        for axis, field in (("codec", "updates"), ("model_codec", "model"))
     },
     (("buffers", True), ("noise", "Member")): "is a buffer",
     **{(("algorithm", name), ("noise", "Member")): "spec.strategy.name" for name in SINGLE_UPDATES},

@@ -46,7 +46,7 @@ from umbel.server.spool.receiving import IncomingFile
 from umbel.server.storage import earlier_job
 from umbel.server.storage.best_model import BestModel
 from umbel.server.storage.checkpoint import CheckpointStore
-from umbel.tensors import codecs
+from umbel.tensors import codecs, model_difference
 from umbel.tensors.layout import Layout
 from umbel.wire import umbel_pb2 as pb
 
@@ -63,7 +63,9 @@ class SiloProcess:
         job = replace(messages.job(welcome), noise=noise)
         query = job.query
         self.buffers = Buffers(
-            query.broadcast.empty(), job.model.empty(), query.reply.empty() if job.whole_replies else None
+            query.broadcast.empty(),
+            job.model.empty(),
+            query.reply.empty()[: job.reply_bytes] if job.reply_bytes else None,
         )
         self.app, self.files = Quadratic(), ClientFiles(folder, job.uid)
         self.client = CheckedClient(self.app, SiloInfo(name, Dataset("d"), folder), job, self.buffers, self.files)
@@ -189,7 +191,7 @@ class Deployment:
         silo, query = self.silos[action.silo], self.model.query
         self.attempts.add((action.evaluation, task.epoch, task.round, task.attempt))
         silo.buffers.broadcast[:] = self.broadcasts[task.model_version]
-        if task.model_codec:
+        if task.model_codec not in ("", codecs.INT4):
             codecs.as_sent(task.model_codec, query.broadcast, silo.buffers.broadcast)
         received = problem.vector(self.layout.views(query.model_in(silo.buffers.broadcast)))
         assignment, silo.app.steps_done = messages.task_request(task, buffer_values=True), 0
@@ -303,7 +305,10 @@ class Deployment:
         if self.happens("full disk", round_):
             return False
         self.store.save(round_, self.model.model, self.layout, self.model.arrays(), self.with_board(state))
-        self.rounds.append(Round(self.accepted))
+        self.rounds.append(Round(self.accepted, weights=problem.vector(self.layout.views(self.model.model))))
+        if self.model.difference is not None:
+            list(model_difference.apply(self.layout, made := self.broadcasts[round_ - 1].copy(), self.model.difference))
+            assert made.tobytes() == self.model.model.tobytes()
         self.broadcasts[round_] = self.model.broadcast.copy()
         self.may_crash("after the checkpoint", round_)
         return True

@@ -54,8 +54,11 @@ class Answer:
 
 @dataclass
 class Round:
+    """``weights``: those of the new model, which counts as having arrived if it changes by 4-bit differences."""
+
     updates: list[Answer]
     evaluations: list[Answer] = field(default_factory=list)
+    weights: np.ndarray | None = None
 
 
 @dataclass
@@ -72,6 +75,7 @@ class Silo:
     trainings: int = 0
     age: np.ndarray | float = 0.0
     residual: np.ndarray | float = 0.0
+    unsent: np.ndarray | float = 0.0  # of Int4
     control: np.ndarray | float = 0.0
     own: np.ndarray | None = None
     own_variance: np.ndarray | None = None
@@ -96,7 +100,7 @@ class Federation:
         self.metrics, self.best, self.best_silos = [], None, {}
         self._lowest, self._judges = np.inf, set()
         for round_ in rounds:
-            self.metrics.append((self.train(round_.updates), self.evaluate(round_.evaluations)))
+            self.metrics.append((self.train(round_.updates, round_.weights), self.evaluate(round_.evaluations)))
 
     def stored(self, values, *, masters=False):
         """Rounds each weight to its tensor's type. The server's ``masters`` have at least 32 bits."""
@@ -115,12 +119,19 @@ class Federation:
         error, allowed = np.abs(arrived - exact), np.abs(exact) / 256
         if codec == "Int8":
             allowed = np.abs(exact).max() / 127
+        if codec == "Int4":  # half a step, and the rounding of the scale
+            largest = np.repeat(np.abs(exact).reshape(-1, 64).max(axis=1), 64)
+            allowed = (largest.max() if self.case.mixed else largest) / 13
         if codec == "TopK":
             assert np.count_nonzero(arrived) == len(exact) // 16
             assert priority[arrived == 0].max() <= priority[arrived != 0].min() + slack
             error[arrived == 0] = 0.0
         assert (error <= allowed + slack).all(), f"{codec} has changed a value by {error.max()}"
         return arrived
+
+    def received(self, model, answer):
+        codec = self.case.model_codec
+        return self.decoded("None" if codec == "Int4" else codec, model.weights, answer.received)
 
     # ---- in a silo
 
@@ -144,7 +155,7 @@ class Federation:
     def answer(self, answer):
         """Returns the update, its steps, and the losses of the received model and at the start of the training."""
         name, silo, model = answer.silo, self.silos[answer.silo], self.models[answer.version]
-        x = self.decoded(self.case.model_codec, model.weights, answer.received)
+        x = self.received(model, answer)
         start = x if self.case.gradients else self.stored(x + silo.residual)
         steps = answer.cut or self.steps_of(name)
         losses = problem.loss(name, x, silo.head), problem.loss(name, start, silo.head)
@@ -160,7 +171,9 @@ class Federation:
         if self.case.private:
             silo.head, silo.trainings = problem.next_head(name, silo.head, silo.trainings), silo.trainings + 1
         priority = (1 + silo.age) * np.abs(update + silo.residual)
-        arrived = self.decoded(self.case.codec, update + silo.residual, answer.arrived, priority)
+        arrived = self.decoded(self.case.codec, update + silo.residual + silo.unsent, answer.arrived, priority)
+        if self.case.codec == "Int4":
+            silo.unsent = update + silo.unsent - arrived
         if self.case.codec == "TopK":
             silo.age = np.where(arrived == 0, 1 + silo.age, 0.0)
             silo.residual = self.wide(update + silo.residual - arrived)
@@ -190,7 +203,7 @@ class Federation:
 
     # ---- at the server
 
-    def train(self, answers):
+    def train(self, answers, published):
         round_, newest = len(self.models), self.models[-1]
         examples = np.array([problem.EXAMPLES[it.silo] for it in answers])
         updates, steps, losses, reported = map(np.array, zip(*map(self.answer, answers), strict=True))
@@ -215,6 +228,9 @@ class Federation:
         self.master = self.stored(self.master + self.step(combine, updates, steps, planned, losses), masters=True)
         self.planned.extend(planned)
         model = Model(self.stored(self.master), newest.variance)
+        if self.case.model_codec == "Int4":
+            self.decoded("Int4", self.master - newest.weights, published - newest.weights)
+            model.weights = published
         if self.case.buffers:
             got = [(it.silo, self.models[it.version]) for it in answers]
             variances = np.array([problem.next_variance(name, it.variance) for name, it in got])
@@ -255,6 +271,9 @@ class Federation:
         if self.name == "FedAvgM":
             self.first = p["momentum"] * self.first + mean
             return self.eta * self.first
+        if self.name == "DiLoCo":
+            self.first = p["momentum"] * self.first + mean
+            return self.eta * (mean + p["momentum"] * self.first)
         if self.name in ("FedAdagrad", "FedYogi", "FedAdam"):
             self.first, square = p["beta1"] * self.first + (1 - p["beta1"]) * mean, mean**2
             if self.name == "FedAdagrad":
@@ -283,7 +302,7 @@ class Federation:
             return None
         round_, model, losses = len(self.models) - 1, self.models[-1], []
         for it in answers:
-            x = self.decoded(self.case.model_codec, model.weights, it.received)
+            x = self.received(model, it)
             weights, variance = self.personal(it.silo, x, model)
             losses.append(problem.held_out_loss(it.silo, weights, self.silos[it.silo].head, variance, round_))
         value = self.released([it.silo for it in answers], np.array(losses), round_)

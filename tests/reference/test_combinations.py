@@ -167,6 +167,7 @@ def test_a_simulation_gives_the_same_bits(case: Case, tmp_path: Path) -> None:
         Case("FedDyn", dtype="float64", private=True, gradients=True, keep=True, masks="Everyone"),
         Case("q-FedAvg", model_codec="Int8", buffers=True, masks="Quorum"),
         Case("FedNova", buffers=True, masks="Quorum", weights=True),
+        Case("DiLoCo", codec="Int4", model_codec="Int4", dtype="bfloat16", buffers=True, spool=True),
         Case("FedAdam", codec="Int8", model_codec="Int8", dtype="bfloat16", buffers=True, keep=True, spool=True),
     ],
     ids=str,
@@ -205,6 +206,11 @@ FAULTS = {
         (ClientFiles, "_take_over", lambda self, earlier: None),
     ),
     "the residual counts twice": (Case(codec="TopK"), (residual, "starting_points", lambda job, work: work.model)),
+    "a restart forgets the server's residual": (
+        Case(event="server restart in training", model_codec="Int4"),
+        (GlobalModel, "arrays", lambda self: {}),
+    ),
+    "a silo forgets its residual": (Case(codec="Int4"), (ClientFiles, "propose", lambda self, task, state: 0)),
     "a restart forgets the server's control": (
         Case("SCAFFOLD", "server restart in training"),
         (GlobalModel, "arrays", lambda self: {}),

@@ -28,6 +28,7 @@ RATE = {"clientLearningRate": problem.RATE}
 EXTREMES: dict[str, tuple[dict[str, float], dict[str, float]]] = {
     "FedAvg": ({}, {}),
     "FedAvgM": ({"momentum": 0.0}, {"momentum": 0.95}),
+    "DiLoCo": ({"momentum": 0.0}, {"momentum": 0.95}),
     "FedAdagrad": (SLOW, FAST),
     "FedYogi": ({**SLOW, "beta2": 0.1}, {**FAST, "beta2": 0.999}),
     "FedAdam": ({**SLOW, "beta2": 0.1}, {**FAST, "beta2": 0.999}),
@@ -89,6 +90,7 @@ PROTECTED = [
     Extreme("q-FedAvg", masks="Quorum", buffers=True),
     Extreme("SCAFFOLD", "server restart after the checkpoint", masks="Quorum", sampled=True),
     Extreme("FedAdam", codec="Int8", model_codec="BFloat16", sampled=True),
+    Extreme("DiLoCo", "straggler", codec="Int4", model_codec="Int4", level="low", sampled=True),
     Extreme("Ditto", codec="BFloat16", model_codec="Int8", level="low", weights=True),
     Extreme("FedYogi", noise="Example", keep=True, sampled=True),
 ]

@@ -33,19 +33,24 @@ class TwinCase(Case):
 class Twin(Federation):
     """The reference with the local training of twin.py."""
 
+    def __init__(self, case, rounds):
+        self.velocities = {}  # which only DiLoCo keeps
+        super().__init__(case, rounds)
+
     def steps_of(self, name):
         return EPOCHS * problem.STEPS[name]
 
     def descend(self, name, start, steps, correction=0.0, mu=0.0, anchor=0.0):
-        weights, velocity = start, 0.0
+        weights, velocity = start, self.velocities.get(name, 0.0)
         for step in range(steps):
             gradient = problem.gradient(name, weights, 0.0)
             if name == problem.WITHOUT_Z:
                 problem.tensors(gradient, mixed=True)["z"][:] = 0.0
-            if step % problem.STEPS[name] == 0:  # each epoch makes a new optimizer
+            if step % problem.STEPS[name] == 0 and self.name != "DiLoCo":  # each epoch makes a new optimizer
                 velocity = 0.0
             velocity = self.case.momentum * velocity + gradient + correction + mu * (weights - anchor)
             weights = self.stored(weights - problem.RATE * velocity)
+        self.velocities[name] = velocity
         return self.stored(weights - start), weights - start
 
 

@@ -49,12 +49,15 @@ def next_model(
     aggregate: Aggregate,
     out: Bytes,
     masters: Mapping[str, Values],
+    *,
+    only_masters: bool = False,
 ) -> StepResult:
     """Write the new model to ``out``, which may be ``model``. If the result is not finite, ``out`` is unusable.
 
     The strategy decides by how much trained components change. Floating-point buffers become the weighted mean of
     their values, and integers change by the rounded mean. ``down``: the layout of the model. ``masters``: float32
     copies of half-precision weights, by dtype. They take the steps, which may be too small for the weights themselves.
+    ``only_masters``: weights with a master stay as they are.
     """
     up = accumulator.layout
     strategy.begin_step(aggregate, sum(r.count for r in up.regions if r.trained))
@@ -71,8 +74,8 @@ def next_model(
                     changed = bool((change.astype(old.dtype) != old if region.dtype in FLOATS else change).any())
                 if region.trained and region.dtype in masters:
                     master = masters[region.dtype][start:stop]
-                    _move(master, change, master)
-                    new[...] = master
+                    finite &= _move(master, change, master)
+                    new[...] = old if only_masters else master
                     finite &= is_finite(new)
                 elif region.trained or region.dtype not in FLOATS:
                     finite &= _move(old, change, new)

@@ -106,6 +106,7 @@ class RoundAggregation:
         self.accumulator: Accumulator | SingleUpdates = sums or (
             SingleUpdates(up, strategy) if isinstance(strategy, SingleUpdateStrategy) else Accumulator(up)
         )
+        self.only_masters = False  # see `next_model`
         self._sums: dict[str, Fraction] = defaultdict(Fraction)  # without rounding: the same in any order
         self._examples = 0
 
@@ -223,7 +224,9 @@ class RoundAggregation:
         if self._noise is not None:
             assert isinstance(accumulator, Accumulator), "the manifest refuses the others"
             means = self._noise.means(accumulator, self._start)
-        applied = next_model(model, self._down, means, self.strategy, aggregate, out, masters or {})
+        applied = next_model(
+            model, self._down, means, self.strategy, aggregate, out, masters or {}, only_masters=self.only_masters
+        )
         self._sums.clear()
         if isinstance(accumulator, SingleUpdates):
             self._departures[BUFFER_CLIP] = accumulator.clipped

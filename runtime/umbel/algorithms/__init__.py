@@ -17,7 +17,7 @@ from umbel.algorithms.ditto import Ditto
 from umbel.algorithms.fedasync import FedAsync
 from umbel.algorithms.fedavg import FedAvg
 from umbel.algorithms.fednova import FedNova
-from umbel.algorithms.momentum import FedAvgM
+from umbel.algorithms.momentum import DiLoCo, FedAvgM
 from umbel.algorithms.qfedavg import QFedAvg
 from umbel.algorithms.robust import Krum, Median, TrimmedMean
 from umbel.algorithms.scaffold import Scaffold
@@ -33,6 +33,7 @@ BUILT_IN: Mapping[str, type[Strategy]] = {
     "FedAvg": FedAvg,
     "FedProx": FedAvg,  # the proximal term is the client's; the server averages
     "FedAvgM": FedAvgM,
+    "DiLoCo": DiLoCo,
     "FedAdagrad": FedAdagrad,
     "FedYogi": FedYogi,
     "FedAdam": FedAdam,

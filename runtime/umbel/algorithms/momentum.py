@@ -1,4 +1,7 @@
-"""FedAvg with server momentum (Hsu 2019, arXiv 1909.06335): m ← β m + Δ; x += η m, where Δ is the mean update."""
+"""Momentum at the server: m ← β m + Δ, where Δ is the mean update.
+
+FedAvgM (Hsu 2019, arXiv 1909.06335) steps by η m, and DiLoCo (Douillard 2023, arXiv 2311.08105) by η (Δ + β m).
+"""
 
 from __future__ import annotations
 
@@ -19,4 +22,16 @@ class FedAvgM(Stateful):
         momentum *= self.parameters["momentum"]
         momentum += mean
         np.multiply(momentum, self.rate, out=mean)
+        return mean
+
+
+class DiLoCo(FedAvgM):
+    """The strategy whose outer optimizer is SGD with Nesterov momentum."""
+
+    def step(self, aggregate: Aggregate, mean: Floats, where: slice) -> Floats:
+        momentum = self.arrays["momentum"][where]
+        momentum *= self.parameters["momentum"]
+        momentum += mean
+        mean += self.parameters["momentum"] * momentum
+        mean *= self.rate
         return mean

@@ -12,13 +12,13 @@ from umbel.aggregation.query import ALGORITHMS
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
 from umbel.core.task_batch import JoinedJob
-from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT8_TENSORS
+from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Tensor
 from umbel.wire import umbel_pb2 as pb
 
 PROTOCOL_VERSIONS = (1,)
-TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, ALGORITHMS)  # for Hello
+TRAINING_FEATURES = (HALF_PRECISION, ENCODED_MODELS, INT8_TENSORS, INT4, ALGORITHMS)  # for Hello
 UNBOUNDED = (-math.inf, math.inf)
 
 

@@ -148,20 +148,30 @@ class TaskRunner:
         if digest and transfer.held == digest:
             return
         transfer.held = ""
-        request = self._request
-        if self._wanted != digest:
-            self._wanted, request.offset = digest, 0
-        request.job_uid, request.model_version, request.codec = self._code.job_uid, version, codec
         into = transfer.model[len(transfer.model) - codecs.encoded_length(codec, transfer.broadcast) :]
-        began, missing = (clock := asyncio.get_running_loop().time)(), len(into) - request.offset
-        received = await link.connection.get_model(request, into)
-        self._upload_time.downloaded(missing, clock() - began)
-        if received.hex() != digest:
-            raise TransportError("the received model is not the announced one", retry=True)
+        await self._download(link, version, digest, codec, into)
         await self._protection.aggregation.received(transfer, into.data)
         if codec:
             codecs.decode(codec, transfer.broadcast, transfer.model)
         transfer.held = digest
+
+    async def _fetch_difference(self, link: Link, task: pb.Task) -> None:
+        """Makes the task's model from the one before, if that is in the buffer. Raises TransportError."""
+        transfer, offered = self._code.transfer, task.model_difference
+        if offered.base and transfer.held == offered.base != task.model_digest:
+            await self._download(link, task.model_version, offered.digest, codecs.INT4, transfer.model_difference)
+            await transfer.add_model_difference()
+
+    async def _download(self, link: Link, version: int, digest: str, codec: str, into: codecs.Flat) -> None:
+        request, clock = self._request, asyncio.get_running_loop().time
+        if self._wanted != digest:
+            self._wanted, request.offset = digest, 0
+        request.job_uid, request.model_version, request.codec = self._code.job_uid, version, codec
+        began, missing = clock(), len(into) - request.offset
+        received = await link.connection.get_model(request, into)
+        self._upload_time.downloaded(missing, clock() - began)
+        if received.hex() != digest:
+            raise TransportError("the received model is not the announced one", retry=True)
 
     async def _run(self, running: RunningTask) -> None:
         loop = asyncio.get_running_loop()
@@ -194,6 +204,7 @@ class TaskRunner:
         task = running.task
 
         async def fetched(link: Link) -> bool:
+            await self._fetch_difference(link, task)
             await self.fetch(link, task.model_version, task.model_digest, task.model_codec)
             return True
 

@@ -2,17 +2,21 @@
 
 The update is computed from the received model and the trained one while it is sent, frame by frame. So no third copy of
 the model is needed. A compressed update is made beforehand, because an upload begins with its length, and so is a
-reply that depends on the silo's state.
+reply that depends on the silo's state, such as one in int4.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from functools import cached_property
+
+import numpy as np
+import xxhash
 
 from umbel.client.usercode.memory import Buffers
 from umbel.core.task_batch import JoinedJob
-from umbel.tensors import codecs
+from umbel.tensors import codecs, model_difference
 from umbel.tensors.difference import Difference
 from umbel.tensors.layout import FRAME_BYTES, Layout
 from umbel.wire import zstd
@@ -45,7 +49,19 @@ class Transfer:
             frames = self._difference.frames(working, self.model, gradients=gradients, buffer_values=buffer_values)
         else:
             frames = (reply.data[start : start + FRAME_BYTES] for start in range(0, len(reply), FRAME_BYTES))
-        return codecs.encode(self.codec, self._sent, frames) if self.codec else frames
+        return codecs.encode(self.codec, self._sent, frames) if self.codec not in ("", codecs.INT4) else frames
+
+    @cached_property
+    def model_difference(self) -> codecs.Flat:
+        """The buffer for the encoded difference to the next model."""
+        return np.empty(codecs.encoded_length(codecs.INT4, self.broadcast), np.uint8)
+
+    async def add_model_difference(self) -> None:
+        """Turns the model in the buffer into the next one."""
+        self.held = ""
+        for _ in model_difference.apply(self.broadcast, self.model, self.model_difference):
+            await asyncio.sleep(0)  # the session must go on meanwhile
+        self.held = xxhash.xxh3_128_hexdigest(self.model.data)
 
     async def compressed(self, frames: Iterator[memoryview]) -> list[memoryview]:
         """Returns an int8 update in pieces, compressed with zstd; no pieces if it is not shorter so."""

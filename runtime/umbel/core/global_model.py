@@ -27,10 +27,11 @@ from umbel.privacy.noise import Noise
 from umbel.privacy.server import sum_noise
 from umbel.privacy.terms import noise_of
 from umbel.rounds.events import UpdateArrived
+from umbel.tensors import codecs, model_difference
 from umbel.tensors.difference import segments
 from umbel.tensors.layout import HALVES, STATE_DTYPES, Array, Layout, is_float
 
-MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights that have a float32 master
+MASTER = "umbel/master/"  # in the saved arrays, before the dtype of the weights that have a master
 
 
 @dataclass(slots=True)
@@ -109,14 +110,20 @@ class GlobalModel:
             if not segment.trained or isinstance(self.strategy, RebasingStrategy)
         ]
         self.earlier: dict[int, list[NDArray[Any]]] = {}  # by version
-        self._masters: dict[str, NDArray[np.float32]] = {}
+        self._masters: dict[str, NDArray[Any]] = {}
         self._scalar_sums: dict[str, Fraction] = {}  # weighted, of the algorithm's scalar replies
         self._round = 0
+        self.aggregation.only_masters = by_differences = codecs.named(job.spec.compression.model) == codecs.INT4
+        self._difference = self._new_bytes(codecs.encoded_length(codecs.INT4, down)) if by_differences else None
+        self.difference: Bytes | None = None  # from the version before to ``model``, if there is one
         self.restore(model, arrays or {})
 
     def _new_sum(self) -> Accumulator | None:
         """Returns the accumulator of a subclass; None for the usual one."""
         return None
+
+    def _new_bytes(self, length: int) -> Bytes:
+        return np.empty(length, np.uint8)
 
     # ---- checkpoints
 
@@ -137,15 +144,17 @@ class GlobalModel:
             self.model[:] = model
         self.strategy.restore({name: array for name, array in arrays.items() if not name.startswith(MASTER)})
         self._masters = {
-            region.dtype: self._master(region.dtype, arrays.get(MASTER + region.dtype, region.of(model)))
+            region.dtype: self._master(region.dtype, arrays.get(MASTER + region.dtype, region.of(self.model)))
             for region in trained(self.query.down)
-            if region.dtype in HALVES
+            if region.dtype in HALVES or self._difference is not None
         }
+        self.difference = None
         self._fill_broadcast()
 
-    def _master(self, dtype: str, values: Array) -> NDArray[np.float32]:
-        """Returns the float32 master of the weights of this dtype, with these values."""
-        return np.require(values, np.float32, "W")
+    def _master(self, dtype: str, values: Array) -> NDArray[Any]:
+        """Returns the master of the weights of this dtype, with these values."""
+        master = np.require(values, master_dtype(dtype), "W")
+        return master.copy() if np.may_share_memory(master, self.model) else master
 
     def _fill_broadcast(self) -> bool:
         """Returns whether the algorithm's vectors are finite."""
@@ -257,6 +266,10 @@ class GlobalModel:
         if self._algorithm is not None:
             self._algorithm.close(self._total(population))
         result = self.aggregation.finish(self.model, self.model, self._masters)
+        self.difference = self._difference if result.members else None
+        if self.difference is not None:
+            finite = model_difference.advance(self.query.down, self.model, self._masters, self.difference)
+            result = replace(result, finite=finite and result.finite)
         return replace(result, finite=self._fill_broadcast() and result.finite)
 
     def _total(self, population: int) -> Total:
@@ -266,6 +279,10 @@ class GlobalModel:
         scalars = {name: float(total / Fraction(sums.weight)) for name, total in self._scalar_sums.items()}
         model, update = vector_of(query.down, self.model), trained_mean(sums)
         return Total(model, update, replies, sums.members, population, self._round, dict(query.places), scalars)
+
+
+def master_dtype(dtype: str) -> np.dtype[Any]:
+    return np.dtype("float32" if dtype in HALVES else dtype)
 
 
 def add_finitely(differences: NDArray[Any], received: NDArray[Any]) -> None:

@@ -20,9 +20,11 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from umbel.core.caller import TRAINING_LOSS, UserCodeCaller
+from umbel.core.int4_update import Int4Updates
 from umbel.core.task_batch import Bytes, JoinedJob, Measurement, TaskBatch, TrainedBatch
 from umbel.sdk.api import Unsuitable
 from umbel.sdk.steps import Progress
+from umbel.tensors import codecs
 from umbel.tensors.difference import Difference
 
 if TYPE_CHECKING:
@@ -41,6 +43,7 @@ class Participant:
         self._reply = reply
         self._algorithm = _algorithm(job) if job.whole_replies else None
         self._difference = Difference(job.model, job.query.up)
+        self._int4 = Int4Updates(job, reply) if job.codec == codecs.INT4 and not caller.follows else None
 
     @property
     def records(self) -> bool:
@@ -62,7 +65,7 @@ class Participant:
                 trained.failed[place] = loss
             else:
                 trained.scalars[place] = {**trained.scalars[place], TRAINING_LOSS: loss}
-        return trained
+        return trained if self._int4 is None else self._int4.encode(batch, trained)
 
     def _by_algorithm(self, algorithm: Algorithm, batch: TaskBatch) -> TrainedBatch:
         from umbel.core.silo_half import SiloHalf

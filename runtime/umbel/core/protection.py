@@ -1,5 +1,5 @@
-"""What secure aggregation, differential privacy and the spool need of a model and a strategy, which the manifest cannot
-know."""
+"""What secure aggregation, differential privacy, the spool and Int4 need of a model and a strategy, which the manifest
+cannot know."""
 
 from __future__ import annotations
 
@@ -25,6 +25,10 @@ def check(job: FederatedJob, strategy: Strategy, model: Layout) -> None:
         trait = "has client-side logic" if isinstance(strategy, Algorithm) else "looks at single updates"
         fault = f"Encrypted is incompatible with strategy {name}, which {trait} and needs whole vectors in memory"
         raise StrategyError(f"spec.server.spool: {fault}; leave it out, or use another strategy")
+    for field in ("updates", "model"):
+        if getattr(job.spec.compression, field) == "Int4" and isinstance(strategy, Algorithm):
+            fault = f"Int4 is incompatible with strategy {name}, which has client-side logic"
+            raise StrategyError(f"spec.compression.{field}: {fault}; use Int8, or another strategy")
     weighs = name not in BUILT_IN and (
         isinstance(strategy, SingleUpdateStrategy)
         or any(getattr(type(strategy), method) is not getattr(FedAvg, method) for method in WEIGHING)

@@ -33,7 +33,7 @@ def starting_points(job: JoinedJob, batch: TaskBatch) -> Bytes:
 
 def carry(job: JoinedJob, updates: Bytes, trained: TrainedBatch) -> None:
     """Adds each client's residual to its update, and keeps the new one in its state."""
-    up, limit = job.query.up, _largest_sent(job.max_abs)
+    up, limit = job.query.up, largest_sent(job.max_abs)
     for place, update in enumerate(updates):
         kind = GRADIENTS if trained.gradients[place] else WEIGHTS
         total = vector_of(up, update)
@@ -58,7 +58,7 @@ def _as_sent(job: JoinedJob, vector: Floats) -> Floats:
     return vector_of(up, update)
 
 
-def _largest_sent(max_abs: float) -> float:
+def largest_sent(max_abs: float) -> float:
     """Returns the largest bfloat16 within the job's limit. What a residual adds beyond it is sent later."""
     mantissa, exponent = math.frexp(max_abs)
     return math.ldexp(math.floor(mantissa * 256), exponent - 8) if max_abs else math.inf

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from typing import Any
 
-import numpy as np
 from numpy.typing import NDArray
 
 from umbel.aggregation.accumulator import Accumulator
@@ -12,7 +12,7 @@ from umbel.aggregation.query import Bytes, Query
 from umbel.aggregation.round import RoundResult
 from umbel.aggregation.spooled_sum import SpooledSum, SpooledUpdate, SpoolError
 from umbel.algorithms.stateful import Stateful
-from umbel.core.global_model import MASTER, Accepted, GlobalModel, add_finitely
+from umbel.core.global_model import MASTER, Accepted, GlobalModel, add_finitely, master_dtype
 from umbel.job import FederatedJob
 from umbel.tensors.layout import FLOATS, Allocate, Array, Layout
 
@@ -20,7 +20,7 @@ from umbel.tensors.layout import FLOATS, Allocate, Array, Layout
 class SpooledModel(GlobalModel):
     """A global model that gets spooled updates, and keeps nothing of the model's size in its own memory.
 
-    ``allocate`` provides the float32 masters and the arrays of a built-in strategy. It is called only by the
+    ``allocate`` provides the masters and the arrays of a built-in strategy. It is called only by the
     constructor, so a checkpoint can be restored on a full disk. The other arguments are those of `GlobalModel`, but
     ``arrays`` are copied, and may be read-only.
     """
@@ -41,8 +41,12 @@ class SpooledModel(GlobalModel):
     def _new_sum(self) -> Accumulator:
         return SpooledSum(self.query.up)
 
-    def _master(self, dtype: str, values: Array) -> NDArray[np.float32]:
-        master = self._masters[dtype] if dtype in self._masters else self._allocate(4 * len(values)).view(np.float32)
+    def _new_bytes(self, length: int) -> Bytes:
+        return self._allocate(length)
+
+    def _master(self, dtype: str, values: Array) -> NDArray[Any]:
+        if (master := self._masters.get(dtype)) is None:
+            master = self._allocate(master_dtype(dtype).itemsize * len(values)).view(master_dtype(dtype))
         master[:] = values
         return master
 

@@ -61,6 +61,13 @@ class JoinedJob:
         """Whether a reply is more than the trained model minus the received one, which needs no memory of its own."""
         return bool(self.algorithm) or self.codec == codecs.TOPK
 
+    @property
+    def reply_bytes(self) -> int:
+        """The length of a reply that the participant makes. It is 0 if the update is computed while it is sent."""
+        if self.codec == codecs.INT4:
+            return codecs.encoded_length(self.codec, self.query.up)
+        return self.query.reply.nbytes if self.whole_replies else 0
+
     def to_message(self) -> dict[str, Any]:
         return asdict(self)
 
@@ -111,9 +118,10 @@ class TaskBatch:
 class TrainedBatch:
     """The results of training a `TaskBatch`, with one row or entry for each client.
 
-    ``models`` holds the trained models. If the job has whole replies, ``replies`` holds those instead. ``done`` and
-    ``planned`` are numbers of steps. ``scalars`` are the metrics that a client sends with its update. ``gradients``
-    says whether its row holds gradients and not a model. ``states`` is what it keeps if its update is committed.
+    ``models`` holds the trained models. If the job has whole replies, ``replies`` holds those instead, and with
+    int4 the encoded updates. ``done`` and ``planned`` are numbers of steps. ``scalars`` are the metrics that a client
+    sends with its update. ``gradients`` says whether its row holds gradients and not a model. ``states`` is what it
+    keeps if its update is committed.
 
     ``failed`` says, by row, why a client has no update. ``cut_short`` has the rows whose training the deadline ended,
     and whose planned number of steps is unknown. ``uncorrected`` names, by row, the tensors to whose gradients the

@@ -165,6 +165,16 @@ CONFLICTS = (
         )
         for trait in (Trait.SINGLE_UPDATES, Trait.SILO_STATE)
     ),
+    *(
+        Conflict(
+            rules.having(Trait.SILO_STATE),
+            equals(field, "Int4"),
+            field,
+            "Int4 is incompatible with strategy %s, which has client-side logic",
+            "use Int8, or another strategy",
+        )
+        for field in ("compression.updates", "compression.model")
+    ),
     *_forced(),
 )
 

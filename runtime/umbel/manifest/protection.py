@@ -151,6 +151,13 @@ EXCLUSIONS = (
     ),
     Exclusion(MASKS, _strategies(Trait.SINGLE_UPDATES), "strategy.name", "which hides them", _OTHER),
     Exclusion(MASKS, _ENCODED, "compression.updates", "whose masked values cannot be compressed", "leave it out"),
+    Exclusion(
+        MASKS,
+        equals("compression.model", "Int4"),
+        "compression.model",
+        "under which each silo verifies the whole model",
+        "use Int8",
+    ),
     Exclusion(MASKS, _SELECTOR, "siloSelector", "for which every silo approves its peers", _LIST),
     Exclusion(MASKS, POOL, "pool", "since the devices of a pool have one key", _LIST),
     Exclusion(

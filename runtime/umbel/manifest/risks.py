@@ -110,7 +110,7 @@ def _compression(spec: Spec) -> Iterator[Risk]:
         reason = "silos send different values, so a change in the model can be one silo's own"
         yield Risk("spec.compression.updates", f"TopK weakens spec.privacy.minCohort: {reason}; Int8 does not")
     selects = "model.keep" if spec.model.keep else "rounds.stopWhen" if spec.rounds.stop_when.metric else None
-    if selects and spec.compression.model != "None" and spec.evaluation.every_rounds == 1:
+    if selects and spec.compression.model not in ("None", "Int4") and spec.evaluation.every_rounds == 1:
         reason = f"spec.{selects} needs the metrics of the exact model, so each evaluated one is sent whole"
         yield Risk("spec.compression.model", f"saves almost nothing: {reason}; raise spec.evaluation.everyRounds")
 

@@ -107,6 +107,11 @@ STRATEGIES: Mapping[str, Profile] = MappingProxyType(
     {
         "FedAvg": Profile("The weighted mean of the updates (McMahan 2017).", _SERVER, traits=(Trait.PLAIN_MEAN,)),
         "FedAvgM": Profile("FedAvg with momentum at the server (Hsu 2019).", {**_SERVER, "momentum": _decay(0.9)}),
+        "DiLoCo": Profile(
+            "Nesterov momentum at the server, and silos keep their optimizers: for long rounds (Douillard 2023).",
+            {"serverLearningRate": _rate(0.7), "momentum": _decay(0.9)},
+            traits=(Trait.INNER_OPTIMIZER,),
+        ),
         "FedAdagrad": Profile(
             "Adagrad as the server's optimizer (Reddi 2020).",
             # It has no beta2, because v is a plain sum and does not decay.

@@ -23,4 +23,5 @@ class Trait(Enum):
     DECLARED_SOLVER = "needs SGD with the declared momentum in the silos"
     PLAIN_SGD = "needs plain SGD in the silos"
     SETS_WEIGHTS = "sets the weights between local steps"
+    INNER_OPTIMIZER = "keeps the silos' optimizers from round to round"
     TRAINING_LOSS = "needs each silo's loss before training"

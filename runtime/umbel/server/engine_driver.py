@@ -214,6 +214,8 @@ class EngineDriver:
         version, codec = self._form(action)
         digest = self.model.digest_of(version, codec)
         message = messages.task(action, self._job, self.engine.epoch, self.strategy, digest, codec)
+        if (difference := self.model.difference_to(version)) is not None:
+            message.task.model_difference.CopyFrom(difference)
         message.task.rounds = self.engine.total
         message.task.committed.CopyFrom(messages.committed(self.coordinator, action.silo))
         return message

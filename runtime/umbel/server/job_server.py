@@ -117,6 +117,7 @@ class JobServer:
         start, codec = self._start, codecs.named(self._job.spec.compression.model)
         allocate = start.spool.mapped if start.spool else None
         served = ServedModel(model.query.broadcast, model.broadcast, start.round, self._members, codec, allocate)
+        served.difference = lambda: model.difference
         served.needs_sha256 = aggregation_of(self._job).needs_sha256
         return served
 

@@ -26,6 +26,7 @@ REFUSALS = {  # reason -> (message, permanent)
     "REPLACED": ("a newer session of this silo has taken over", True),
     "NO_COMMON_VERSION": ("no protocol version in common: this server speaks {versions}; update the older one", True),
     "HALF_PRECISION": ("the model has float16 or bfloat16 weights, which this client does not know; update it", True),
+    "INT4": ("the job's spec.compression has Int4, which this client does not know; update it, or use Int8", True),
     "ALGORITHM": ("the job's algorithm has client-side logic, which this client lacks; update it", True),
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "

@@ -5,7 +5,7 @@ the frames of the version before. In buffered mode, the frames of earlier versio
 on them. The frames of a large model are made on demand, and are a copy only while somebody needs an earlier version.
 
 If the job compresses the model, there are frames of its encoded form too. Older clients, and all clients at the end of
-the job, get the others.
+the job, get the others. With int4, what is encoded is the difference to the version before.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from umbel.sizing.buffers import LARGE_BYTES
 from umbel.tensors import codecs
 from umbel.tensors.layout import Allocate, Layout
 from umbel.wire import frames
+from umbel.wire import umbel_pb2 as pb
 from umbel.wire.transport import Broadcast
 
 
@@ -45,8 +46,10 @@ class ServedModel:
         allocate: Allocate | None = None,
     ) -> None:
         self._allocate = allocate
-        self.codec = codec
-        self._codecs = frozenset({codec})  # and those of older clients, once one has come
+        self.codec = "" if codec == codecs.INT4 else codec
+        self.difference: Callable[[], NDArray[np.uint8] | None] = lambda: None  # from the version before to the buffer
+        self._digests = ("", "")  # of the last two publications
+        self._codecs = frozenset({self.codec})  # and those of older clients, once one has come
         self.layout = layout
         self.buffer = buffer
         self.version = version
@@ -77,6 +80,11 @@ class ServedModel:
         found = self._earlier.get(version, self._broadcasts)
         return found[codec].digest.hex() if found else ""
 
+    def difference_to(self, version: int) -> pb.ModelDifference | None:
+        if version != self.version or codecs.INT4 not in self._broadcasts:
+            return None
+        return pb.ModelDifference(base=self._digests[0], digest=self.digest_of(version, codecs.INT4))
+
     def sha256_of(self, version: int, codec: str) -> bytes:
         """Silos that mask check this digest, since XXH3 is not made to resist forgery."""
         return self._earlier.get(version, self._broadcasts)[codec].sha256
@@ -106,6 +114,7 @@ class ServedModel:
         made = await asyncio.get_running_loop().run_in_executor(None, self._make, version)
         async with self._ready:
             self.version, self._broadcasts = version, dict(made)
+            self._digests = self._digests[1], self.digest
             made.clear()  # the executor may still hold it, which would look like a running download
             self._ready.notify_all()
 
@@ -116,6 +125,12 @@ class ServedModel:
             made[codec] = frames.broadcast(version, data, self._frame_bytes, on_demand=self._on_demand(codec))
             if self.needs_sha256:
                 made[codec] = replace(made[codec], sha256=hashlib.sha256(data.data).digest())
+        if (difference := self.difference()) is not None:
+            if self._allocate is not None:  # a download may last until the next difference is made
+                (copy := self._allocate(len(difference)))[:] = difference
+                difference = copy
+            on_demand = self._on_demand(codecs.INT4)
+            made[codecs.INT4] = frames.broadcast(version, difference, self._frame_bytes, on_demand=on_demand)
         return made
 
     async def fetch(self, version: int, codec: str = "") -> Broadcast | None:

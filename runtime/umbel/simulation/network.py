@@ -50,11 +50,13 @@ class VirtualNetwork:
         self._difference = Difference(model.query.down, model.query.up)
         self.down = codecs.encoded_length(self._model_codec, model.query.broadcast)
         self.up = self._encoded_bytes = codecs.encoded_length(self._codec, model.query.reply)
+        self._model_codec = "" if self._model_codec == codecs.INT4 else self._model_codec  # silos get the exact model
         self._aggregation = aggregation_of(job)
         self.open({})
         self.sent = self.accepted = self._fetched = 0
         self._encoded = False
         self._holders: set[str] = set()  # clients that have the newest broadcast
+        self._behind: set[str] = set()  # clients that need only the difference to it
 
     def open(self, cohort: Mapping[str, int]) -> None:
         """Begins a round. Under secure aggregation the size of an upload depends on the cohort."""
@@ -62,6 +64,7 @@ class VirtualNetwork:
 
     def broadcast(self) -> Bytes:
         """Returns a copy of a new broadcast, as clients get it."""
+        self._behind = set() if self._model.difference is None else self._holders
         received, self._holders = self._model.broadcast.copy(), set()
         if self._model_codec:
             codecs.as_sent(self._model_codec, self._query.broadcast, received)
@@ -69,9 +72,10 @@ class VirtualNetwork:
         return received
 
     def fetch(self, silos: Sequence[str], *, exact: bool) -> None:
-        before = len(self._holders)
-        self._holders.update(silos)
-        self._fetched += (len(self._holders) - before) * (self._query.broadcast.nbytes if exact else self.down)
+        new, whole = set(silos) - self._holders, self._query.broadcast.nbytes
+        self._holders |= new
+        short = len(new) if self._model_codec and not exact else len(new & self._behind)
+        self._fetched += short * self.down + (len(new) - short) * whole
 
     def exactly(self, received: Bytes) -> Bytes:
         """Returns the newest broadcast as it was before encoding. ``received``: what `broadcast` or this returned."""
@@ -83,9 +87,11 @@ class VirtualNetwork:
         if replies is None:
             replies = layout.rows(len(work.silos))
             self._difference.rows(trained.models, work.model, trained.gradients, replies, buffer_values=True)
-        errors = (
-            [codecs.as_sent(self._codec, layout, reply) for reply in replies] if self._codec else [0.0] * len(replies)
-        )
+        if self._codec == codecs.INT4:  # the participant has encoded them
+            encoded, replies = replies, layout.rows(len(work.silos))
+            replies[:, layout.nbytes - self._encoded_bytes :] = encoded
+        arrive = codecs.decode if self._codec == codecs.INT4 else codecs.as_sent
+        errors = [arrive(self._codec, layout, reply) for reply in replies] if self._codec else [0.0] * len(replies)
         return ReceivedReplies(work, trained, replies, self._model.examine(replies), errors)
 
     def charge(self, record: RoundRecord) -> None:

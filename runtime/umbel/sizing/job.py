@@ -11,6 +11,7 @@ from umbel.aggregation.strategy import Strategy
 from umbel.algorithms import BUILT_IN, create, query_of, strategy_of
 from umbel.algorithms.algorithm import Algorithm
 from umbel.algorithms.stateful import Stateful
+from umbel.core.global_model import master_dtype
 from umbel.job import FederatedJob
 from umbel.masking.update_words import length_of
 from umbel.sizing import buffers
@@ -88,7 +89,9 @@ class _ArraySizes:
         self.masked = 8 * length_of(query, strategy, fine=False) if spec.privacy.secure_aggregation else 0
         self.update = self.masked or query.reply.nbytes
         self.sent = self.masked or codecs.encoded_length(self.update_codec, query.reply)
-        self.masters = sum(4 * region.count for region in trained(query.down) if region.dtype in HALVES)
+        self.by_differences = model_codec == codecs.INT4
+        mastered = [region for region in trained(query.down) if region.dtype in HALVES or self.by_differences]
+        self.masters = sum(master_dtype(region.dtype).itemsize * region.count for region in mastered)
         # SCAFFOLD keeps the sum and the mean of the vector that it broadcasts.
         vectors = len(strategy.initial()) if isinstance(strategy, Stateful) else 2 * len(query.broadcasts)
         self.state = 8 * query.size * vectors
@@ -103,7 +106,7 @@ class _ArraySizes:
         if self.spools:
             return Need(0, SPOOLING_BYTES)
         frames = self.encoded_model + (self.model if self.model < buffers.LARGE_BYTES else 0)
-        served = self.model + self.masters + frames
+        served = self.model + self.masters + frames + self.by_differences * self.encoded_model
         if not self.spec.rounds.total:
             return Need(served, PROCESS_BYTES + devices + served + self.model)
         sums = self._sums()
@@ -138,7 +141,7 @@ class _ArraySizes:
         checkpoints = min(CHECKPOINTS, spec.rounds.total + 1) * checkpoint - self.state * (spec.rounds.total < 3)
         least, peak = checkpoints, MIB + checkpoints + best
         if self.spools:
-            mapped = checkpoint + self.encoded_model
+            mapped = checkpoint + (1 + self.by_differences) * self.encoded_model
             # The round's updates are kept decoded, and removed before its checkpoint is written.
             least += mapped + max(0, (spec.rounds.quorum or 1) * self.update - checkpoint) * bool(spec.rounds.total)
             peak += mapped + self.members * self.update

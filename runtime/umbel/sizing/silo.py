@@ -45,6 +45,9 @@ def silo_needs(query: Query, *, client_side_logic: bool, codec: str) -> SiloNeed
     shared = query.broadcast.nbytes + model + (query.reply.nbytes if client_side_logic or sparse else 0)
     computing = query.size * (ALGORITHM_BYTES * client_side_logic + TOPK_BYTES * sparse)
     state = query.size * query.dtype.itemsize * (client_side_logic + 2 * sparse)
+    if codec == codecs.INT4:  # the residual, the encoded update, and the model's difference
+        state = 2 * query.size
+        computing = state + 2 * codecs.encoded_length(codec, query.up)
     results = 4 * model if client_side_logic else model  # with the copies of a personal model
     return SiloNeeds(
         memory=Need(shared, PROCESS_BYTES + shared + computing),

@@ -8,6 +8,7 @@ off goes on from any byte. The same holds for a model.
     int8       1 byte a value, and 4 bytes for each block. In a block with the largest magnitude m, a value x becomes
                one of the two integers next to 127·x/m, at random, so that its mean is right. The block begins with
                m/127 as a float32.
+    int4       half a byte a value, and 2 bytes for each 64 values; see `int4`
     topk       only the largest values of each block, one of 16: first their places in the block, ascending and as
                uint16, and then the values as bfloat16. All others are 0.
 
@@ -22,17 +23,19 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import xxhash
 from numpy.typing import NDArray
 
+from umbel.tensors import int4
 from umbel.tensors.layout import FRAME_BYTES, HALVES, Allocate, Layout, Region
 
 BFLOAT16, INT8, TOPK = "bfloat16", "int8", "topk"
 INT8_TENSORS = "int8-tensors"  # also the feature in Hello of clients that know it
-CODECS = (BFLOAT16, INT8, TOPK, INT8_TENSORS)  # names in the protocol
+INT4 = "int4"  # also the feature in Hello of clients that know it, in both directions
+CODECS = (BFLOAT16, INT8, TOPK, INT8_TENSORS, INT4)  # names in the protocol
 ENCODED_MODELS = "encoded-models"  # the feature in Hello of clients that can decode a model
 BLOCK = 1024
 FEWEST = 8  # values in a block: fewer would take more bytes than before
@@ -46,6 +49,15 @@ BFLOAT16_SQUARES = 2**-14 / 24  # × value²: steps of 2⁻⁷ to 2⁻⁸ of the
 
 Flat = NDArray[np.uint8]
 Floats = NDArray[np.float32]
+
+
+class Piece(NamedTuple):
+    """Up to about a million ``values`` of a region, in whole blocks, and their ``bytes`` in the encoded whole."""
+
+    region: Region
+    values: slice
+    bytes: slice
+    is_encoded: bool
 
 
 def named(setting: str) -> str:
@@ -89,8 +101,8 @@ def decode(codec: str, layout: Layout, buffer: Flat) -> float:
     """Decode an update in place. Its encoded bytes are at the end of ``buffer``, which has the layout's length.
 
     Returns the sum of the squares of the errors that rounding has made. It is estimated from the steps between two
-    values that the codec can express, as if the true values were anywhere between them. What topk leaves out is no
-    error, because it comes later.
+    values that the codec can express, as if the true values were anywhere between them. What topk and int4 leave out
+    is no error, because it comes later.
 
     No byte is overwritten before it was read, because no part of an update is longer after encoding than before.
     Copies are overwritten, so that nothing of the update stays in memory.
@@ -119,31 +131,48 @@ def decode_stream(
     ``read_into``: fills its argument with the next encoded bytes. ``write``: takes the next decoded bytes.
     """
     squares = 0.0
-    for region in _regions(codec, layout):
-        # Each piece has whole blocks, so it is encoded like a region of its own.
-        of_piece = (INT8 if codec == INT8_TENSORS else codec) if _encoded(codec, region) else ""
-        left = region.count
-        while left:
-            count = left if left < BLOCK * BLOCK + FEWEST else BLOCK * BLOCK
-            piece = Layout.build([("piece", region.dtype, (count,), region.buffer)])
-            buffer = piece.empty()
-            try:
-                read_into(buffer[-encoded_length(of_piece, piece) :])
-                squares += decode(of_piece, piece, buffer) if of_piece else 0.0
-                write(buffer.data)
-            finally:
-                buffer.fill(0)
-            left -= count
+    for region, values, place, is_encoded in pieces(codec, layout):
+        piece = Layout.build([("piece", region.dtype, (values.stop - values.start,), region.buffer)])
+        buffer = piece.empty()
+        try:
+            read_into(buffer[place.start - place.stop :])
+            squares += decode(INT8 if codec == INT8_TENSORS else codec, piece, buffer) if is_encoded else 0.0
+            write(buffer.data)
+        finally:
+            buffer.fill(0)
     return squares
+
+
+def pieces(codec: str, layout: Layout) -> Iterator[Piece]:
+    """Yields the pieces of a layout. Each is encoded like a region of its own."""
+    place = 0
+    for region in _regions(codec, layout):
+        is_encoded, done = _encoded(codec, region), 0
+        while left := region.count - done:
+            part = Region(region.dtype, region.buffer, 0, left if left < BLOCK * BLOCK + FEWEST else BLOCK * BLOCK)
+            length = _length(codec, part) if is_encoded else _raw(part)
+            yield Piece(region, slice(done, done + part.count), slice(place, place + length), is_encoded)
+            done, place = done + part.count, place + length
+
+
+def encode_values(codec: str, values: NDArray[Any]) -> Flat:
+    """Returns the bytes of an encoded piece."""
+    return encoded(codec, Layout.of({"piece": values}), values.view(np.uint8))
+
+
+def decode_values(codec: str, data: Flat, count: int) -> Floats:
+    """Returns the values of an encoded piece of a codec with blocks."""
+    _decode_blocks(codec, data, values := np.empty(count, np.float32))
+    return values
 
 
 def encoded(codec: str, layout: Layout, buffer: Flat, allocate: Allocate | None = None) -> Flat:
     """Returns a whole update or model in encoded form. ``allocate``: provides the result's memory."""
-    pieces = (buffer.data[start : start + FRAME_BYTES] for start in range(0, len(buffer), FRAME_BYTES))
+    frames = (buffer.data[start : start + FRAME_BYTES] for start in range(0, len(buffer), FRAME_BYTES))
     if allocate is None:
-        return np.frombuffer(b"".join(encode(codec, layout, pieces)), np.uint8)
+        return np.frombuffer(b"".join(encode(codec, layout, frames)), np.uint8)
     whole, start = allocate(encoded_length(codec, layout)), 0
-    for piece in encode(codec, layout, pieces):
+    for piece in encode(codec, layout, frames):
         whole[start : start + len(piece)] = np.frombuffer(piece, np.uint8)
         start += len(piece)
     return whole
@@ -203,7 +232,7 @@ class _Encoder:
                 yield values.astype("bfloat16").tobytes()
             return
         last = 0 if self._left else _last_block(ready)
-        encoded = _largest if self._codec == TOPK else self._int8
+        encoded = {TOPK: _largest, INT4: int4.pack}.get(self._codec, self._int8)
         if ready > last:
             yield encoded(values[: ready - last].reshape(-1, BLOCK))
         if last:
@@ -255,7 +284,7 @@ def _decode_bfloat16(data: Flat, into: NDArray[Any]) -> float:
 
 
 def _decode_blocks(codec: str, data: Flat, into: NDArray[Any]) -> float:
-    decoded = _decode_largest if codec == TOPK else _decode_int8
+    decoded = {TOPK: _decode_largest, INT4: int4.unpack}.get(codec, _decode_int8)
     last, whole = _last_block(len(into)), _block_length(codec, BLOCK)
     blocks, squares = (len(into) - last) // BLOCK, 0.0
     for start in range(0, blocks, BLOCK):
@@ -325,6 +354,8 @@ def _length(codec: str, region: Region) -> int:
 
 def _block_length(codec: str, size: int) -> int:
     """Returns the bytes of a block with so many values."""
+    if codec == INT4:
+        return int4.block_length(size)
     return 4 * -(-size // LARGEST) if codec == TOPK else size + SCALE_BYTES
 
 

@@ -299,7 +299,7 @@ class Stored(_message.Message):
     def __init__(self) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "rounds", "committed")
+    __slots__ = ("phase", "round", "attempt", "epoch", "model_version", "model_digest", "seconds_left", "grace_seconds", "strategy", "strategy_parameters", "training_loss", "accepts_partial", "model_codec", "rounds", "committed", "model_difference")
     class StrategyParametersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -322,6 +322,7 @@ class Task(_message.Message):
     MODEL_CODEC_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    MODEL_DIFFERENCE_FIELD_NUMBER: _ClassVar[int]
     phase: Phase
     round: int
     attempt: int
@@ -337,7 +338,16 @@ class Task(_message.Message):
     model_codec: str
     rounds: int
     committed: Committed
-    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ...) -> None: ...
+    model_difference: ModelDifference
+    def __init__(self, phase: _Optional[_Union[Phase, str]] = ..., round: _Optional[int] = ..., attempt: _Optional[int] = ..., epoch: _Optional[int] = ..., model_version: _Optional[int] = ..., model_digest: _Optional[str] = ..., seconds_left: _Optional[float] = ..., grace_seconds: _Optional[float] = ..., strategy: _Optional[str] = ..., strategy_parameters: _Optional[_Mapping[str, float]] = ..., training_loss: bool = ..., accepts_partial: bool = ..., model_codec: _Optional[str] = ..., rounds: _Optional[int] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., model_difference: _Optional[_Union[ModelDifference, _Mapping]] = ...) -> None: ...
+
+class ModelDifference(_message.Message):
+    __slots__ = ("base", "digest")
+    BASE_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    base: str
+    digest: str
+    def __init__(self, base: _Optional[str] = ..., digest: _Optional[str] = ...) -> None: ...
 
 class Committed(_message.Message):
     __slots__ = ("receipt", "round", "best_round", "published")

@@ -56,8 +56,8 @@ def shard(module, ctx):
         fully_shard(part, mesh=mesh)
 
 
-def train_adam(model, batches):
-    optimizer = torch.optim.AdamW(model.parameters(), lr=0.01)
+def train_adam(model, batches, *, optimizer=None):
+    optimizer = optimizer or torch.optim.AdamW(model.parameters(), lr=0.01)
     for x, y in batches:
         optimizer.zero_grad()
         (loss := nn.functional.mse_loss(model(x), y)).backward()
@@ -75,6 +75,21 @@ def the_weights_are_those_of_the_plain_script(ctx):
         for epoch in range(4):
             loader.sampler.set_epoch(epoch)
             train_adam(wrapped, loader)
+        plain = {name: t if parallel == "ddp" else t.full_tensor() for name, t in module.state_dict().items()}
+        for name, array in found[0].items() if found else ():
+            np.testing.assert_array_equal(array, plain[name].numpy(), name)
+
+
+def under_diloco_each_rank_goes_on_with_its_optimizer(ctx):
+    for parallel in ("ddp", shard):
+        found = two_rounds(federate(parallel, train=train_adam), replace(ctx, strategy="DiLoCo", state={}))
+        seed_globals(0, 0, "")
+        module, loader = Network(), examples(ctx)[0]
+        wrapped = DistributedDataParallel(module) if parallel == "ddp" else shard(module, ctx) or module
+        optimizer = torch.optim.AdamW(module.parameters(), lr=0.01)
+        for epoch in range(2):
+            loader.sampler.set_epoch(epoch)
+            train_adam(wrapped, loader, optimizer=optimizer)
         plain = {name: t if parallel == "ddp" else t.full_tensor() for name, t in module.state_dict().items()}
         for name, array in found[0].items() if found else ():
             np.testing.assert_array_equal(array, plain[name].numpy(), name)
@@ -190,6 +205,7 @@ def run(rank):
         silo="a", rounds=2, rank=rank, local_rank=rank, world_size=2, rendezvous=f"tcp://127.0.0.1:{sys.argv[1]}"
     )
     the_weights_are_those_of_the_plain_script(ctx)
+    under_diloco_each_rank_goes_on_with_its_optimizer(ctx)
     terms_deadlines_counts_and_metrics_are_those_of_one_rank(ctx)
     other_ranks_get_their_weights_from_the_first(ctx)
     what_would_be_wrong_is_refused(ctx)

@@ -19,6 +19,7 @@ class TestStrategies:
         assert parameters == {
             "FedAvg": {"serverLearningRate": 1},
             "FedAvgM": {"serverLearningRate": 1, "momentum": 0.9},
+            "DiLoCo": {"serverLearningRate": 0.7, "momentum": 0.9},
             "FedAdagrad": {"serverLearningRate": 0.1, "beta1": 0, "tau": 0.001, "biasCorrection": 0.0},
             "FedYogi": {"serverLearningRate": 0.1, "beta1": 0.9, "beta2": 0.99, "tau": 0.001, "biasCorrection": 0.0},
             "FedAdam": {"serverLearningRate": 0.1, "beta1": 0.9, "beta2": 0.99, "tau": 0.001, "biasCorrection": 0.0},

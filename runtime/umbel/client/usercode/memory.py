@@ -22,7 +22,7 @@ class Buffers(NamedTuple):
     """The arrays in shared memory that a job needs.
 
     ``broadcast`` holds what the server has sent, and ``working`` the copy of the model that the user's code changes.
-    ``reply`` is None unless the job has whole replies.
+    ``reply`` is None unless the participant makes the reply.
     """
 
     broadcast: NDArray[np.uint8]
@@ -49,11 +49,11 @@ class Shared(NamedTuple):
     def buffers(self, job: JoinedJob) -> Buffers:
         """Makes room for a job. A whole reply lies behind the working copy."""
         query, start = job.query, -(-job.model.nbytes // 8) * 8
-        size = start + query.reply.nbytes if job.whole_replies else job.model.nbytes
+        size = start + job.reply_bytes if job.reply_bytes else job.model.nbytes
         grow(self.model, query.broadcast.nbytes)
         grow(self.working, size)
         both = view(self.working, size)
-        reply = both[start:] if job.whole_replies else None
+        reply = both[start:] if job.reply_bytes else None
         return Buffers(view(self.model, query.broadcast.nbytes), both[: job.model.nbytes], reply)
 
     def close(self) -> None:

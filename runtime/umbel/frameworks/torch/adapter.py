@@ -32,7 +32,7 @@ from umbel.frameworks.inferred.script_variables import ScriptScope
 from umbel.frameworks.inferred.torch import kept_optimizers
 from umbel.frameworks.inferred.torch.script_state import ScriptState, ScriptVariables
 from umbel.frameworks.lightning import hooks as lightning_hooks
-from umbel.frameworks.torch import pretrained
+from umbel.frameworks.torch import inner_optimizer, pretrained
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.managed_module import ManagedModule, call_factory, in_training_mode
 from umbel.frameworks.torch.optimizer_steps import OptimizerSteps
@@ -237,6 +237,7 @@ class TorchClient(Adapter):
                 with (
                     contextlib.nullcontext() if self._continues else gradients,  # a trainer leaves none unapplied
                     self._script(ctx).epoch(self._state, ctx),
+                    inner_optimizer.continued(module, self._state, ctx, bool(optimizers)),
                 ):
                     metrics = self._train_epoch(module, epoch, steps, ctx)
         if private is not None:

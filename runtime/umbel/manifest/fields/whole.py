@@ -66,15 +66,17 @@ class Strategy(Part):
 class Compression(Part):
     """The encodings of updates and models on the network."""
 
-    updates: Literal["None", "BFloat16", "Int8", "TopK", "Auto"] = Field(
+    updates: Literal["None", "BFloat16", "Int8", "Int4", "TopK", "Auto"] = Field(
         default="None",
-        description="Encoding of updates. It reduces their size to 1/2 (BFloat16), 1/4 (Int8) or 1/16 (TopK). A "
-        "client without support sends them uncompressed. Auto: None over gRPC, Int8 over HTTP.",
+        description="Encoding of updates. It reduces float32 to 1/2 (BFloat16), 1/4 (Int8), 0.13 (Int4) or 1/16 "
+        "(TopK). A client without support sends them uncompressed, but is refused with Int4. Auto: None over gRPC, "
+        "Int8 over HTTP.",
     )
-    model: Literal["None", "BFloat16", "Int8"] = Field(
+    model: Literal["None", "BFloat16", "Int8", "Int4"] = Field(
         default="None",
-        description="Encoding of the model that is sent to the silos. It reduces its size to 1/2 (BFloat16) or "
-        "1/4 (Int8). The final model is exact.",
+        description="Encoding of the model that is sent to the silos. It reduces float32 to 1/2 (BFloat16) or 1/4 "
+        "(Int8). The final model is exact. Int4: the model changes by 4-bit differences, and a silo that has the "
+        "previous model gets only the difference.",
     )
 
 

@@ -63,6 +63,9 @@ class TrainingSession(MemberSession):
         self._features = tuple(feature for feature in optional if feature in hello.features)
         if self._layouts[0].half_precision and HALF_PRECISION not in hello.features:
             return "HALF_PRECISION"
+        compression = self._job.spec.compression
+        if "Int4" in (compression.updates, compression.model) and codecs.INT4 not in hello.features:
+            return "INT4"
         if isinstance(self._driver.strategy, Algorithm) and ALGORITHMS not in hello.features:
             return "ALGORITHM"
         if self._lacks_protection(hello):

@@ -37,7 +37,10 @@ if TYPE_CHECKING:  # FSDP is slow to import, and most clients have one rank
 
 Parallel: TypeAlias = Literal["ddp", "fsdp"] | Callable[[torch.nn.Module, Context], object]
 
-KEPT = "with `parallel`, Umbel cannot store an optimizer from round to round; make a new one in `train`"
+KEPT = (
+    "with `parallel`, Umbel cannot store an optimizer from round to round; make a new one in `train`, which goes on "
+    "with the last one's state under the strategy DiLoCo"
+)
 NOT_SPLIT = (
     "Umbel cannot tell how the ranks share the training data; give the loader DistributedSampler(dataset, "
     "ctx.world_size, ctx.rank), or split it yourself and declare the count of all ranks by federate(…, num_examples=…)"
