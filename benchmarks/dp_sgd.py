@@ -1,10 +1,10 @@
 """Umbel's DP-SGD against plain Opacus.
 
-    python benchmarks/dp_sgd.py [--only steps|accuracy|backbone]
+    python benchmarks/dp_sgd.py [--only steps|ghost|accuracy|backbone]
 
-``steps``: CPU time of a step, on one thread. ``accuracy``: one silo's accuracy on the digits at equal ε, as a mean over
-seeds. ``backbone``: a new head on a frozen, pretrained ResNet-18; it runs only if asked for, needs timm, and downloads
-the weights.
+``steps``: CPU time of a step, on one thread. ``ghost``: the same for an MLP of 2 million weights, against Opacus's
+ghost clipping. ``accuracy``: one silo's accuracy on the digits at equal ε, as a mean over seeds. ``backbone``: a new
+head on a frozen, pretrained ResNet-18; it runs only if asked for, needs timm, and downloads the weights.
 """
 
 from __future__ import annotations
@@ -117,6 +117,32 @@ def steps() -> None:
         print(factory.__name__, *shown, sep=" | ", flush=True)
 
 
+def ghost() -> None:
+    def wide() -> nn.Module:
+        return nn.Sequential(nn.Linear(784, 1024), nn.ReLU(), nn.Linear(1024, 1184), nn.ReLU(), nn.Linear(1184, 10))
+
+    def by_ghost_clipping() -> None:
+        model, optimizer, criterion, batches = PrivacyEngine().make_private(
+            module=(plain := wide()),
+            optimizer=sgd(plain, 0.1),
+            criterion=nn.CrossEntropyLoss(),
+            data_loader=loader,
+            noise_multiplier=1.0,
+            max_grad_norm=1.0,
+            grad_sample_mode="ghost",
+        )
+        for x, y in batches:
+            optimizer.zero_grad()
+            criterion(model(x), y).backward()
+            optimizer.step()
+
+    loader = DataLoader(TensorDataset(torch.randn(5120, 784), torch.randint(10, (5120,))), 256)
+    by_loss = partial(by_umbel, client(wide, loader, 0.1), NoiseTerms("Example", 1.0, DELTA, 1.0, 1, 0))
+    theirs, own = (min(cpu_seconds(call) for _ in range(2)) for call in (by_ghost_clipping, by_loss))
+    print("CPU ms of a step, batches of 256 | Opacus, ghost clipping | federate_loss")
+    print(f"wide mlp | {1000 * theirs / len(loader):.0f} | {1000 * own / len(loader):.0f} ({own / theirs:.2f} x)")
+
+
 def digits() -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
     """Returns the images, the labels, and which are held out."""
     images, labels = load_digits(return_X_y=True)
@@ -158,11 +184,11 @@ def backbone() -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["steps", "accuracy", "backbone"])
+    parser.add_argument("--only", choices=["steps", "ghost", "accuracy", "backbone"])
     only = parser.parse_args().only
     torch.set_num_threads(1)
     warnings.simplefilter("ignore", UserWarning)  # Opacus warns of its random numbers and its hooks
-    for part in (steps, accuracy, backbone):
+    for part in (steps, ghost, accuracy, backbone):
         if only == part.__name__ or (only is None and part is not backbone):
             part()
 

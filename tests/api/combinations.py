@@ -241,6 +241,7 @@ SETTINGS: list[dict[str, Any]] = [
         for size in (2, 3, 128, 129)
     ),
     {"metrics": [{"name": "loss", "min": 0, "max": 1}]},
+    {"metrics": [{"name": "recall", "min": 0, "max": 2}]},
     *({"metrics": RANGED, "model__keep": {"metric": name}} for name in ("loss", "accuracy")),
     *({"metrics": RANGED, "rounds__stopWhen": {"metric": name, "atLeast": 0.5}} for name in ("loss", "accuracy")),
     {"strategy": {"name": "q-FedAvg", "parameters": {"clientLearningRate": 1}}},

@@ -46,10 +46,7 @@ NO_STEP = (
     "the model came back from training unchanged, and no optimizer has made a step. A GradScaler skips steps until its "
     "scale has fallen: make it once, or lower its init_scale. Without one, check that `train` trains the model it gets"
 )
-STAYS = (
-    "stays in the silo: DP-SGD releases only `accuracy`, and `precision`, `recall` and `auc` from umbel.metrics for "
-    "one class, if spec.metrics gives them min 0 and max 1"
-)
+STAYS = "stays in the silo: DP-SGD releases only metrics to which spec.metrics gives a min and a max"
 PRIVATE_GRADIENT = (
     "a private tensor in `Update.from_gradients` is kept as it is given; give its new value, and not its gradient"
 )

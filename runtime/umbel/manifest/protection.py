@@ -116,10 +116,10 @@ _KEEPS = _unbounded("model.keep", lambda spec: spec.model.keep.metric if spec.mo
 _OTHER_RANGES = Setting(
     f"a range other than 0 to 1 for {', '.join(COUNTED[:-1])} or {COUNTED[-1]}",
     lambda spec: any(
-        None not in (metric.min, metric.max) and (metric.name not in COUNTED or metric.range != (0, 1))
+        None not in (metric.min, metric.max) and metric.name in COUNTED and metric.range != (0, 1)
         for metric in spec.metrics
     ),
-    f"self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in {COUNTED} && m.min == 0.0 && m.max == 1.0))",
+    f"self.metrics.exists(m, has(m.min) && has(m.max) && m.name in {COUNTED} && !(m.min == 0.0 && m.max == 1.0))",
 )
 
 _LIST = "list the silos in spec.silos"
@@ -219,8 +219,8 @@ EXCLUSIONS = (
         DP_SGD,
         _OTHER_RANGES,
         "metrics",
-        "under which no other metric has a known per-example sensitivity",
-        "remove min or max from the others, which then stay in the silos",
+        "under which these are shares of counts",
+        "use min 0 and max 1",
     ),
     Exclusion(NOISE, _STOPS, "rounds.stopWhen.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _KEEPS, "model.keep.metric", "which releases no such metric", _RANGE),

@@ -8,6 +8,8 @@ plain metric. The server's weighted mean of these is the pooled count, with or w
     precision   the true positives and the false positives
     recall      the true positives and the false negatives
     auc         the negatives and then the positives in each bin of the predicted probability, from the lowest bin up
+    any other   a mean with a declared range: how far each value is above the lower end and below the upper one, as
+                shares of the range. An example without a value adds to neither.
 """
 
 from __future__ import annotations
@@ -22,21 +24,29 @@ ACCURACY, PRECISION, RECALL, AUC = "accuracy", "precision", "recall", "auc"
 _LOGITS = (0.25, 0.5, 0.75, 1, 1.5, 2, 2.5, 3, 4, 5, 6)  # each further bin adds noise
 EDGES = 1 / (1 + np.exp([*reversed(_LOGITS), 0, *(-logit for logit in _LOGITS)]))  # of the bins, as probabilities
 BINS = len(EDGES) + 1
-SIZES = {ACCURACY: 1, PRECISION: 2, RECALL: 2, AUC: 2 * BINS}  # each metric's number of counts
+SIZES = {ACCURACY: 1, PRECISION: 2, RECALL: 2, AUC: 2 * BINS}  # each metric's number of counts; a mean has 2
 RANGE = (0, 1)
 
 Floats = NDArray[np.float64]
 Ranges = Mapping[str, Sequence[float]]
 
 
-def counted(ranges: Ranges) -> list[str]:
-    """Returns the metrics that are released."""
-    return [name for name, ends in ranges.items() if name in SIZES and tuple(ends) == RANGE]
+def counted(ranges: Ranges) -> dict[str, Sequence[float]]:
+    """Returns the metrics that are released, with their ranges."""
+    return {
+        name: (low, high)
+        for name, (low, high) in ranges.items()
+        if ((low, high) == RANGE if name in SIZES else 0 < high - low < math.inf)
+    }
+
+
+def size_of(metric: str) -> int:
+    return SIZES.get(metric, 2)
 
 
 def names_of(metric: str) -> list[str]:
     """Returns the names under which a silo sends a metric's counts. A job cannot declare a name with ``#``."""
-    return [metric] if metric == ACCURACY else [f"{metric}#{place}" for place in range(SIZES[metric])]
+    return [metric] if metric == ACCURACY else [f"{metric}#{place}" for place in range(size_of(metric))]
 
 
 def sent_names(ranges: Ranges) -> list[str]:
@@ -46,7 +56,8 @@ def sent_names(ranges: Ranges) -> list[str]:
 
 
 def value_of(metric: str, shares: Floats) -> float:
-    """Returns a metric from its counts divided by the number of units; NaN if a denominator is not positive."""
+    """Returns a metric, as a share of its range, from its counts divided by the number of units. It is NaN if a
+    denominator is not positive."""
     if metric == ACCURACY:
         return float(shares[0])
     if metric != AUC:

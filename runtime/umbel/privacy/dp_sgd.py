@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from umbel.privacy.budget import Allowance
 
@@ -15,7 +15,7 @@ class DpSgd:
     ``clip``: the bound for the norm of one example's gradient. ``limits``: the call may cost at most each of these.
     ``secret``: False in a simulation, whose noise and batches follow the seed. ``tight``: see `Noise.tight`.
     ``declared_loss``: the site demands Umbel's own loop. ``persons``: the protected unit is a person. ``metrics``:
-    those that the job releases.
+    the ranges of those that the job releases.
 
     The adapter sets ``noise_multiplier`` once it has made sure that all of the call's training is DP-SGD with that
     noise. Otherwise the result is not sent.
@@ -28,4 +28,4 @@ class DpSgd:
     tight: Callable[[float, int], float] | None = None
     declared_loss: bool = False
     persons: bool = False
-    metrics: Sequence[str] = ()
+    metrics: Mapping[str, Sequence[float]] = field(default_factory=dict)

@@ -117,7 +117,7 @@ class NoisedReleaser(Releaser):
 
     def release(self, phase: str, version: int, reducer: Reducer) -> ReleasedMetrics:
         shares = {} if self._of_members else _shares(self._widths, reducer)
-        reducer = reducer if self._of_members else _with_metrics(shares, reducer)
+        reducer = reducer if self._of_members else _with_metrics(shares, reducer, self._ranges)
         released = super().release(phase, version, reducer)
         values, deviations = {}, {}
         for name in (name for name in released.values if not reducer.sums[name].cells):
@@ -129,7 +129,8 @@ class NoisedReleaser(Releaser):
                 of_share = width * math.sqrt(sum_.members) / sum_.examples
                 if counts.is_only_noise(name, shares[name], of_share):
                     continue
-                value, deviations[name] = released.values[name], counts.deviation_of(name, shares[name], of_share)
+                value = released.values[name]
+                deviations[name] = (high - low) * counts.deviation_of(name, shares[name], of_share)
             values[name] = min(max(value, low), high)
         withheld = {
             reason: count for reason, count in released.withheld.items() if reason not in (NOT_FINITE, UNDECLARED)
@@ -148,12 +149,12 @@ def _shares(metrics: Iterable[str], reducer: Reducer) -> dict[str, Floats]:
     return found
 
 
-def _with_metrics(shares: Mapping[str, Floats], reducer: Reducer) -> Reducer:
+def _with_metrics(shares: Mapping[str, Floats], reducer: Reducer, ranges: Mapping[str, Range]) -> Reducer:
     """Returns a reducer that has the metrics in place of their counts. Noise can leave a ratio undefined."""
     sums = {}
     for metric, own in shares.items():
-        first, value = reducer.sums[counts.names_of(metric)[0]], counts.value_of(metric, own)
-        if math.isfinite(value):
+        first, (low, high) = reducer.sums[counts.names_of(metric)[0]], ranges[metric]
+        if math.isfinite(value := low + (high - low) * counts.value_of(metric, own)):
             sums[metric] = replace(first, total=first.examples * Fraction(value))
     return replace(reducer, sums=sums)
 

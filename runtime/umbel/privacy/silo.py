@@ -72,7 +72,7 @@ def noised(
 
 def withheld(measured: Iterable[str], sent: Mapping[str, float]) -> list[str]:
     """Returns the metrics of which nothing is sent."""
-    return [name for name in measured if name not in counts.SIZES or counts.names_of(name)[0] not in sent]
+    return [name for name in measured if counts.names_of(name)[0] not in sent]
 
 
 def _shares(name: str, value: float | None) -> Floats | None:

@@ -28,7 +28,6 @@ REFUSED = [
     (EXAMPLE, {"strategy": {"name": "Ditto"}}, "strategy.name"),
     (EXAMPLE, {"model": {"keep": {"metric": "loss"}}}, "model.keep.metric"),
     (EXAMPLE, {"rounds": {"stopWhen": {"metric": "loss", "atMost": 1}}}, "rounds.stopWhen.metric"),
-    (EXAMPLE, {"metrics": [{"name": "loss", "min": 0, "max": 1}]}, "metrics"),
     (EXAMPLE, {"metrics": [{"name": "accuracy", "min": 0.9, "max": 1}]}, "metrics"),
     (PERSON, {"metrics": [{"name": "recall", "min": 0, "max": 2}]}, "metrics"),
     (EXAMPLE, {"continueFrom": "earlier"}, "continueFrom"),

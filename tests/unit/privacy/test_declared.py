@@ -16,7 +16,7 @@ from torch.nn.utils.rnn import pack_padded_sequence, pad_sequence
 from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
-from umbel.frameworks.torch.dp_sgd import clipping
+from umbel.frameworks.torch.dp_sgd import clipping, factors
 from umbel.privacy.budget import Allowance
 
 from .scripts import DATA, Silo, network, sgd
@@ -93,7 +93,32 @@ def padded(rows):
     return pad_sequence([x[: 2 + 2 * y] for x, y in rows], True, 1.0), torch.stack([y for _, y in rows])
 
 
+class Words(nn.Module):
+    """Is wide enough for its gradients to be held as factors. It repeats words, pads, and uses a layer twice."""
+
+    def __init__(self, tied=False):
+        super().__init__()
+        self.words, self.mix, self.head = nn.Embedding(20, 20, padding_idx=0), nn.Linear(20, 20), nn.Linear(20, 20)
+        if tied:
+            self.head.weight = self.words.weight
+
+    def forward(self, x):
+        embedded = self.words((2 * x).abs().clamp(max=19).long())
+        hidden = self.mix(self.mix(embedded).tanh() + x[..., None])
+        return self.head(hidden.mean(1))
+
+
+def mixing(model, batch):
+    """Would let each example change all others, if it ever saw them."""
+    scores = model(batch[0] - batch[0].mean(0).flip(0))
+    return cross_entropy(scores + 100 * scores.sum(0).tanh(), batch[1])
+
+
 CASES = {
+    "factors": {"model": Words},
+    "factors of tied weights": {"model": lambda: Words(tied=True)},
+    "factors and a penalty": {"model": Words, "loss": lambda m, it: classifying(m, it) + m.mix.weight.square().sum()},
+    "factors and a loss that mixes": {"model": Words, "loss": mixing},
     "plain": {},
     "LSTM": {"model": lambda: Sequences(nn.LSTM(2, 2, batch_first=True), lambda layer, x: layer(x)[0][:, -1])},
     "packed": {"model": lambda: Sequences(nn.GRU(2, 2, batch_first=True), packed)},
@@ -149,11 +174,48 @@ def test_a_step_is_the_sum_of_clipped_gradients_and_neighbors_differ_by_the_boun
         assert np.linalg.norm(summed(neighbor, **given)[0] - whole) <= bound * 1.001
 
 
-@pytest.mark.parametrize(("case", "vectorized"), [("attention", True), ("root in bfloat16", True), ("packed", False)])
+@pytest.mark.parametrize(
+    ("case", "vectorized"),
+    [
+        ("factors", True),
+        ("factors of tied weights", True),
+        ("factors and a penalty", True),
+        ("attention", True),
+        ("root in bfloat16", True),
+        ("packed", False),
+    ],
+)
 def test_the_log_says_when_vmap_cannot_be_used(case, vectorized, caplog):
     with caplog.at_level(logging.INFO, "umbel.client"):
         summed(ROWS, **CASES[case])
     assert ("one example after the other" not in caplog.text) == vectorized
+
+
+def test_no_gradient_of_a_wide_layer_is_built_for_an_example():
+    module, batch = Words(), [part[:1] for part in DATA.tensors]
+    plan = factors.plan_of(lambda: classifying(module, batch), list(module.parameters()), [])
+    assert plan.weights == {module.words.weight, module.mix.weight, module.head.weight}
+
+
+def test_terms_that_cancel_cannot_hide_a_norm():
+    inputs, at_outputs = 1e8 * torch.ones(1, 2, 50), torch.randn(1, 1, 50) * torch.tensor([1, -1 + 1e-7])[:, None]
+    found, total = factors.Factors(inputs, at_outputs), torch.zeros(50, 50)
+    found.add_to(total, torch.tensor([True]), 1 / found.norms())
+    assert total.norm() <= 1
+
+
+def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):
+    sizes, add = [], clipping.ClippedGradients._add_clipped
+
+    def noting(self, gradients, totals):
+        sizes.append(len(gradients[-1]))  # of the last bias
+        add(self, gradients, totals)
+
+    monkeypatch.setattr(clipping.ClippedGradients, "_add_clipped", noting)
+    whole, _ = summed(ROWS, Words)
+    monkeypatch.setattr(clipping, "MOST_SAVED", 4000)
+    np.testing.assert_allclose(summed(ROWS, Words)[0], whole, atol=2e-5)
+    assert sizes[0] == sum(sizes[1:]) == len(ROWS) > 2 * max(sizes[1:]) - 1 > 2
 
 
 @pytest.mark.parametrize("at_once", [2, 256])

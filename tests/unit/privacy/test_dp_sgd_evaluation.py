@@ -50,7 +50,9 @@ FORMS = {
 def measured(evaluate, held_out, private=True):
     silo = Silo()
     app = umbel.torch.federate(network, script(), evaluate, lambda: (DataLoader(DATA, 16), held_out))
-    return app.evaluate(silo.model, silo.context(metrics=list(counts.SIZES)) if private else umbel.Context())
+    return app.evaluate(
+        silo.model, silo.context(metrics=dict.fromkeys(counts.SIZES, (0, 1))) if private else umbel.Context()
+    )
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -134,7 +134,7 @@ def test_an_accuracy_that_is_no_mean_over_examples_gets_a_notice(evaluate, notic
         return nn.Sequential(nn.PReLU())  # which predicts class 0
 
     silo = Silo(app=umbel.torch.federate_loss(model, sgd, classifying, evaluate, lambda: (loader, loader)))
-    found = silo.app.evaluate(silo.model, silo.context(metrics=["accuracy"]))
+    found = silo.app.evaluate(silo.model, silo.context(metrics={"accuracy": (0, 1)}))
     sent, remarks = valid_metrics(found.metrics, {"accuracy": (0, 1)}, "evaluate")
     assert (sent, [it.text[:22] for it in remarks]) == ({"accuracy": pytest.approx(0.8)}, notices)
 

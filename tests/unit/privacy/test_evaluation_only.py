@@ -65,7 +65,7 @@ def keras_client(held_out):
 
 def measured(app: umbel.Client) -> tuple[int, float]:
     """Evaluates the initial model, which predicts 0 for every row."""
-    context = umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance(2, 1)], metrics=["accuracy"]))
+    context = umbel.Context(_dp_sgd=DpSgd(1.0, [Allowance(2, 1)], metrics={"accuracy": (0, 1)}))
     found = app.evaluate(app.initial(context), context)
     return found.num_examples, found.metrics["accuracy"]
 

@@ -52,10 +52,12 @@ def noise_plan(
     widths = noise.metric_widths({metric.name: metric.range for metric in job.spec.metrics})
     divisor = "members that evaluate" if terms.unit == "Member" else f"held-out {terms.unit.lower()}s, in each silo"
     for metric in job.spec.metrics:
-        noised = f"gets noise of {widths.get(metric.name, 0):.4g} divided by the number of {divisor}"
-        of_counts = terms.in_silos and metric.name in widths and metric.name != counts.ACCURACY
+        is_mean = terms.in_silos and metric.name in widths and metric.name not in counts.SIZES
+        width = widths.get(metric.name, 0) * (metric.range[1] - metric.range[0] if is_mean else 1)
+        noised = f"gets noise of {'at most ' * is_mean}{width:.4g} divided by the number of {divisor}"
+        of_counts = terms.in_silos and metric.name in widths and not is_mean and metric.name != counts.ACCURACY
         subject = f"each count of {metric.name}" if of_counts else metric.name
-        yield f"  {subject} {noised if metric.name in widths else 'is not released'}"
+        yield f"  {subject} {noised if metric.name in widths else 'is not released, as it lacks a min or a max'}"
 
 
 def _in_silos(

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -38,6 +39,13 @@ NOT_COUNTED = (
     "no held-out example has counts for {name}, so this silo sends only noise for it; return `umbel.metrics.{name}` of "
     "one class, even if all labels are the same"
 )
+NO_MEAN = (
+    "no held-out example has a value for {name}, so this silo sends only noise for it; return a plain number, "
+    "`umbel.metrics.mean` or `dice_by_case`"
+)
+OF_A_MEAN = (
+    "widen its range if that clips values, and return a mean over examples, such as the MSE in place of its root"
+)
 REMEDIES = {
     ACCURACY: "return the share of right answers, and in place of a balanced accuracy `umbel.metrics.recall` of one "
     "class",
@@ -57,7 +65,7 @@ class CountedMetrics(WithRemarks):
 
 
 def by_example(
-    evaluate: Evaluate, held_out: Loader, wanted: Collection[str], persons: Callable[[Any], Any] | None = None
+    evaluate: Evaluate, held_out: Loader, wanted: counts.Ranges, persons: Callable[[Any], Any] | None = None
 ) -> Mapping[str, float]:
     """Returns the metrics that Umbel can count, with the same weight for each example or person. The others are those
     of the last example, and are there only to tell the silo's people that they are not released.
@@ -66,21 +74,22 @@ def by_example(
     Otherwise an `evaluate` that returns a recall only for positives would show whether the silo has one. Raises
     Unsupported.
     """
-    totals: dict[str, Any] = {name: np.zeros(counts.SIZES[name]) for name in wanted if name != ACCURACY}
+    totals: dict[str, Any] = {name: np.zeros(counts.size_of(name)) for name in wanted if name != ACCURACY}
     by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row
-    units, rows, checked, returned = 0, 0, False, {}
+    units, rows, checked, returned = 0, 0, set[str](), {}
+    evaluate = partial(_metrics, evaluate, [*counts.SIZES, *wanted])
     for unit in _units_of(held_out, persons):
         units, rows = units + 1, rows + len(unit)
         for example in unit:
-            returned = _metrics(evaluate, example(COPIES))
+            returned = evaluate(example(COPIES))
             for name, own in _counts(returned, wanted):
-                if name != ACCURACY and name not in by_row:
+                if name in counts.SIZES and name != ACCURACY and name not in by_row:
                     _check_counts(evaluate, example, name)
                 totals[name] = totals.get(name, 0) + own / len(unit)
                 by_row[name] = by_row.get(name, 0) + own
-            if not checked and 0 < (share := _accuracy(returned) or 0) < 1 - ROUNDING:
-                checked = True
-                _check_share(evaluate, example, share)
+                if name not in checked and _is_telling(name, mean := _mean(returned, name)):
+                    checked.add(name)
+                    _check_mean(evaluate, example, name, mean)
     if not units:
         return {}
     found = {
@@ -89,43 +98,49 @@ def by_example(
     }
     means = CountedMetrics({**returned, **found} if isinstance(returned, Mapping) else found, units)
     values = {name: counts.value_of(name, np.atleast_1d(by_row[name]) / rows) for name in wanted if name in by_row}
-    uncounted = (Remark(f"{name} not counted", NOT_COUNTED.format(name=name)) for name in totals if name not in by_row)
-    means.remarks = (*uncounted, *_differences(evaluate, held_out, values))
+    texts = {name: NOT_COUNTED if name in counts.SIZES else NO_MEAN for name in totals if name not in by_row}
+    uncounted = (Remark(f"{name} not counted", text.format(name=name)) for name, text in texts.items())
+    means.remarks = (*uncounted, *_differences(evaluate, held_out, values, wanted))
     return means
 
 
-def _differences(evaluate: Evaluate, held_out: Loader, counted: Mapping[str, float]) -> Iterator[Remark]:
+def _differences(
+    evaluate: Evaluate, held_out: Loader, counted: Mapping[str, float], ranges: counts.Ranges
+) -> Iterator[Remark]:
     """Yields a remark for each metric whose value on all held-out data is not the one that was ``counted``. The counts
     are complete by now, and this call cannot fail, so what the silo sends does not depend on it."""
     try:
-        returned = _metrics(evaluate, held_out) if counted else {}
+        returned = evaluate(held_out) if counted else {}
         whole = {name: as_float(returned[name]) for name in counted}
     except Exception:
         return
-    for name, value in counted.items():
-        if abs(whole[name] - value) > SAME_VALUE:
-            how = "as a mean over" if name == ACCURACY else "by the counts of"
+    for name, share in counted.items():
+        low, high = ranges[name]
+        if abs(whole[name] - (value := low + (high - low) * share)) > SAME_VALUE * (high - low):
+            how = "by the counts of" if name in counts.SIZES and name != ACCURACY else "as a mean over"
             text = (
                 f"{name} is {whole[name]:.3g} on all held-out data, but {value:.3g} {how} single examples, which is "
-                f"what differential privacy releases; {REMEDIES[name]}"
+                f"what differential privacy releases; {REMEDIES.get(name, OF_A_MEAN)}"
             )
             yield Remark(f"{name} is no mean", text)
 
 
-def _metrics(evaluate: Evaluate, batches: Loader) -> Any:
+def _metrics(evaluate: Evaluate, names: list[str], batches: Loader) -> Any:
     try:
         returned = evaluate(batches)
     except ValueError as error:
         error.add_note(ONE_AT_A_TIME)
         raise
-    return with_declared_names(by_name(returned), counts.SIZES, "evaluate")
+    return with_declared_names(by_name(returned), names, "evaluate")
 
 
-def _counts(metrics: Any, wanted: Collection[str]) -> Iterator[tuple[str, Any]]:
+def _counts(metrics: Any, wanted: counts.Ranges) -> Iterator[tuple[str, Any]]:
     """Yields what one example adds to the counts of each metric. An example with several labels, such as an image with
     one for each pixel, divides its weight of 1 among them."""
-    if (accuracy := _accuracy(metrics)) is not None:
-        yield ACCURACY, accuracy
+    for name, (low, high) in {ACCURACY: counts.RANGE, **wanted}.items():
+        if (mean := _mean(metrics, name)) is not None:
+            share = min(max((mean - low) / (high - low), 0.0), 1.0)
+            yield name, share if name == ACCURACY else np.array([share, 1 - share])
     for name, value in metrics.items() if isinstance(metrics, Mapping) else ():
         if name not in wanted or not isinstance(value, Pooled) or not value.cells:
             continue
@@ -147,37 +162,51 @@ def _bins(fine: Any) -> Any:
     return np.searchsorted(_EDGES, fine, side="right")
 
 
-def _accuracy(metrics: Any) -> float | None:
-    """Returns the accuracy within its range, with 0 for NaN; None if there is none."""
+def _mean(metrics: Any, name: str) -> float | None:
+    """Returns a mean, or None if there is none. An accuracy is within its range, with 0 for NaN. A pooled metric such
+    as an RMSE is no mean of its values for single examples."""
+    value = metrics.get(name) if callable(getattr(metrics, "items", None)) else None
+    if name != ACCURACY and (name in counts.SIZES or (isinstance(value, Pooled) and value.kind != pooled.MEAN)):
+        return None
     try:
-        value = as_float(metrics.get(ACCURACY) if callable(getattr(metrics, "items", None)) else None)
+        number = as_float(value)
     except NotANumber:
         return None
-    return 0.0 if math.isnan(value) else min(max(value, 0.0), 1.0)
+    if name == ACCURACY:
+        return 0.0 if math.isnan(number) else min(max(number, 0.0), 1.0)
+    return None if math.isnan(number) else number
+
+
+def _is_telling(name: str, mean: float | None) -> bool:
+    """Whether `_check_mean` can learn from this value. It does not depend on the range, which the hub chooses: a
+    refusal must not tell whether a value is in it."""
+    if mean is None or not math.isfinite(mean):
+        return False
+    return 0 < mean < 1 - ROUNDING if name == ACCURACY else min(abs(mean), abs(mean - 1)) > ROUNDING
 
 
 def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
     """Fewer copies have to give a metric fewer labels. They do not if the script reads data of its own, or collects
     labels from call to call. One row would then be in the counts of all examples."""
-    many, few = (_metrics(evaluate, example(count)).get(name) for count in (2 * COPIES, COPIES))
+    many, few = (evaluate(example(count)).get(name) for count in (2 * COPIES, COPIES))
     if isinstance(many, Pooled) and isinstance(few, Pooled):
         labels = sum(few.cells.values())
         if labels > COPIES and labels >= sum(many.cells.values()):
             raise refusal(refusals.NO_COUNTS, name)
 
 
-def _check_share(evaluate: Evaluate, example: Example, share: float) -> None:
+def _check_mean(evaluate: Evaluate, example: Example, name: str, mean: Any) -> None:
     """An example can be partly right, as a sentence or an image with a label for each pixel is. But such a value also
     comes from a script that divides by the size of its whole dataset, or that reads data of its own."""
-    more = _accuracy(_metrics(evaluate, example(COPIES + 1)))
-    if more is None or not math.isclose(more, share, rel_tol=0.1):
-        raise refusal(refusals.NO_SHARE, "is not divided by the number of examples that it got")
+    more = _mean(evaluate(example(COPIES + 1)), name)
+    if more is None or not math.isclose(more, mean, rel_tol=0.1):
+        raise refusal(refusals.NO_SHARE, f"{name} is not divided by the number of examples that it got")
     try:
-        without = _accuracy(_metrics(evaluate, []))
+        without = _mean(evaluate([]), name)
     except Exception:  # a script that reads its batches may fail in any way without one
         return
-    if without in (share, more):  # the second, if it keeps counting from call to call
-        raise refusal(refusals.NO_SHARE, "does not come from these examples")
+    if without in (mean, more):  # the second, if it keeps counting from call to call
+        raise refusal(refusals.NO_SHARE, f"{name} does not come from these examples")
 
 
 def _units_of(held_out: Loader, persons: Callable[[Any], Any] | None) -> Iterator[list[Example]]:

@@ -2,6 +2,7 @@
 
 The loss never sees two examples. It runs under `torch.func.vmap`, which gives the results of separate calls. If vmap
 cannot run the model, it is called for one example after the other, which works for whatever autograd does.
+Under vmap, the gradients of linear layers and embeddings are held as `factors`.
 """
 
 from __future__ import annotations
@@ -9,14 +10,16 @@ from __future__ import annotations
 import logging
 import math
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import tree_leaves, tree_map
 
 from umbel.frameworks.torch.dp_sgd import refusals
+from umbel.frameworks.torch.dp_sgd.factors import Factors, Plan, Taps, plan_of
 from umbel.frameworks.torch.dp_sgd.gradient_counts import GradientCounts
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
 from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
@@ -25,12 +28,20 @@ from umbel.sdk.api import Unsupported
 log = logging.getLogger("umbel.client")
 
 MOST_VALUES, MOST_UNITS = 1 << 22, 256  # of the gradients that exist at a time
+MOST_SAVED = 1 << 24  # values that wait for the backward pass
 
 Loss = Callable[[nn.Module, Any], Any]
 
 
+def loaded_at_once(module: nn.Module, first: UnitGroup, persons: bool) -> int:
+    """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
+    leaves = tree_leaves([stack.batches for stack in first.stacks])
+    values = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
+    return max(1, min(part_size(module) if persons else MOST_UNITS, MOST_SAVED // max(1, values)))
+
+
 def part_size(module: nn.Module) -> int:
-    """Returns how many gradients of the module are computed at a time."""
+    """Returns how many whole gradients of the module may exist at a time."""
     values: int = sum(parameter.numel() for parameter in module.parameters() if parameter.requires_grad)
     return max(1, min(MOST_UNITS, MOST_VALUES // max(1, values)))
 
@@ -48,7 +59,7 @@ class ClippedGradients:
             name: parameter for name, parameter in self._with_loss.named_parameters() if parameter.requires_grad
         }
         self.parameters = list(self._named.values())
-        self._at_once = part_size(module)
+        self._plans: dict[object, Plan] = {}  # by the form of the examples
         self.counts = GradientCounts()
         if any(parameter.is_complex() for parameter in self.parameters):
             raise refusal(refusals.COMPLEX)
@@ -60,63 +71,91 @@ class ClippedGradients:
     def add(self, part: UnitGroup, totals: list[Tensor]) -> None:
         """Adds the units of a part to ``totals``. With a clip, a gradient that is not finite counts as zero."""
         if len(part.sizes) == sum(part.sizes):
-            for _, gradients in self._by_example(part):
+            for _, gradients in self._by_example(part, factored=True):
                 self._add_clipped(gradients, totals)
             return
         sizes = torch.tensor(part.sizes)
         owners, sums = torch.repeat_interleave(sizes), self.zeros(len(sizes))
-        for places, gradients in self._by_example(part):
+        for places, gradients in self._by_example(part, factored=False):
             for total, rows in zip(sums, gradients, strict=True):
+                assert isinstance(rows, Tensor), "they are not factored"
                 total.index_add_(0, owners[places].to(total.device), rows.to(total.dtype))
         self._add_clipped([total.div_(sizes.to(total).view(-1, *[1] * (total.dim() - 1))) for total in sums], totals)
 
-    def _add_clipped(self, gradients: list[Tensor], totals: list[Tensor]) -> None:
-        rows = [gradient.reshape(len(gradient), -1).to(_wide(gradient)) for gradient in gradients]
-        norms = (
-            torch.stack([torch.linalg.vector_norm(row, dim=1).cpu().double() for row in rows]).square().sum(0).sqrt()
-        )
+    def _add_clipped(self, gradients: Sequence[Tensor | Factors], totals: list[Tensor]) -> None:
+        rows = [it.reshape(len(it), -1).to(_wide(it)) if isinstance(it, Tensor) else it for it in gradients]
+        parts = [it.norms() if isinstance(it, Factors) else torch.linalg.vector_norm(it, dim=1) for it in rows]
+        norms = torch.stack([part.cpu().double() for part in parts]).square().sum(0).sqrt()
         self.counts.count(norms)
         if math.isinf(self._clip):  # as in a plain loop, a gradient that is not finite spoils the step
-            for total, values in zip(totals, rows, strict=True):
-                total += values.sum(0).view(total.shape)
-            return
-        finite = norms.isfinite()
-        factors = (self._clip / norms).clamp(max=1)[finite]
+            counted, scales = torch.ones_like(norms, dtype=torch.bool), torch.ones_like(norms)
+        else:
+            counted = norms.isfinite()
+            scales = (self._clip / norms).clamp(max=1)[counted]
         for total, values in zip(totals, rows, strict=True):
-            counted = values if finite.all() else values[finite.to(values.device)]
-            total += (factors.to(counted) @ counted).view(total.shape)
+            if isinstance(values, Factors):
+                values.add_to(total, counted, scales)
+            else:
+                kept = values if counted.all() else values[counted.to(values.device)]
+                total += (scales.to(kept) @ kept).view(total.shape)
 
-    def _by_example(self, part: UnitGroup) -> Iterator[tuple[list[int], list[Tensor]]]:
-        """Yields the places of some examples, and for each parameter their gradients as rows."""
+    def _by_example(self, part: UnitGroup, *, factored: bool) -> Iterator[tuple[list[int], Sequence[Tensor | Factors]]]:
+        """Yields the places of some examples, and for each parameter their gradients as rows or as factors."""
         for stack in part.stacks:
-            for start in range(0, len(stack.places), self._at_once):
-                some = slice(start, start + self._at_once)
-                if (together := self._together(stack, some)) is not None:
+            plan = self._plan(stack) if self._can_map(stack, slice(None)) else Plan()
+            plan = plan if factored else Plan((), plan.values)
+            built = sum(parameter.numel() for parameter in set(self.parameters) - plan.weights)
+            at_once = max(1, min(MOST_UNITS, MOST_VALUES // max(1, built), MOST_SAVED // max(1, plan.values)))
+            for start in range(0, len(stack.places), at_once):
+                some = slice(start, start + at_once)
+                if self._can_map(stack, some) and (together := self._together(stack, some, plan)) is not None:
                     yield stack.places[some], together
                 else:
                     for number in range(len(stack.places))[some]:
                         yield [stack.places[number]], self._alone(stack.single(number))
 
-    def _together(self, stack: ExampleStack, some: slice) -> list[Tensor] | None:
-        """Returns None if vmap cannot compute these gradients, or would gain nothing."""
-        if not (self.vectorized and stack.stacked and len(stack.places[some]) > 1):
-            return None
-        if any(parameter._backward_hooks for parameter in self.parameters):  # vmap would not call them
-            return None
+    def _can_map(self, stack: ExampleStack, some: slice) -> bool:
+        hooked = any(parameter._backward_hooks for parameter in self.parameters)  # vmap would not call them
+        return self.vectorized and stack.stacked and len(stack.places[some]) > 1 and not hooked
 
-        def loss(values: dict[str, Tensor], batch: Any) -> Tensor:
-            return _one_number(torch.func.functional_call(self._with_loss, values, (batch,)))
+    def _plan(self, stack: ExampleStack) -> Plan:
+        form = tuple((leaf.shape[1:], leaf.dtype) for leaf in tree_leaves(stack.batches))
+        if form not in self._plans:
+            batch, frozen = tree_map(torch.clone, stack.single(0)), [*self._module.parameters()]
+            try:
+                with torch.random.fork_rng([]):
+                    plan = plan_of(lambda: _one_number(self._with_loss(batch)), self.parameters, frozen)
+            except Exception:  # a fault of the script's own is raised again by the loop
+                plan = Plan((), MOST_SAVED)
+            self._plans[form] = plan
+        return self._plans[form]
 
-        values = {name: parameter.detach() for name, parameter in self._named.items()}
+    def _together(self, stack: ExampleStack, some: slice, plan: Plan) -> list[Tensor | Factors] | None:
+        """Returns None if vmap cannot compute these gradients."""
+        factored = plan.weights
+
+        def loss(values: dict[str, Tensor], added: list[Tensor], batch: Any) -> tuple[Tensor, list[Tensor]]:
+            with Taps(factored, added) as taps:
+                value = _one_number(torch.func.functional_call(self._with_loss, values, (batch,)))
+            if [id(call.weight) for call in taps.calls] != [id(call.weight) for call in plan.calls]:
+                raise RuntimeError("the layers are not called as in the trial")
+            return value, taps.inputs
+
+        values = {name: parameter.detach() for name, parameter in self._named.items() if parameter not in factored}
         # A copy, since the loss may change its batch in place before vmap fails.
-        batches = torch.utils._pytree.tree_map(lambda tensor: tensor[some].clone(), stack.batches)
-        mapped = torch.func.vmap(torch.func.grad_and_value(loss), (None, 0), randomness="different")
+        batches = tree_map(lambda tensor: tensor[some].clone(), stack.batches)
+        differentiated = torch.func.grad_and_value(loss, (0, 1), has_aux=True)
+        mapped = torch.func.vmap(differentiated, (None, None, 0), randomness="different")
         try:
             with warnings.catch_warnings():
                 warnings.filterwarnings("ignore", "There is a performance drop")
-                gradients, losses = mapped(values, batches)
+                (built, at_outputs), (losses, inputs) = mapped(values, [call.output for call in plan.calls], batches)
             if not losses.requires_grad:
-                return [gradients[name] for name in self._named]
+                uses = list(zip(plan.calls, inputs, at_outputs, strict=True))
+                return [
+                    built[name] if name in built else Factors.of([use for use in uses if use[0].weight is parameter])
+                    for name, parameter in self._named.items()
+                ]
             reason = "it holds on to a parameter, whose gradient vmap would miss"
         except Unsupported:
             raise

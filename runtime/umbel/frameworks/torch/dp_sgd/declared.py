@@ -12,7 +12,7 @@ from torch import nn
 
 from umbel.frameworks.torch.dp_sgd import refusals
 from umbel.frameworks.torch.dp_sgd.batches import indices_of
-from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, part_size
+from umbel.frameworks.torch.dp_sgd.clipping import ClippedGradients, Loss, loaded_at_once
 from umbel.frameworks.torch.dp_sgd.comparison import compare
 from umbel.frameworks.torch.dp_sgd.guard import ModuleGuard
 from umbel.frameworks.torch.dp_sgd.random_source import RandomSource
@@ -40,7 +40,7 @@ class DeclaredTraining:
     ) -> None:
         terms = ctx._dp_sgd
         draws = RandomSource.of(ctx, terms is not None and terms.secret)
-        self.batches = UnitBatches(loader, persons, draws, part_size(module))
+        self.batches = UnitBatches(loader, persons, draws, lambda first: loaded_at_once(module, first, bool(persons)))
         if terms is not None and persons is None:
             refuse_repeated_rows(loader.dataset, indices_of(loader))
         self.noise = None if terms is None else RoundNoise(ctx, terms, draws, self.batches, length)

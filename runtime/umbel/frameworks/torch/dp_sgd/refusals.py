@@ -82,8 +82,8 @@ HELD_OUT = (
     "data as `DataLoader(dataset, batch_size=…)`, or as NumPy arrays"
 )
 NO_SHARE = (
-    "it calls `evaluate` on one example at a time, but the accuracy {found}; count the right answers and the examples "
-    "in the batches that `evaluate` gets"
+    "it calls `evaluate` on one example at a time, but the {found}; add up the values and count the examples in the "
+    "batches that `evaluate` gets"
 )
 NO_COUNTS = (
     "it calls `evaluate` on one example at a time, but {found} does not come from that example alone; compute it from "

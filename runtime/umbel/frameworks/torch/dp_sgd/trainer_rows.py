@@ -6,7 +6,7 @@ numbers of the rows, and the trainer gets the rows with these numbers.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
@@ -15,6 +15,7 @@ from torch.utils import data
 
 from umbel.frameworks.common.by_example.counting import by_example
 from umbel.frameworks.torch.dp_sgd.refusals import refusal
+from umbel.privacy.counts import Ranges
 from umbel.sdk.loaders import length_of
 
 NO_ROWS = (
@@ -23,7 +24,7 @@ NO_ROWS = (
 )
 
 
-def evaluate_rows(trainer: Any, held_out: Any, wanted: Collection[str]) -> Mapping[str, float]:
+def evaluate_rows(trainer: Any, held_out: Any, wanted: Ranges) -> Mapping[str, float]:
     """Returns what `by_example` returns. ``held_out`` counts if the trainer has none of its own. Raises Unsupported."""
     rows = held_out if trainer.eval_dataset is None else trainer.eval_dataset
     packs = getattr(trainer.args, "eval_packing", None)

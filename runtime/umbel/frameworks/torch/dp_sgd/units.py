@@ -107,13 +107,15 @@ class UnitGroup:
 class UnitBatches:
     """A loader of Poisson batches: each unit is in each batch by chance, independently of all else.
 
-    A batch is an iterator of parts with at most ``part_size`` units, which limits the memory of a step. It has to be
-    read to its end. ``rate``: a unit's chance to be in a batch.
+    A batch is an iterator of parts with at most ``part_size(first unit)`` units, which limits the memory of a step. It
+    has to be read to its end. ``rate``: a unit's chance to be in a batch.
     """
 
     sampler = "Poisson"  # a round need not resume where the previous one stopped
 
-    def __init__(self, loader: Any, persons: Persons | None, draws: RandomSource, part_size: int) -> None:
+    def __init__(
+        self, loader: Any, persons: Persons | None, draws: RandomSource, part_size: Callable[[UnitGroup], int]
+    ) -> None:
         indices = indices_of(loader)
         self._loader, self._draws, self._part_size = loader, draws, part_size
         self._units = units_of(loader.dataset, indices, persons)
@@ -127,17 +129,18 @@ class UnitBatches:
     def __iter__(self) -> Iterator[Iterator[UnitGroup]]:
         self._draws.seed_user_code(self._loader)
         waiting: deque[int] = deque()  # each batch's number of parts; workers load ahead
+        drawn = self._draw(waiting, self._part_size(self.first()))
         settings = {name: getattr(self._loader, name) for name in LOADING} | {"collate_fn": _unchanged}
-        loaded = iter(data.DataLoader(self._parts(), batch_size=None, sampler=self._draw(waiting), **settings))
+        loaded = iter(data.DataLoader(self._parts(), batch_size=None, sampler=drawn, **settings))
         for first in loaded:
             yield chain([first], islice(loaded, waiting.popleft() - 1))
 
-    def _draw(self, waiting: deque[int]) -> Iterator[list[int]]:
+    def _draw(self, waiting: deque[int], size: int) -> Iterator[list[int]]:
         for _ in range(len(self)):
             chosen = np.flatnonzero(self._draws.uniform(len(self._units)) < self.rate).tolist()
-            starts = range(0, max(1, len(chosen)), self._part_size)  # an empty batch has one empty part
+            starts = range(0, max(1, len(chosen)), size)  # an empty batch has one empty part
             waiting.append(len(starts))
-            yield from (chosen[start : start + self._part_size] for start in starts)
+            yield from (chosen[start : start + size] for start in starts)
 
     def first(self) -> UnitGroup:
         """Returns the first unit, for a trial whose result is not used."""
