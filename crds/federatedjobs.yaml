@@ -553,12 +553,11 @@ spec:
               fieldPath: .strategy.weighting
             - rule: >-
                 !(has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit != 'Member'
-                && (self.metrics.exists(m, has(m.min) && has(m.max) && !(m.name in ['accuracy', 'precision',
-                'recall', 'auc'] && m.min == 0.0 && m.max == 1.0))))
+                && (self.metrics.exists(m, has(m.min) && has(m.max) && m.name in ['accuracy', 'precision',
+                'recall', 'auc'] && !(m.min == 0.0 && m.max == 1.0))))
               message: 'a range other than 0 to 1 for accuracy, precision, recall or auc is incompatible
-                with spec.privacy.differentialPrivacy.unit: Example or Person, under which no other metric
-                has a known per-example sensitivity; remove min or max from the others, which then stay
-                in the silos'
+                with spec.privacy.differentialPrivacy.unit: Example or Person, under which these are shares
+                of counts; use min 0 and max 1'
               fieldPath: .metrics
             - rule: '!(has(self.privacy.differentialPrivacy) && (has(self.rounds.stopWhen) && has(self.rounds.stopWhen.metric)
                 && !self.metrics.exists(m, m.name == self.rounds.stopWhen.metric && has(m.min) && has(m.max))))'
