@@ -58,7 +58,7 @@ def test_every_layout_survives(codec: str, tensors: list[tuple[str, int, bool]],
             assert kept.sum() <= -(-region.count // 16) + 1
             assert kept[np.abs(before).argmax()]
         elif region.trained:
-            step = np.abs(before).max() / 127 if codec.startswith("int8") else np.abs(before).max() / 256
+            step = np.abs(before).max() / {"int8": 127, "int4": 14}.get(codec[:4], 256)
             assert np.abs(after - before).max() <= step * 1.01 + np.abs(before).max() / 256  # rounded to halves
         else:
             np.testing.assert_array_equal(before, after)

@@ -33,7 +33,7 @@ class Int4Updates:
         coded = {piece.region.dtype for piece in self._pieces if piece.is_encoded}
         exact = [(t.name, t.dtype, t.shape, t.buffer) for t in up.tensors if t.buffer or t.dtype not in coded]
         self._exact = Layout.build(exact) if exact else None
-        self._exact_difference = self._exact and Difference(job.model, self._exact)
+        self._exact_difference = Difference(job.model, self._exact) if self._exact else None
 
     def encode(self, batch: TaskBatch, trained: TrainedBatch) -> TrainedBatch:
         """Returns the results with an encoded reply in place of each model, and with the new residuals."""

@@ -53,4 +53,4 @@ def apply(layout: Layout, model: Flat, difference: Flat) -> Iterator[None]:
 def _add(encoded: Flat, values: NDArray[Any]) -> None:
     wide = np.float64 if values.dtype == np.float64 else np.float32
     with np.errstate(all="ignore"):
-        values[...] = values.astype(wide) + codecs.decode_values(INT4, encoded, len(values))
+        values[...] = np.add(values.astype(wide), codecs.decode_values(INT4, encoded, len(values)))

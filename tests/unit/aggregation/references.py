@@ -36,6 +36,11 @@ def fedavgm(x: Vector, rounds: Rounds, p: Parameters) -> Vector:
     return x + p["serverLearningRate"] * sum(moved)
 
 
+def diloco(x: Vector, rounds: Rounds, p: Parameters) -> Vector:
+    """Nesterov's step is the round's Δ, and the momentum decayed once more."""
+    return x + p["serverLearningRate"] * sum(map(_mean, rounds)) + p["momentum"] * fedavgm(0 * x, rounds, p)
+
+
 def _adaptive(x: Vector, rounds: Rounds, p: Parameters, second: Sequence[Vector]) -> Vector:
     for t in range(len(rounds)):
         first = sum((1 - p["beta1"]) * p["beta1"] ** (t - s) * _mean(rounds[s]) for s in range(t + 1))

@@ -24,6 +24,7 @@ CASES: dict[str, tuple[str, dict[str, float], Reference]] = {
     "FedAvg, half": ("FedAvg", {"serverLearningRate": 0.5}, references.fedavg),
     "FedProx": ("FedProx", {"mu": 0.3}, references.fedavg),
     "FedAvgM": ("FedAvgM", {"serverLearningRate": 0.7}, references.fedavgm),
+    "DiLoCo": ("DiLoCo", {}, references.diloco),
     "FedAdagrad": ("FedAdagrad", {}, references.fedadagrad),
     "FedAdagrad, first moment": ("FedAdagrad", {"beta1": 0.5}, references.fedadagrad),
     "FedYogi": ("FedYogi", {}, references.fedyogi),

@@ -6,13 +6,15 @@ import asyncio
 
 import numpy as np
 import pytest
+import xxhash
 
 import umbel
 from umbel.client import explanations
 from umbel.client.upload_time import UploadTime
+from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
 
-from .fakes import FakeServer
+from .fakes import FakeConnection, FakeServer
 from .test_session import running
 
 STEPS = """
@@ -85,3 +87,32 @@ def test_the_message_names_the_late_transfer():
     task = pb.Task(phase=pb.TRAIN, seconds_left=60)
     assert "download was not done in 60 s" in explanations.too_slow(task, fetching=True)
     assert "upload was not done in 60 s" in explanations.too_slow(task, done=True)
+
+
+class Still(UntilStopped):
+    def evaluate(self, parameters, ctx):
+        return umbel.Evaluation(10, {"loss": float(parameters["w"].sum())})
+
+
+@pytest.mark.parametrize(
+    ("base", "sent", "fetched"), [("held", 7, ["int4"]), ("other", 7, [""]), ("held", 14, ["int4", ""])]
+)
+async def test_a_difference_is_used_only_if_it_gives_the_announced_model(tmp_path, monkeypatch, base, sent, fetched):
+    server, asked = FakeServer({"w": np.zeros(8, np.float32)}), []
+    difference = codecs.encode_values("int4", np.full(8, sent, np.float32))
+
+    async def get_model(self, request, into):
+        asked.append(request.codec)
+        into[:] = difference if request.codec else server.model
+        return xxhash.xxh3_128_digest(into)
+
+    monkeypatch.setattr(FakeConnection, "get_model", get_model)
+    async with running(Still(), server, tmp_path):
+        session, held = await server.joined(), server.digest
+        session.say(server.task(1, phase=pb.EVALUATE))
+        await server.evaluations.get()
+        server.model.view(np.float32)[:] = 7
+        offer = pb.ModelDifference(base=held if base == "held" else base, digest=xxhash.xxh3_128_hexdigest(difference))
+        session.say(server.task(2, phase=pb.EVALUATE, model_difference=offer))
+        assert (await server.evaluations.get()).metrics["loss"] == 56
+    assert asked[1:] == fetched

@@ -35,15 +35,18 @@ def settings() -> Settings:
 
 
 @pytest.fixture
-def service(settings: Settings) -> Iterator[FederationService]:
+def service(settings: Settings, request: pytest.FixtureRequest) -> Iterator[FederationService]:
     """A service whose events go straight to a real engine. These tests need no round."""
     engine = Engine(job(), epoch=1, snapshot=None, members=frozenset(SILOS), now=0.0)
     strategy = SimpleNamespace(scalars={"training_loss"})
     driver: Any = SimpleNamespace(engine=engine, feed=lambda event: engine.handle(event, 0.0), strategy=strategy)
     driver.coordinator = AcceptingDriver(LAYOUT).coordinator
+    spec = job().spec
+    compression = spec.compression.model_copy(update=getattr(request, "param", {}))
+    made = job().model_copy(update={"spec": spec.model_copy(update={"compression": compression})})
     with ThreadPoolExecutor(1) as executor:
         yield FederationService(
-            job=job(),
+            job=made,
             uid="uid",
             settings=settings,
             driver=driver,
@@ -99,6 +102,13 @@ async def test_without_a_common_version_the_client_is_told_the_servers_versions(
     refused = (await answered(service, hello(client))).refused
     assert (refused.reason, refused.permanent) == (pb.NO_COMMON_VERSION, True)
     assert f"this server speaks {' and '.join(map(str, server))};" in refused.message
+
+
+@pytest.mark.parametrize("service", [{"updates": "Int4"}, {"model": "Int4"}], indirect=True)
+async def test_a_client_that_does_not_know_int4_is_refused_for_good(service: FederationService) -> None:
+    refused = (await answered(service, hello([1]))).refused
+    assert refused.permanent
+    assert "spec.compression has Int4, which this client does not know" in refused.message
 
 
 async def test_a_client_is_told_the_names_that_count_and_their_ranges(service: FederationService) -> None:

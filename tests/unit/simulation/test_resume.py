@@ -86,6 +86,7 @@ def results(run: Path) -> list[bytes]:
         ({"strategy": "Median"}, NUMBERED),
         ({"rounds": BUFFERED}, NUMBERED),
         ({"rounds": BUFFERED, "compression": {"updates": "TopK"}}, NUMBERED),
+        ({**POOL, "strategy": "DiLoCo", "compression": {"updates": "Int4", "model": "Int4"}}, NUMBERED),
         (POOL, {**NUMBERED, "population": 500}),
         ({**POOL, "rounds": {**BUFFERED, "updates": 6}}, {**NUMBERED, "population": 500}),
         ({"rounds": BUFFERED, "config": {"files": True}, "silos": 12}, {"device": SLOW, "cohort": 4}),
@@ -98,8 +99,8 @@ def results(run: Path) -> list[bytes]:
         ({"privacy": {"secureAggregation": "Everyone"}}, {}),
     ],
     ids=[
-        *("folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "pool", "buffered pool"),
-        *("buffered folders", "buffered deadlines", "abandoned rounds", "noise", "masks"),
+        *("folders", "resting", "SCAFFOLD on disk", "Ditto", "Median", "buffered", "TopK", "Int4", "pool"),
+        *("buffered pool", "buffered folders", "buffered deadlines", "abandoned rounds", "noise", "masks"),
     ],
 )
 def test_two_interruptions_and_a_move_change_nothing(

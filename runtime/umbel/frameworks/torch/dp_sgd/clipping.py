@@ -36,7 +36,7 @@ Loss = Callable[[nn.Module, Any], Any]
 def loaded_at_once(module: nn.Module, first: UnitGroup, persons: bool) -> int:
     """Returns how many units like the ``first`` are loaded at a time. Each person needs a whole gradient."""
     leaves = tree_leaves([stack.batches for stack in first.stacks])
-    values = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
+    values: int = sum(leaf.numel() for leaf in leaves if isinstance(leaf, Tensor))
     return max(1, min(part_size(module) if persons else MOST_UNITS, MOST_SAVED // max(1, values)))
 
 

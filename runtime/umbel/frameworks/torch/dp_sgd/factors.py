@@ -35,7 +35,7 @@ class LayerCall:
 
     @property
     def positions(self) -> int:
-        return self.output.numel() // max(1, self.output.shape[-1])
+        return int(self.output.shape[:-1].numel())
 
 
 class Taps(TorchFunctionMode):  # type: ignore[misc]
