@@ -40,6 +40,7 @@ def service(settings: Settings, request: pytest.FixtureRequest) -> Iterator[Fede
     engine = Engine(job(), epoch=1, snapshot=None, members=frozenset(SILOS), now=0.0)
     strategy = SimpleNamespace(scalars={"training_loss"})
     driver: Any = SimpleNamespace(engine=engine, feed=lambda event: engine.handle(event, 0.0), strategy=strategy)
+    driver.preflights = SimpleNamespace(due=lambda: False)
     driver.coordinator = AcceptingDriver(LAYOUT).coordinator
     spec = job().spec
     compression = spec.compression.model_copy(update=getattr(request, "param", {}))

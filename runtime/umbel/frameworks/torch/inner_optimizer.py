@@ -16,7 +16,7 @@ import numpy as np
 import torch
 from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 
-from umbel.frameworks.torch.managed_module import as_tensor, by_plain_name
+from umbel.frameworks.torch.tensors import as_tensor, by_plain_name
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.api import Unsupported

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from safetensors.torch import load_file
 
-from umbel.frameworks.torch.managed_module import as_sent, by_plain_name, names_by_tensor
+from umbel.frameworks.torch.tensors import as_sent, by_plain_name, names_by_tensor
 
 
 def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any]:
