@@ -1275,6 +1275,12 @@ spec:
                               description: Compare the groups of `by` with chi-squared tests, and Welch's
                                 t tests or ANOVA.
                               type: boolean
+                            weights:
+                              description: A column of weights for the means and shares. It needs rounded
+                                results.
+                              type: string
+                              minLength: 1
+                              maxLength: 63
                         glm:
                           description: A regression.
                           type: object
@@ -1394,10 +1400,15 @@ spec:
                               minLength: 1
                               maxLength: 2048
                             weights:
-                              description: A column of weights for the Cox model. The curves are not weighted.
+                              description: A column of weights for the Cox model, and with `weightedCurves`
+                                for the curves.
                               type: string
                               minLength: 1
                               maxLength: 63
+                            weightedCurves:
+                              description: Weight the curves too, which then have no bands or test. It
+                                needs rounded results.
+                              type: boolean
                             robust:
                               description: 'Report robust standard errors for the Cox model. Default:
                                 true if it has weights.'

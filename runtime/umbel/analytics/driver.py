@@ -44,6 +44,7 @@ from umbel.analytics.rounded import describe as rounded_describe
 from umbel.analytics.rounded import models as rounded_models
 from umbel.analytics.rounded.describe_questions import RoundedDescribeQuestions
 from umbel.analytics.rounded.questions import RoundedQuestions
+from umbel.analytics.rounded.weights import WeightQuestions
 from umbel.analytics.thresholds import is_rounded, silo_minimum
 from umbel.analytics.trees.program import boost
 from umbel.analytics.trees.silo import TreeQuestions
@@ -64,6 +65,7 @@ class Questions(
     TermTableQuestions,
     TreeQuestions,
     UnionQuestions,
+    WeightQuestions,
 ):
     """The app of an analysis: all questions that a silo can be asked."""
 

@@ -137,6 +137,10 @@ class _StepChecks:
         elif isinstance(step, Glm | Survival) and step.covariance:
             yield self._fault("covariance", "cannot be rounded", "leave it out, or set spec.analysis.results: Exact")
 
+    def _only_rounded(self, field: str) -> Iterator[Fault]:
+        if self.analysis.precision != "Rounded":
+            yield self._fault(field, "needs rounded results", "set spec.analysis.results: Rounded")
+
     def _fault(self, field: str, fault: str, remedy: str, *values: str) -> Fault:
         return Fault(f"{self.path}.{field}", fault % values if values else fault, remedy)
 
@@ -175,6 +179,11 @@ class _StepChecks:
     def _describe(self, step: Describe) -> Iterator[Fault]:
         yield from self._listed("columns", step.columns)
         yield from self._groups(step.by)
+        if step.weights:
+            yield from self._named("weights", step.weights, "numbers")
+            yield from self._only_rounded("weights")
+            for field in filter(lambda it: getattr(step, it), ("percentiles", "crosstabs", "correlations", "tests")):
+                yield self._fault(field, "cannot be weighted", "ask for them in a step without `weights`")
         if step.tests and not step.by:
             yield self._fault("tests", "is given without `by`", "name the column whose groups are compared")
         for number, crosstab in enumerate(step.crosstabs):
@@ -217,8 +226,13 @@ class _StepChecks:
         yield from self._groups(step.by)
         yield from self._times(step)
         yield from self._named("weights", step.weights, "numbers")
+        if step.weighted_curves:
+            yield from self._only_rounded("weightedCurves")
+            if not step.weights:
+                yield self._fault("weightedCurves", "is given without `weights`", "name the column with the weights")
         if step.formula is None:
-            for field in (field for field in ("weights", "robust", "covariance") if getattr(step, field)):
+            of_cox = ("weights", "robust", "covariance")[bool(step.weighted_curves) :]
+            for field in (field for field in of_cox if getattr(step, field)):
                 yield self._fault(field, "applies only to a Cox model", "add a `formula`, or leave it out")
             return
         try:

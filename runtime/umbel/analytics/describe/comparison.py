@@ -22,6 +22,7 @@ Summary = Mapping[str, Any]
 def compared(column: Mapping[str, Any], *, tests: bool) -> dict[str, Any]:
     """Returns ``smd``, the largest absolute standardized difference of two groups, and on request a ``test``."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
+    groups = [{**group, "counts": group["shares"]} if "shares" in group else group for group in groups]  # weighted
     differences, test = [math.inf], None
     if len(groups) > 1 and all(None not in group.get("counts", [None]) for group in groups):
         counts = np.array([group["counts"] for group in groups], np.float64)

@@ -56,7 +56,8 @@ class AnswerLayout:
 class DescribedRows:
     """The rows that a silo contributes. A column of which too few persons have a value counts as missing.
 
-    ``heads`` is a `Headcount` of the rows with a group and without one. ``present`` has each column's persons.
+    ``heads`` is a `Headcount` of the rows that have a group and a weight, and of the others.
+    ``present`` has each column's persons.
     """
 
     def __init__(self, ctx: QuestionContext, index: int) -> None:
@@ -70,8 +71,11 @@ class DescribedRows:
 
     def _read(self, names: Sequence[str]) -> Iterator[tuple[Batch, Floats]]:
         step = self.layout.step
-        for batch in selected(self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by])]):
-            yield batch, batch[step.by] if step.by else np.zeros(len(batch[names[0]]))
+        for batch in selected(self._ctx, self.layout.analysis, step, [*names, *filter(None, [step.by, step.weights])]):
+            groups = batch[step.by] if step.by else np.zeros(len(batch[names[0]]))
+            if step.weights and (batch[step.weights] < 0).any():
+                raise Refusal("NegativeWeight", f"{step.weights} must not be below 0")
+            yield batch, np.where(batch[step.weights] > 0, groups, np.nan) if step.weights else groups
 
     def _counted(self) -> tuple[Counts, Counts]:
         heads, present = Headcount(2), Headcount(len(self.layout.columns))

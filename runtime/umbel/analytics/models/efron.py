@@ -15,10 +15,11 @@ from umbel.analytics.rows import Floats
 LEAST_RISK, OVERSHOT = 1e-280, 1e30  # where risks underflow, this deviance makes the server halve its step
 
 
-def constant(width: int, deviance: float, *, robust: bool) -> dict[str, Any]:
+def constant(width: int, deviance: float, *, robust: bool, trend: bool = False) -> dict[str, Any]:
     """Returns a deviance whose derivatives are 0."""
     square = np.zeros((width, width))
     answer = {"deviance": deviance, "gradient": np.zeros(width), "information": square, "weight": 0.0}
+    answer |= {"trend": np.zeros(width), "times": np.zeros(3)} if trend else {}
     return answer | ({"scores": square} if robust else {})
 
 
@@ -31,11 +32,13 @@ def derivatives(
     *,
     robust: bool,
     persons: Floats | None = None,
+    trend: bool = False,
 ) -> dict[str, Any]:
     """Returns the deviance and the log-likelihood's derivatives. ``times`` are sorted.
 
     With ``robust``, it adds the products of the weighted score residuals, for the sandwich of Lin and Wei (1989).
-    They are first summed by ``persons``, if these are given.
+    They are first summed by ``persons``, if these are given. With ``trend``, it adds the sum of the Schoenfeld
+    residuals times their times, and the number of these times, their sum, and the sum of their squares.
     """
     predictor = coefficients @ matrix
     predictor -= predictor.max()
@@ -49,7 +52,7 @@ def derivatives(
     gone = (np.arange(len(when)) - np.searchsorted(when, when)) / ties  # of the tied events
     sets = at_risk[:, when] - gone * tied[:, when]
     if sets[0].min() < LEAST_RISK:
-        return constant(len(matrix), OVERSHOT, robust=robust)
+        return constant(len(matrix), OVERSHOT, robust=robust, trend=trend)
     means, set_weights = sets[1:] / sets[0], np.add.reduceat(observed, starts)[when] / ties
 
     def accumulated(factors: Floats | float) -> Floats:
@@ -65,6 +68,9 @@ def derivatives(
         "information": (matrix * expected) @ matrix.T - (means * set_weights) @ means.T,
         "weight": float(observed.sum()),
     }
+    if trend:
+        answer["trend"] = (matrix[:, events == 1] - means) @ times[events == 1]
+        answer["times"] = np.array([np.sum(times[events == 1] ** power) for power in range(3)])
     if robust:
         residuals = matrix * (observed - expected)
         for line, mean in zip(residuals, means, strict=True):

@@ -192,12 +192,17 @@ def fitted_cox(
     hidden: Collection[str] = (),
     *,
     clustered: bool = False,
+    trend: bool = False,
 ) -> FittedModel:
-    def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
+    """Fits the Cox model. With ``trend``, it also tests each coefficient for proportional hazards."""
+
+    def sums(coefficients: Floats, chosen: Parameters, **further: bool) -> Mapping[str, Any]:
         full = np.zeros(len(chosen.active))
         full[chosen.active] = coefficients
-        sums = silos.sum("cox_derivatives", step=index, coefficients=full, **chosen.payload, **further)
-        return Iterate.of(coefficients, sums, chosen.active)
+        return silos.sum("cox_derivatives", step=index, coefficients=full, **chosen.payload, **further)
+
+    def ask(coefficients: Floats, chosen: Parameters, **further: bool) -> Iterate:
+        return Iterate.of(coefficients, sums(coefficients, chosen, **further), chosen.active)
 
     first, parameters = first_iterate(partial(ask, np.zeros(len(parameters.names))), parameters, (), within_silos=True)
     best = maximum(partial(ask, chosen=parameters), first, parameters.names, hidden)
@@ -215,4 +220,22 @@ def fitted_cox(
         "logLikelihood": -best.deviance / 2,
         **({} if step.weights else {"aic": best.deviance + 2 * len(estimates)}),
     }
+    if trend:
+        found = sums(best.coefficients, parameters, trend=True)
+        result["proportionalHazards"] = _trend_tests(found, parameters, bread, np.diag(covariance))
     return FittedModel(result, parameters)
+
+
+def _trend_tests(
+    found: Mapping[str, Any], parameters: Parameters, bread: Floats, variances: Floats
+) -> list[dict[str, Any]]:
+    """Tests whether the scaled Schoenfeld residuals change with time (Grambsch and Therneau, 1994)."""
+    events, total, squares = found["times"]
+    spread = squares - total**2 / events
+    if spread <= 1e-12 * squares:  # all events have one time
+        return []
+    slopes = bread @ (found["trend"] - total / events * found["gradient"])[parameters.active]
+    return [
+        {"term": name, "statistic": statistic, "degreesOfFreedom": 1, "p": chdtrc(1, statistic)}
+        for name, statistic in zip(parameters.names, events * slopes**2 / (variances * spread), strict=True)
+    ]

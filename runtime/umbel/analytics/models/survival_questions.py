@@ -50,6 +50,10 @@ def batches_of(
         yield batch, rows, dropped
 
 
+def curve_batches(ctx: QuestionContext, analysis: Analysis, step: Survival) -> Iterator[tuple[Batch, int, int]]:
+    return batches_of(ctx, analysis, step, [step.by] if step.by else [], step.weights if step.weighted_curves else None)
+
+
 def cox_batches(ctx: QuestionContext, analysis: Analysis, step: Survival) -> Iterator[tuple[Batch, int, int]]:
     return batches_of(ctx, analysis, step, design_of(analysis, step).columns, step.weights)
 
@@ -129,7 +133,7 @@ class SurvivalQuestions:
     def survival_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         analysis, own = step_of(ctx, step, Survival)
         total, left_out, time, heads = 0, 0, 0.0, Headcount()
-        for batch, rows, dropped in batches_of(ctx, analysis, own, [own.by] if own.by else []):
+        for batch, rows, dropped in curve_batches(ctx, analysis, own):
             total, left_out, time = total + rows, left_out + dropped, time + batch[own.time].sum()
             heads.add(batch)
         enough = bool(heads.counts[PERSONS] >= silo_minimum(ctx))
@@ -147,7 +151,7 @@ class SurvivalQuestions:
         heads, rounded = Headcount(), False
         groups = len(analysis.columns[own.by].categories) if own.by else 1
         counts = np.zeros((groups, 2, MAX_INTERVALS + 2), np.int64)
-        for batch, rows, _ in batches_of(ctx, analysis, own, [own.by] if own.by else []):
+        for batch, rows, _ in curve_batches(ctx, analysis, own):
             units, moments = batch[own.time] / interval, moments_of(batch[own.time], interval)
             rounded |= bool((moments > units * (1 + TIME_NOISE)).any())
             times = moments - page * (MAX_INTERVALS + 1)
@@ -199,16 +203,21 @@ class SurvivalQuestions:
         coefficients: Floats,
         basis: Floats | None = None,
         clustered: bool = False,
+        trend: bool = False,
     ) -> dict[str, Any]:
         """The partial likelihood and its derivatives. Each silo is one stratum, so no risk set leaves it."""
         analysis, own = step_of(ctx, step, Survival)
-        if clustered and not is_rounded(ctx):
-            raise Refusal("NotApproved", "only rounded results have clustered errors")
+        if (clustered or trend) and not is_rounded(ctx):
+            raise Refusal(
+                "NotApproved", "only rounded results have clustered errors, or a test of proportional hazards"
+            )
         width, robust = len(design_of(analysis, own).parameters), own.has_robust_errors or clustered
         coefficients = checked(coefficients, (width,))
         if not cox_surveyed(ctx, step)["events"]:
-            return efron.constant(width, 0.0, robust=robust)
+            return efron.constant(width, 0.0, robust=robust, trend=trend)
         times, events, weights, persons, matrix = cox_rows(ctx, step)
         matrix = matrix if basis is None else checked(basis, (width, width)) @ matrix
         clusters = persons if clustered else None
-        return efron.derivatives(times, events, weights, matrix, coefficients, robust=robust, persons=clusters)
+        return efron.derivatives(
+            times, events, weights, matrix, coefficients, robust=robust, persons=clusters, trend=trend
+        )

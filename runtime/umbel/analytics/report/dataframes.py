@@ -64,7 +64,10 @@ def _describe(step: Json) -> Iterator[Part]:
             values |= {f"{own['percent']:g}%": own["value"] for own in summary.get("percentiles", ())}
             summaries.append(place | {"silos": column["silos"]} | values)
             counted = zip(column.get("levels", ()), summary.get("counts", ()), strict=False)
-            levels += [place | {"level": str(level), "count": count} for level, count in counted]
+            own_levels = [place | {"level": str(level), "count": count} for level, count in counted]
+            for record, share in zip(own_levels, summary.get("shares", ()), strict=False):
+                record["share"] = share
+            levels += own_levels
             percentiles += [place | own for own in summary.get("percentiles", ())]
             bins += [place | own for own in summary.get("histogram", ())]
     yield "", ["column", "group"], summaries
@@ -99,6 +102,7 @@ def _model(model: Json, prefix: str = "") -> Iterator[Part]:
     yield prefix, ["term"], model["coefficients"]
     yield f"{prefix}.fit", ["measure"], [{"measure": key, "value": model[key]} for key in FIT if key in model]
     yield f"{prefix}.jointTests", ["term", "hypothesis"], model.get("jointTests", [])
+    yield f"{prefix}.proportionalHazards", ["term"], model.get("proportionalHazards", [])
     effects = [{"reference": own["reference"]} | knot for own in model.get("splines", ()) for knot in own["effects"]]
     yield f"{prefix}.splines", ["term", "at"], effects
     names = [row["term"] for row in model["coefficients"]]

@@ -42,7 +42,9 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
                 column["withholding"]
             )
             notes.append(f"{label}: values from {column['silos']} silos{kept}.")
-    if any("levels" not in column and column["all"] for column in step["columns"]):
+    if step.get("weights"):
+        notes.append(f"Means, shares and SMDs are weighted by {words.label(step['weights'])}. Counts of rows are not.")
+    elif any("levels" not in column and column["all"] for column in step["columns"]):
         size = f" of at least {words.least} rows" if words.least > 1 else ""
         notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
@@ -81,7 +83,7 @@ def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
     for at, level in enumerate(column.get("levels", ())):
         yield [
             f" {level}",
-            *(count(summary["counts"][at], size) for summary, size in zip(summaries, sizes, strict=True)),
+            *(_level(summary, at, size) for summary, size in zip(summaries, sizes, strict=True)),
         ]
     if "levels" not in column:
         found = [_statistics(summary, column["all"].get("std")) for summary in summaries]
@@ -92,15 +94,23 @@ def _lines(column: Json, sizes: list[int | None]) -> Iterator[list[str]]:
         yield [" missing", *(count(summary["missing"], size) for summary, size in zip(summaries, sizes, strict=True))]
 
 
+def _level(summary: Json, at: int, size: int | None) -> str:
+    if "shares" not in summary or summary["count"] == 0:
+        return count(summary["counts"][at], size)
+    return HIDDEN if summary["shares"][at] is None else f"{summary['shares'][at]:.1%}"
+
+
 def _statistics(summary: Json, deviation: float | None) -> dict[str, str]:
     if "mean" not in summary:
         return {}
     deviation = min(filter(None, (deviation, summary["std"])), default=None)  # a group can be small beside the others
     if step := summary.get("step"):  # of a rounded mean, whose further decimals would be zeros
         deviation = 100 * 10.0 ** int(Decimal(f"{step:g}").as_tuple().exponent)
+    moments = {"mean (SD)": f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})"}
+    if "percentiles" not in summary:
+        return moments
     at = {entry["percent"]: _percentile(entry, deviation) for entry in summary["percentiles"]}
-    return {
-        "mean (SD)": f"{number(summary['mean'], deviation)} ({number(summary['std'], deviation)})",
+    return moments | {
         "median [Q1, Q3]": f"{at[50]} [{at[25]}, {at[75]}]",
         "percentiles 5, 95": f"{at[5]}, {at[95]}",
         **{f"percentile {percent:g}": entry for percent, entry in at.items() if percent not in (5, *QUARTILES, 95)},

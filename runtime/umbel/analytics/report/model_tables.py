@@ -157,7 +157,10 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         notes.append("Some persons have several rows, so there are no confidence intervals and no log-rank test.")
     if any(" to " in row[3] for row in rows):
         notes.append("A median that is given as a range contains the median of the exact times.")
-    if step["cox"] and step["cox"].get("weights"):
+    if step.get("weights"):
+        weighted = f"Curves and medians are weighted by {words.label(step['weights'])}, and counts are not"
+        notes.append(f"{weighted}. For intervals and a test, see a weighted Cox model.")
+    elif step["cox"] and step["cox"].get("weights"):
         notes.append("The curves and the log-rank test are not weighted; only the Cox model is.")
     if step["crowded"]:
         remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
@@ -181,6 +184,20 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         notes = [words.basis(cox) + events, stratified, event, *_weighting(words, cox, "Lin and Wei")]
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
         yield from _joint_tests(words, cox)
+        yield from _proportional_hazards(words, cox)
+
+
+def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
+    rows = [
+        [
+            term(words, test["term"]),
+            *([HIDDEN] * 2 if test["p"] is None else [number(test["statistic"]), p_value(test["p"])]),
+        ]
+        for test in cox.get("proportionalHazards", ())
+    ]
+    if rows:
+        note = "Scaled Schoenfeld residuals against time, with 1 df. A small p means that the hazard ratio changes."
+        yield ReportTable("Test of proportional hazards", ["", "chi-squared", "p"], rows, [note, *words.hidden(rows)])
 
 
 def _median(curve: Json) -> tuple[str, str]:

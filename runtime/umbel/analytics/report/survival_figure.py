@@ -47,7 +47,7 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
         for entry in ({"time": 0, "atRisk": curve["rows"]}, *(it for it in curve.get("times", ()) if it["time"])):
             body.append(text(x(entry["time"]), y, at_risk(entry), css="ink"))
     legend, height = [(name, css) for name, css, _ in drawn], BASE + 66 + ROW * len(counted)
-    title = "Survival" if step.get("repeated") else "Survival with 95% confidence bands"
+    title = "Survival with 95% confidence bands" if _has_bands(step) else "Survival"
     yield ReportFigure(title, WIDTH, height, body, legend, _explanation(words))
 
 
@@ -72,6 +72,10 @@ def _explanation(words: Wording) -> str:
         f"A curve ends while at least {words.least} {words.unit} are still at risk. {HIDDEN} or ≥ replaces a number "
         "that would reveal a smaller count. A cross on the 50% line marks a median."
     )
+
+
+def _has_bands(step: Json) -> bool:
+    return not (step.get("repeated") or step.get("weights"))
 
 
 def _known(curve: Json) -> list[Json]:
@@ -120,7 +124,7 @@ def _band_and_line(x: Callable[[float], float], css: str, curve: Json, step: Jso
         return "censoredAt" not in curve and stretch[1]["time"] - stretch[0]["time"] > 1.001 * step["interval"]
 
     stretches, upper, lower = list(pairwise(corners(curve, step))), [place(START, "high")], [place(START, "low")]
-    for before, after in () if step.get("repeated") else stretches:
+    for before, after in stretches if _has_bands(step) else ():
         gap = is_gap((before, after))
         upper += [*[place(before, "high", after)] * gap, place(after, "high")]
         lower += [*[place(after, "low", before)] * gap, place(after, "low")]

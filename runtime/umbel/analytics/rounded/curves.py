@@ -44,7 +44,14 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
     else:
         persons = np.stack([counts.sum(axis=1), counts[:, EVENT]], axis=1)
-    groups = [_Curve(own, people, least, has_band=not repeats) for own, people in zip(counts, persons, strict=True)]
+    independent, weighed = not (repeats or step.weighted_curves), counts
+    if step.weighted_curves:
+        found = silos.sum("curve_weights", step=index, unit=grid.unit, length=counts.shape[-1])
+        # In units of a typical person's weight, in which large ones count more. Five of these hide one person.
+        totals = found["weights"].sum(axis=(1, 2))
+        weighed = found["weights"] * (totals / np.where(totals > 0, found["squares"], 1))[:, None, None]
+        result["weights"] = step.weights
+    groups = [_Curve(*own, least, has_band=independent) for own in zip(counts, persons, weighed, strict=True)]
     if not step.interval:
         grid = _default_grid(grid, max(group.last for group in groups))
     tabled = [round(time / grid.unit) for time in step.times or ()] or tabled_moments(counts, grid, least)
@@ -54,7 +61,7 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         {"level": level} | own.published(grid, tabled) for level, own in zip(levels, groups, strict=True)
     ]
     events = persons[:, EVENT].sum(axis=1)
-    test = None if repeats or small(events, least).any() or not events.any() else exact.log_rank(counts)
+    test = None if not independent or small(events, least).any() or not events.any() else exact.log_rank(counts)
     result["logRank"] = test and rounded_test(test, events[events > 0].min())
     return result | {"cox": cox(silos, ctx, analysis, index, step) if step.formula else None}
 
@@ -70,19 +77,21 @@ def _default_grid(grid: TimeGrid, last: int) -> TimeGrid:
 class _Curve:
     """The estimate for one group, up to the moment ``last``, at which ``least`` persons are still followed.
 
-    ``persons`` counts them by their latest moment, and by that of their first event. Greenwood's band needs
-    independent rows.
+    ``persons`` counts them by their latest moment, and by that of their first event. ``weighed`` is ``counts`` with
+    any weights. Greenwood's band needs independent rows without weights.
     """
 
-    def __init__(self, counts: Counts, persons: Counts, least: int, *, has_band: bool) -> None:
-        self._counts, self._least, self._has_band = counts, least, has_band
+    def __init__(self, counts: Counts, persons: Counts, weighed: Any, least: int, *, has_band: bool) -> None:
+        self._counts, self._least, self._has_band = weighed, least, has_band
         self._size = np.array([counts.sum(), persons[0].sum()])
         self._events = np.stack([counts[EVENT], persons[EVENT]]).cumsum(axis=1)
         self._remaining = self._size[:, None] - np.stack([counts.sum(axis=0), persons[0]]).cumsum(axis=1)
-        self.last = int(np.count_nonzero(self._remaining[1] + persons[0] >= least)) - 1
-        events = to_five(self._events[0])
+        # A few large weights can make many persons count as few.
+        followed = (self._remaining[1] + persons[0] >= least) & (2 * at_risk_of(weighed) >= least)
+        self.last = int(np.count_nonzero(followed)) - 1
+        events = to_five(weighed[EVENT].cumsum())
         drops = np.diff(events, prepend=0)
-        uncensored = to_five(counts.sum() - counts[CENSORED].cumsum() + counts[CENSORED])
+        uncensored = to_five(weighed.sum() - weighed[CENSORED].cumsum() + weighed[CENSORED])
         self._survival, variance = product_limit(drops, np.maximum(uncensored - events + drops, drops))
         self._band = band(self._survival, variance)
 
@@ -100,7 +109,8 @@ class _Curve:
         if moment > self.last:
             return point
         point["atRisk"] = rounded_counts(self._remaining[:, moment], self._least)
-        if rounded_counts(self._events[:, moment], self._least) is not None:
+        events = rounded_counts(self._events[:, moment], self._least)
+        if events == 0 or (events and self._survival[moment] < 1):  # small weights can round to no event at all
             curves = (self._survival, *self._band) if self._has_band else (self._survival,)
             point |= {key: round(float(curve[moment]), DECIMALS) for key, curve in zip(UNKNOWN, curves, strict=False)}
         return point

@@ -16,13 +16,13 @@ from umbel.analytics.describe.step import PERCENTS, Numbers, correlations, empty
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
-from umbel.analytics.rounded.numbers import DIGITS, nearest, rounded_counts, rounded_estimate, step_above
+from umbel.analytics.rounded.numbers import DIGITS, is_dominated, mean_step, nearest, rounded_counts, rounded_estimate
+from umbel.analytics.rounded.weights import weigh
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Describe
 from umbel.sdk.questions import ProgramContext, Silos
 
-DOMINANT = 0.8  # the sum of the persons' squared shares of a variance, if one of them has 90% of it
 Range = tuple[int, float, float]  # an entry of `Numbers`, and the bounds of its values
 
 
@@ -40,6 +40,8 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
     result["columns"] = [
         _column(ctx, layout, name, found, heads, statistics.get(name, {})) for name in analysis.described(step)
     ]
+    if step.weights:
+        weigh(silos, layout, index, result, least)
     for column in result["columns"] if step.by else ():
         column |= compared(column, tests=bool(step.tests) and not has_repeats(heads))
     if step.tests and has_repeats(heads):
@@ -179,24 +181,14 @@ class _Entry:
         below, above = (self.at, -math.inf, found["high"]), (self.at, found["low"], math.inf)
         return [below] * (found["percent"] <= 50) + [above] * (found["percent"] >= 50)
 
-    def _step(self) -> float:
-        """Returns the least step of the mean: a tenth of its standard error, or 2.5 times a person's influence.
-
-        That influence is an average in which large ones count more. For normal values the step is 4.3 SD / n, and for
-        a rare 1 among zeros it is 2.5 / n.
-        """
-        influence = math.sqrt(self.fourth / self.second) if self.second else 0
-        unit = self.column.deviations[self.at] / self.column.distributions[self.at].rows
-        floor = 3 if self.second else 0
-        return float(unit * max(math.sqrt(self.second) / 10, 2.5 * influence, floor))
-
     def published(self, counts: Mapping[Range, Counts], least: int) -> dict[str, Any]:
         """Returns nothing if the statistics are those of a few persons."""
         apart = sum(counts[side][PERSONS] for side in self._beside_mode())
         deviation = self.column.deviations[self.at]
-        if small(apart, least) or (least > 1 and deviation and self.fourth > DOMINANT * self.second**2):
+        if small(apart, least) or (least > 1 and deviation and is_dominated(self.second, self.fourth)):
             return {}
-        step = step_above(self._step())
+        unit = deviation / self.column.distributions[self.at].rows
+        step = mean_step(unit, self.second, self.fourth, floor=3 * unit)
         result: dict[str, Any] = {
             "mean": nearest(self.column.means[self.at], step),
             "std": nearest(deviation, step),

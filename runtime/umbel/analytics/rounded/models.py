@@ -63,7 +63,10 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     result = rounded_basis(silos, ctx, index, heads, rows_needed(design, least, intercept=False))
     exact_survival.check_events(int(heads["outcomes"][PERSONS, NOT_ZERO]), least)
     terms, clustered = _Terms(design, found, heads, least, "Cox"), has_repeats(heads)
-    exact = exact_survival.fitted_cox(silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered)
+    trend = not (clustered or step.has_robust_errors or step.weights)  # the test takes the rows for independent
+    exact = exact_survival.fitted_cox(
+        silos, index, step, design, terms.parameters, terms.hidden, clustered=clustered, trend=trend
+    )
     terms.check(ModelCheck(silos, index, exact.parameters, least), weighted=bool(step.weights))
     fit: dict[str, Any] = {key: exact.result.pop(key) for key in ("logLikelihood", "aic") if key in exact.result}
     result |= terms.rounded(exact.result) | _rounded_fit(
@@ -148,26 +151,29 @@ class _Terms:
 
     def rounded(self, exact: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the model with its estimates and tests rounded."""
+        shown = {name: persons * (name not in self.hidden) for name, persons in self._persons.items()}
         of_term: dict[str, int] = {}
         for name, term in zip(self._design.names, self._design.terms, strict=True):
             if name in self._persons:
                 label = ":".join(map(str, term))
-                of_term[label] = min(of_term.get(label, self.overall), self._persons[name] * (name not in self.hidden))
-        coefficients = [
-            _rounded_row(row, self._persons[row["term"]] * (row["term"] not in self.hidden))
-            for row in exact["coefficients"]
-        ]
-        tests = [
-            rounded_test(test, of_term[test["term"]])
-            if of_term[test["term"]] and test["statistic"] is not None
-            else test | {"statistic": None, "p": None}
-            for test in exact["jointTests"]
-        ]
+                of_term[label] = min(of_term.get(label, self.overall), shown[name])
+        coefficients = [_rounded_row(row, shown[row["term"]]) for row in exact["coefficients"]]
         splines = [
             spline | {"effects": [_rounded_row(row, of_term[spline["term"]]) for row in spline["effects"]]}
             for spline in exact["splines"]
         ]
-        return {**exact, "coefficients": coefficients, "jointTests": tests, "splines": splines}
+        tests = {
+            key: [_rounded_test(test, persons[test["term"]]) for test in exact[key]]
+            for key, persons in (("jointTests", of_term), ("proportionalHazards", shown))
+            if key in exact
+        }
+        return {**exact, "coefficients": coefficients, "splines": splines, **tests}
+
+
+def _rounded_test(test: dict[str, Any], persons: int) -> dict[str, Any]:
+    if persons and test["statistic"] is not None:
+        return rounded_test(test, persons)
+    return test | {"statistic": None, "p": None}
 
 
 def _rounded_row(row: dict[str, Any], persons: int) -> dict[str, Any]:

@@ -22,7 +22,7 @@ DIGITS = 12  # more would show the error of floating point
 
 
 def to_five(counts: Any) -> Any:
-    return (counts + COUNT_STEP // 2) // COUNT_STEP * COUNT_STEP
+    return np.round(counts / COUNT_STEP).astype(np.int64) * COUNT_STEP
 
 
 def rounded_counts(counts: Counts, least: int) -> Any:
@@ -50,6 +50,22 @@ def share_of_error(persons: float) -> float:
 
 def rounded_estimate(value: float, error: float, persons: float) -> float:
     return nearest(value, step_above(error * share_of_error(persons)))
+
+
+def mean_step(unit: float, second: float, fourth: float, floor: float) -> float:
+    """Returns the step of a mean: a tenth of its standard error, or 2.5 times a person's influence, or ``floor``.
+
+    ``second`` and ``fourth`` are sums of powers of how far each person moves the mean, in this ``unit``. The influence
+    is an average in which large moves count more. For normal values the step is then 4.3 SD / n, and for a rare 1 among
+    zeros it is 2.5 / n.
+    """
+    influence = math.sqrt(fourth / second) if second else 0
+    return step_above(max(unit * math.sqrt(second) / 10, unit * 2.5 * influence, floor))
+
+
+def is_dominated(second: float, fourth: float) -> bool:
+    """Whether one person accounts for about 90% of a variance, which would then give that person's value."""
+    return bool(second > 0 and fourth > 0.8 * second**2)
 
 
 def rounded_error(error: float, persons: float) -> float:

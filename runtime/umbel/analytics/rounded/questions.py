@@ -44,6 +44,13 @@ def _kept_and_dropped(
     return heads.counts
 
 
+def _groups_on_grid(analysis: Analysis, step: Survival, unit: float, length: int) -> int:
+    """Returns the number of curves. Raises Refusal unless the step has a grid of this unit and length."""
+    if length not in range(1, survival_questions.pages_of(step, unit) * (survival_questions.MAX_INTERVALS + 1) + 2):
+        raise Refusal("OffGrid", "the step's grid does not have these times")
+    return len(analysis.columns[step.by].categories) if step.by else 1
+
+
 class RoundedQuestions:
     """The questions about the persons in a model or a curve."""
 
@@ -100,7 +107,9 @@ class RoundedQuestions:
     def curve_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
         check_rounded(ctx)
         analysis, own = step_of(ctx, step, Survival)
-        heads = _kept_and_dropped(ctx, analysis, own, [own.time, own.event, own.by], None)
+        heads = _kept_and_dropped(
+            ctx, analysis, own, [own.time, own.event, own.by], own.weights if own.weighted_curves else None
+        )
         return used_rows(ctx, heads, bool(heads[-1, 0] >= silo_minimum(ctx)))
 
     @question
@@ -108,12 +117,10 @@ class RoundedQuestions:
         """Persons by group and time, rounded up: by the latest of their times, and by that of their first event."""
         takes_part = self.curve_rows(ctx, step=step)["silos"]
         analysis, own = step_of(ctx, step, Survival)
-        if length not in range(1, survival_questions.pages_of(own, unit) * (survival_questions.MAX_INTERVALS + 1) + 2):
-            raise Refusal("OffGrid", "the step's grid does not have these times")
-        groups = len(analysis.columns[own.by].categories) if own.by else 1
+        groups = _groups_on_grid(analysis, own, unit, length)
         counts = np.zeros((groups, 2, length + 1), np.int64)  # the last place has those without a row or an event
         latest, first = (np.full((groups, table_of(ctx).persons), start) for start in (-1, length))
-        for batch, rows, _ in survival_questions.batches_of(ctx, analysis, own, [own.by] if own.by else []):
+        for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, own):
             group = batch[own.by].astype(np.intp) if own.by else np.zeros(rows, np.intp)
             moments = survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1).astype(np.int64)
             events = np.where(batch[own.event] == 1, moments, length)
@@ -126,3 +133,23 @@ class RoundedQuestions:
         for kind, moments in enumerate((latest, first)):
             np.add.at(counts[:, kind], (np.arange(groups)[:, None], moments), 1)
         return {"counts": counts[..., :-1] * takes_part}
+
+    @question
+    def curve_weights(self, ctx: QuestionContext, *, step: int, unit: float, length: int) -> dict[str, Any]:
+        """The weights by group, censoring or event, and time. For each group, the sum of the persons' squared ones."""
+        takes_part = self.curve_rows(ctx, step=step)["silos"]
+        analysis, own = step_of(ctx, step, Survival)
+        if not own.weighted_curves:
+            raise Refusal("NotApproved", "the step has no weighted curves")
+        groups = _groups_on_grid(analysis, own, unit, length)
+        sums = np.zeros((groups, 2, length))
+
+        def weights_by_group() -> Iterator[tuple[Batch, Floats]]:
+            for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, own) if takes_part else ():
+                group, weights = batch[own.by] if own.by else np.zeros(rows), survival_questions.weights_of(own, batch)
+                cell = group, batch[own.event], survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1)
+                np.add.at(sums, tuple(axis.astype(np.intp) for axis in cell), weights)
+                yield batch, weights * (np.arange(groups)[:, None] == group)
+
+        squares = sum((np.square(part).sum(axis=1) for part in by_person(ctx, weights_by_group())), np.zeros(groups))
+        return {"weights": sums, "squares": squares}

@@ -17,7 +17,7 @@ def columns_used(analysis: Analysis, index: int) -> list[str]:
     match step:
         case Describe():
             crossed = (name for table in step.crosstabs for name in (table.rows, table.columns))
-            names += [*analysis.described(step), step.by, *crossed]
+            names += [*analysis.described(step), step.by, step.weights, *crossed]
         case Glm():
             response = parse_formula(step.formula).response
             names += [response.column if response else None, *step.predictors, step.weights]

@@ -162,6 +162,9 @@ class Describe(_Rows):
     tests: Flag | None = Field(
         default=None, description="Compare the groups of `by` with chi-squared tests, and Welch's t tests or ANOVA."
     )
+    weights: ShortKey | None = Field(
+        default=None, description="A column of weights for the means and shares. It needs rounded results."
+    )
 
 
 class Glm(_Rows):
@@ -221,7 +224,10 @@ class Survival(_Rows):
     )
     formula: Notation | None = Field(default=None, description="The terms of a Cox model, like age + sex.")
     weights: ShortKey | None = Field(
-        default=None, description="A column of weights for the Cox model. The curves are not weighted."
+        default=None, description="A column of weights for the Cox model, and with `weightedCurves` for the curves."
+    )
+    weighted_curves: Flag | None = Field(
+        default=None, description="Weight the curves too, which then have no bands or test. It needs rounded results."
     )
     robust: Flag | None = Field(
         default=None, description="Report robust standard errors for the Cox model. Default: true if it has weights."

@@ -1,0 +1,110 @@
+"""Weighted means and shares for a rounded `describe`, with which a propensity study shows its balance.
+
+They replace the statistics of the unweighted result, and only those that it publishes. So its thresholds hold for them.
+A level's share is the mean of its indicator, and is rounded like any other mean.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+
+from umbel.analytics.describe.questions import AnswerLayout, DescribedRows
+from umbel.analytics.persons import by_person
+from umbel.analytics.rounded.numbers import is_dominated, mean_step, nearest
+from umbel.analytics.rounded.questions import check_rounded
+from umbel.analytics.rows import Batch, Floats, checked
+from umbel.sdk.questions import QuestionContext, Refusal, Silos, question
+
+SUMS = 6  # of w, w², wd and wd² by row, and of (wd)² and (wd)⁴ by person
+
+
+def _shape(layout: AnswerLayout, name: str) -> tuple[int, int]:
+    """A line for each level, or one for the numbers. An entry for all rows, and then one for each group."""
+    return len(layout.levels(name)) or 1, 1 + layout.groups
+
+
+class WeightQuestions:
+    """The question about the weighted rows of a description."""
+
+    @question
+    def describe_weighted(
+        self, ctx: QuestionContext, *, step: int, centers: list[Floats], scales: list[float], unit: float
+    ) -> dict[str, Any]:
+        """The `SUMS` of each column. w is a weight in this ``unit``, and d a scaled deviation from the center."""
+        check_rounded(ctx)
+        rows = DescribedRows(ctx, step)
+        if not rows.layout.step.weights:
+            raise Refusal("NotApproved", "the step has no weights")
+        names = rows.layout.analysis.described(rows.layout.step)
+        return {
+            f"sums{number}": _sums(ctx, rows, name, checked(center, _shape(rows.layout, name)), scale, unit)
+            for number, (name, center, scale) in enumerate(zip(names, centers, scales, strict=True))
+        }
+
+
+def _sums(ctx: QuestionContext, rows: DescribedRows, name: str, centers: Floats, scale: float, unit: float) -> Floats:
+    sums, layout = np.zeros((SUMS, *centers.shape)), rows.layout
+    entries = np.arange(-1, layout.groups)[:, None]
+
+    def weighted_deviations(line: int) -> Iterator[tuple[Batch, Floats]]:
+        for batch, groups in rows.columns(name):
+            inside = ~np.isnan(batch[name]) & ((entries == groups) | (entries < 0))
+            weights = inside * np.nan_to_num(batch[str(layout.step.weights)]) / unit
+            values = batch[name] == line if layout.levels(name) else np.nan_to_num(batch[name])
+            deviations = (values - centers[line, :, None]) / scale
+            terms = weights, weights**2, weights * deviations, weights * deviations**2
+            sums[:4, line] += [term.sum(axis=1) for term in terms]
+            yield batch, weights * deviations
+
+    for line in range(len(centers)):
+        for squares in map(np.square, by_person(ctx, weighted_deviations(line))):
+            sums[4:, line] += squares.sum(axis=1), np.square(squares).sum(axis=1)
+    return sums
+
+
+def weigh(silos: Silos, layout: AnswerLayout, index: int, result: dict[str, Any], least: int) -> None:
+    """Gives the columns of ``result`` weighted means, or ``shares``. They lose their percentiles and histograms."""
+    columns = result["columns"]
+    shapes = [_shape(layout, column["name"]) for column in columns]
+
+    def ask(centers: list[Floats], scales: list[float], unit: float) -> list[Floats]:
+        found = silos.sum("describe_weighted", step=index, centers=centers, scales=scales, unit=unit)
+        return [found[f"sums{number}"] for number in range(len(columns))]
+
+    # The published numbers are near enough to keep the powers within the range of an answer.
+    overall = [column["all"] or {} for column in columns]
+    starts = [np.full(shape, float(own.get("mean", 0))) for own, shape in zip(overall, shapes, strict=True)]
+    scales = [float(own.get("std") or 1) for own in overall]
+    first = ask(starts, scales, 1.0)
+    means = [
+        start + scale * sums[2] / np.where(sums[0] > 0, sums[0], 1)
+        for start, scale, sums in zip(starts, scales, first, strict=True)
+    ]
+    unit = float(max(sums[0, 0, 0] for sums in first) / result["rows"]) or 1.0
+    for column, centers, scale, sums in zip(columns, means, scales, ask(means, scales, unit), strict=True):
+        for at, summary in enumerate([column["all"], *column.get("groups", ())] if column["all"] else ()):
+            lines = [
+                _rounded(mean, scale, own, least) for mean, own in zip(centers[:, at], sums[:, :, at].T, strict=True)
+            ]
+            if "counts" in summary:
+                counted = zip(lines, summary["counts"], strict=True)
+                summary["shares"] = [None if count is None else line.get("mean") for line, count in counted]
+            elif "mean" in summary:
+                for key in ("mean", "std", "step", "percentiles", "histogram"):
+                    summary.pop(key, None)
+                summary |= lines[0]
+    result["weights"] = layout.step.weights
+
+
+def _rounded(mean: float, scale: float, sums: Floats, least: int) -> dict[str, float]:
+    """The variance is that for sampling weights, as with NumPy's ``aweights``."""
+    weight, squared_weight, _, squares, second, fourth = sums
+    if not weight**2 > squared_weight or (least > 1 and is_dominated(second, fourth)):
+        return {}
+    deviation = scale * math.sqrt(squares / (weight - squared_weight / weight))
+    step = mean_step(scale / weight, second, fourth, floor=3 * deviation * squared_weight / weight**2)
+    return {"mean": nearest(mean, step), "std": nearest(deviation, step), "step": step}

@@ -1,0 +1,103 @@
+"""A propensity study shows its balance and its curves, and a Cox model tests its assumption."""
+
+from __future__ import annotations
+
+import numpy as np
+import pandas as pd
+import pytest
+import statsmodels.formula.api as smf
+from analyses import COHORT, cohort, lung, rounded
+from lifelines import CoxPHFitter, KaplanMeierFitter
+from lifelines.statistics import proportional_hazard_test
+
+from umbel.analytics.report import frames, page, text
+from umbel.analytics.rounded import numbers
+from umbel.manifest.analysis_checks import faults
+from umbel.manifest.fields.analysis import Analysis
+
+pytestmark = pytest.mark.filterwarnings("ignore:Starting with pandas version 4.0", "ignore:.*weights are not integers")
+COLUMNS = COHORT | {"ipw": {"compute": "if(treated == 1, 1 / predict(score), 1 / (1 - predict(score)))"}}
+SCORE = {"glm": {"name": "score", "formula": "treated ~ age + stage"}}
+
+
+def weighted_cohort():
+    table = cohort().assign(days=lambda it: np.ceil(it.days), id=lambda it: it.index // 6)
+    score = smf.logit("treated ~ age + stage", table).fit(disp=False).predict()
+    return table.assign(ipw=np.where(table.treated, 1 / score, 1 / (1 - score)))
+
+
+@pytest.mark.parametrize("person", [None, "id"])
+@pytest.mark.parametrize("is_rounded", [False, True])
+def test_a_weighted_table_shows_the_balance(tmp_path, monkeypatch, person, is_rounded):
+    if not is_rounded:
+        monkeypatch.setattr(numbers, "step_above", lambda least: 0.0)
+    table, step = weighted_cohort(), {"by": "treated", "columns": ["age", "stage"]}
+    steps = SCORE, {"describe": step}, {"describe": step | {"weights": "ipw"}}
+    result = rounded(tmp_path, table, COLUMNS, *steps, person=person)
+    _, before, after = result["steps"]
+    age, stage = after["columns"]
+    for at, (_, rows) in enumerate(table.groupby("treated")):
+        moments = np.average(rows.age, weights=rows.ipw), np.cov(rows.age, aweights=rows.ipw) ** 0.5
+        shares = rows.groupby("stage").ipw.sum() / rows.ipw.sum()
+        found = age["groups"][at]
+        assert (found["mean"], found["std"]) == pytest.approx(moments, abs=0.5 if is_rounded else 1e-6)
+        assert (abs(found["mean"] - moments[0]) > 1e-6) == is_rounded
+        assert stage["groups"][at]["shares"] == pytest.approx(shares.tolist(), abs=0.02 if is_rounded else 1e-6)
+    assert max(age["smd"], stage["smd"]) < 0.1 < min(column["smd"] for column in before["columns"])
+    assert "weighted by ipw" in text(result)
+    assert "share" in frames(result)["describe2.levels"]
+
+
+def test_a_row_with_most_of_the_weight_hides_the_means(tmp_path):
+    table = cohort()
+    table.loc[0, ["w", "age"]] = 150, 90
+    table.loc[1:20, "w"] = [0, np.nan] * 10
+    [step] = rounded(tmp_path, table, COHORT, {"describe": {"columns": ["age"], "weights": "w"}})["steps"]
+    assert (step["rows"], step["dropped"], step["columns"][0]["all"]) == (580, 20, {"count": 580, "missing": 0})
+
+
+def test_weighted_curves_follow_lifelines(tmp_path):
+    table = weighted_cohort()
+    step = {"time": "days", "event": "died", "by": "treated", "resolution": 1, "weights": "ipw", "weightedCurves": True}
+    result = rounded(tmp_path, table, COLUMNS, SCORE, {"survival": step})
+    found = result["steps"][1]
+    for curve, (_, rows) in zip(found["curves"], table.groupby("treated"), strict=True):
+        fits = [KaplanMeierFitter().fit(rows.days, rows.died, weights=weights) for weights in (rows.ipw, None)]
+        times, drawn = np.array([(point["time"], point["survival"]) for point in curve["points"]]).T
+        weighted, plain = (abs(fit.predict(times).to_numpy() - drawn).mean() for fit in fits)
+        assert weighted < min(0.015, plain / 2)
+        assert abs(curve["median"] - fits[0].median_survival_time_) <= found["interval"] / 2
+    assert found["logRank"] is None
+    assert "<polygon" not in page("study", result)
+
+
+def test_a_curve_that_rests_on_one_weight_is_not_published(tmp_path):
+    table, step = cohort(), {"time": "days", "event": "died", "weights": "w", "weightedCurves": True}
+    table.loc[0, ["w", "days", "died"]] = 5000, 800, 0
+    [curve] = rounded(tmp_path, table, COHORT, {"survival": step})["steps"][0]["curves"]
+    assert (curve["points"], curve["median"]) == ([], None)
+
+
+def test_what_is_not_weighted_is_refused():
+    curves = {"time": "days", "event": "died", "weightedCurves": True}
+    steps = [{"describe": {"weights": "w", "by": "stage", "tests": True}}, {"survival": curves}]
+    found = faults(Analysis.model_validate({"columns": COHORT, "steps": steps}))
+    assert [fault.field.rpartition(".")[2] for fault in found] == ["weights", "tests", *["weightedCurves"] * 2]
+
+
+def test_the_test_of_proportional_hazards_equals_lifelines(tmp_path, monkeypatch):
+    """The times are tied, and the strata are the silos."""
+    table = lung()[["time", "status", "age", "sex", "silo"]].dropna().sort_values(["silo", "time", "status"])
+    columns, step = (
+        {name: {} for name in table.columns[:4]},
+        {"time": "time", "event": "status", "formula": "age + sex"},
+    )
+    fit = CoxPHFitter().fit(table, "time", "status", strata="silo", fit_options={"precision": 1e-12})
+    expected = pd.Series(proportional_hazard_test(fit, table, time_transform="identity").test_statistic, ["age", "sex"])
+    result = rounded(tmp_path, table, columns, {"survival": step})
+    assert "Test of proportional hazards" in text(result)
+    moved = abs(frames(result)["survival.cox.proportionalHazards"].statistic ** 0.5 - expected**0.5)
+    assert moved.between(1e-4, 0.2).all()
+    monkeypatch.setattr(numbers, "step_above", lambda least: 0.0)
+    tests = rounded(tmp_path, table, columns, {"survival": step})["steps"][0]["cox"]["proportionalHazards"]
+    assert [test["statistic"] for test in tests] == pytest.approx(expected.tolist(), rel=1e-4)
