@@ -20,6 +20,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -66,10 +67,22 @@ def silo(path: Path, features: int, steps: list[dict[str, Any]], **derived: Any)
     return QuestionContext(silo=path.stem, dataset=Dataset("table", path), analysis=analysis, table=table, min_cohort=1)
 
 
-def statistics(path: Path) -> tuple[float, float, int]:
+def write_visits(path: Path, rows: int) -> None:
+    """Writes a table in which each person has four rows, which lie far apart."""
+    start, schema = 0, next(made_up(1, COLUMNS - 1, 0)).schema.append(pa.field("id", pa.int64()))
+    with pyarrow.csv.CSVWriter(str(path), schema) as file:
+        for part in made_up(rows, COLUMNS - 1, 0):
+            file.write_table(part.append_column("id", pa.array(np.arange(start, start + len(part)) % (rows // 4))))
+            start += len(part)
+
+
+def statistics(path: Path, persons: bool = False) -> tuple[float, float, int]:
     """Returns the seconds, the peak memory in MiB, and the number of questions."""
     formula = "y ~ " + " + ".join(f"x{index}" for index in range(COLUMNS - 1))
     context = silo(path, COLUMNS - 1, [{"describe": {"by": "y"}}, {"glm": {"formula": formula}}], **DERIVED)
+    if persons:
+        table = {"allowRoundedResults": True, "person": "id"}
+        context = replace(context, analysis={**(context.analysis or {}), "results": "Rounded"}, table=table)
     began = time.process_time()
     outcome = run_in_process(program, Questions(), [context])
     assert not any("failed" in step for step in outcome.result["steps"]), outcome.result
@@ -193,6 +206,17 @@ def measure_statistics(folder: Path, rows: int) -> bool:
     return aim("time for ten times the rows", found[1][0] / found[0][0], MOST_GROWTH) and small
 
 
+def measure_persons(folder: Path, rows: int) -> bool:
+    print("the same steps with rounded results, and four rows for each person")
+    found, path = [], folder / "visits.csv"
+    for count in (rows // 10, rows):
+        apart(write_visits, path, count)
+        found.append(apart(statistics, path, True))
+        print("  {:,} rows: {:.1f} s, {:.0f} MiB, {} questions".format(count, *found[-1]), flush=True)
+    path.unlink()
+    return aim("time for ten times the rows", found[1][0] / found[0][0], MOST_GROWTH)
+
+
 def measure_reading(folder: Path, rows: int) -> bool:
     print(f"one column out of {WIDE_COLUMNS:,}, in a CSV file of {rows:,} rows")
     apart(write, path := folder / "wide.csv", rows, WIDE_COLUMNS - 1)
@@ -229,8 +253,9 @@ def measure_trees(folder: Path, rows: int, trees: int, bins: int) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=["statistics", "reading", "workbook", "trees"])
+    parser.add_argument("--only", choices=["statistics", "persons", "reading", "workbook", "trees"])
     parser.add_argument("--rows", type=int, default=10_000_000, help="of the larger table for describe and glm")
+    parser.add_argument("--visits", type=int, default=1_000_000, help="the rows of the larger table with persons")
     parser.add_argument("--wide-rows", type=int, default=500, help="of the table with 20,000 columns")
     parser.add_argument("--tree-rows", type=int, default=1_000_000, help="of all silos together")
     parser.add_argument("--trees", type=int, default=100)
@@ -240,6 +265,8 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         if options.only in (None, "statistics"):
             met &= measure_statistics(Path(folder), options.rows)
+        if options.only in (None, "persons"):
+            met &= measure_persons(Path(folder), options.visits)
         if options.only in (None, "reading"):
             met &= measure_reading(Path(folder), options.wide_rows)
         if options.only in (None, "workbook"):

@@ -15,6 +15,10 @@ TRUSTS_THE_HUB = (
     "cannot check that the other silos add enough, so it trusts the hub to apply those rules to the sum. If the others "
     "add no rows, the hub sees this silo's own values, despite secure aggregation."
 )
+CHECKS_OFF = (
+    "This analysis has switched the disclosure checks off, with minExamples: 1. Its results can show one patient's "
+    "values to everyone who reads them. With policy.privacy.minExamples: 11, this silo would refuse it."
+)
 
 
 class AnalysisTerms(Protocol):

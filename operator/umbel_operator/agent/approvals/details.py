@@ -9,7 +9,7 @@ from dataclasses import asdict
 import yaml
 from pydantic.alias_generators import to_camel
 
-from umbel.analytics.thresholds import TRUSTS_THE_HUB, rules_on_sum
+from umbel.analytics.thresholds import CHECKS_OFF, TRUSTS_THE_HUB, rules_on_sum
 from umbel.manifest.risks import weak_budget
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
@@ -72,7 +72,8 @@ def _weak_terms(text: str) -> list[str]:
         terms = job_terms.read(text)
     except ValueError:
         return []
-    trust = [TRUSTS_THE_HUB] * rules_on_sum(terms)
+    trust = [CHECKS_OFF] * (terms.analysis is not None and terms.min_examples == 1)
+    trust += [TRUSTS_THE_HUB] * rules_on_sum(terms)
     if (noise := terms.noise) is None:
         return trust
     return [*trust, *map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
-from umbel.analytics.thresholds import counts_small_silos, silo_minimum
+from umbel.analytics.thresholds import counts_small_silos, is_rounded, silo_minimum
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.settings.site import SiteFile
@@ -38,6 +38,8 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."
         yield Statement("Results", f"Whoever can read the job at the hub gets its results. {promise}")
         if terms.analysis is not None:
+            yield Statement("Disclosure rules", _disclosure_rules(terms))
+            yield Statement("What is counted", _counted(site, request))
             yield Statement("Smallest part", _smallest_part(terms))
         yield Statement("Refusals", "If the silo refuses a question, the hub learns the reason and the silo's name.")
     else:
@@ -71,6 +73,31 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)
+
+
+def _disclosure_rules(terms: JobTerms) -> str:
+    if terms.min_examples == 1:
+        return "The checks are switched off: no count is hidden, and no step is refused for what it reveals."
+    hidden = f"Counts below {terms.min_examples} are hidden"
+    if is_rounded(terms):
+        return (
+            f"{hidden}, and all other results are rounded. That stops accidents, but not an analyst who sets out to "
+            "find one person's values. The hub holds the exact sums."
+        )
+    return (
+        f"{hidden}, and a step is refused if it would reveal fewer rows. Other results are exact, so two jobs that "
+        "differ by one person give that person's values."
+    )
+
+
+def _counted(site: SiteFile, request: ApprovalRequest) -> str:
+    dataset = site.datasets.get(request.dataset)
+    if dataset and dataset.table and dataset.table.person:
+        return "Persons: the thresholds count each once, however many rows they have. Their identifiers stay here."
+    return (
+        "Rows, and not persons: one person with many rows can pass for a group. If a person can have several rows, "
+        "the site file should name the identifying column as the table's `person`."
+    )
 
 
 def _smallest_part(terms: JobTerms) -> str:

@@ -57,6 +57,19 @@ def test_the_summary_names_the_smallest_part(settings: dict[str, Any], words: st
     assert words in str(list(leaving(analysis(**settings), site_file(), request_of(client()))))
 
 
+def test_the_approval_says_which_rules_apply_and_what_they_count() -> None:
+    def said(terms: JobTerms, **table: Any) -> str:
+        site = site_file(datasets={"named": {"table": {"columns": ["age"], **table}}})
+        request = request_of(client(terms=terms.text))
+        return f"{list(details(request))} {list(leaving(terms, site, request))}"
+
+    exact, rounded = said(analysis()), said(analysis(results="Rounded"), person="id")
+    assert all(words in exact for words in ("Other results are exact", "Rows, and not persons"))
+    assert all(words in rounded for words in ("all other results are rounded", "Persons: the thresholds count each"))
+    assert "WARNING" not in exact + rounded
+    assert "WARNING: This analysis has switched the disclosure checks off" in said(replace(analysis(), min_examples=1))
+
+
 def test_a_client_without_an_agent_insists_on_secure_aggregation() -> None:
     terms = analysis(PLAIN, rulesApplyTo="Sum")
     served = {"analysis_json": json.dumps(terms.analysis), "silos": 3, "min_cohort": 3, "min_examples": 11}
