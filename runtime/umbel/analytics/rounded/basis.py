@@ -21,7 +21,7 @@ def rounded_basis(
 ) -> dict[str, Any]:
     """Is `umbel.analytics.basis.basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
     used, count, least = found["used"], int(found["silos"]), ctx.min_examples
-    unit = "persons" if found["personSilos"] else "rows"
+    unit = "persons" if found["personSilos"] else "rows" if count else "rows or persons"
     check_enough(ctx, count, int(used[PERSONS, KEPT]), needed, unit)
     result: dict[str, Any] = {"silos": count, "rows": max(COUNT_STEP, int(to_five(used[ROWS, KEPT])))}
     result["dropped"] = rounded_counts(used[:, DROPPED], least)
