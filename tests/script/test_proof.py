@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from .study import Study, outcomes
+from .study import Study, outcomes, result
 
 pytestmark = pytest.mark.frameworks
 
@@ -36,6 +36,15 @@ def test_a_script_equals_its_plain_run(tmp_path: Path, command: str, dies: bool)
     assert (run.outcome, outcomes(run).count("Abandoned")) == ("Complete", dies)
     assert len(run.model) >= 2
     for name, array in run.model.items():
+        np.testing.assert_allclose(array, plain[name], atol=1e-4, err_msg=name)
+
+
+def test_frozen_and_private_weights_stay_in_a_real_silo(tmp_path: Path) -> None:
+    study, command = Study(tmp_path, [1]), ("network.py", "{data}", "adapters")
+    plain = study.alone(*command)
+    run = study.run(*command, model={"localParameters": ["4.*"]})
+    assert (run.outcome, sorted(run.model)) == ("Complete", ["1.bias", "1.weight"])
+    for name, array in result(run.path / "silos").items():
         np.testing.assert_allclose(array, plain[name], atol=1e-4, err_msg=name)
 
 

@@ -22,6 +22,10 @@ loader = torch.utils.data.DataLoader(train, 8, shuffle=True)
 middle = FakeQuantize() if "quantized" in features else nn.BatchNorm1d(8)
 model = nn.Sequential(nn.Linear(3, 8, bias=False), middle, nn.Tanh(), nn.Dropout(0.1), nn.Linear(8, 1))
 model[0].requires_grad_("unfreezing" not in features)
+if "adapters" in features:  # as peft leaves a model, here with two layers that share their weights
+    tied = nn.Linear(8, 8)
+    model = nn.Sequential(model[0].requires_grad_(False), tied, nn.Tanh(), tied, model[4])
+    model.peft_config = {}
 optimizer = torch.optim.Adam(model.parameters(), 0.2)
 plateau = torch.optim.lr_scheduler.ReduceLROnPlateau(optimizer, factor=0.5, patience=0)
 teacher, swa = copy.deepcopy(model).eval(), torch.optim.swa_utils.AveragedModel(model)
