@@ -9,6 +9,8 @@ from umbel.rounds import actions as do
 from umbel.rounds import reasons
 from umbel.rounds.state import State
 
+LEDGER_SECONDS = 300.0  # a silo that has not debited by then begins no task until it has
+
 
 def is_due(state: State) -> bool:
     """Whether the job has a preflight and has not begun. No single device of a pool may fail a job."""
@@ -31,12 +33,17 @@ def awaited(state: State) -> str:
 
 
 def awaits_ledgers(state: State) -> bool:
-    """Whether a silo has put off the debit of its privacy budget, which a failed preflight would have wasted."""
-    return is_due(state) and any(map(state.membership.is_member, state.preflight.undebited))
+    """Whether a silo has put off the debit of its privacy budget, which a failed preflight would have wasted. The
+    first such answer starts the wait."""
+    if not is_due(state) or not any(map(state.membership.is_member, state.preflight.undebited)):
+        return False
+    state.ledgers_asked = state.now if state.ledgers_asked is None else state.ledgers_asked
+    return state.now < state.ledgers_asked + LEDGER_SECONDS
 
 
 def failure(state: State) -> do.Finish | None:
-    if not is_due(state) or awaited(state) or not (failed := _failed(state)):
+    """Once budgets are being debited, a silo that fails late is like one that fails in a round."""
+    if not is_due(state) or state.ledgers_asked is not None or awaited(state) or not (failed := _failed(state)):
         return None
     where = f"{len(failed)} of {state.membership.member_count()} silos ({', '.join(sorted(set(failed)))})"
     return do.Finish("Failed", reasons.PREFLIGHT_FAILED, f"the job's code cannot run in {where}; nothing was trained")

@@ -66,6 +66,7 @@ class State:
         self.starting: frozenset[str] = frozenset()
         self.starting_until = now + STARTING_SECONDS
         self.preflight = PreflightChanged(frozenset(), {})
+        self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
         self.masked = masked
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited

@@ -363,6 +363,7 @@ def next_wake(state: State) -> float | None:
         moments.append(state.now + state.terms.active_deadline - state.saved.active_seconds)
     if state.phase is Phase.GATHERING and not state.terms.suspended:
         moments.append(gathering_ends_at(state))
+        moments += [] if state.ledgers_asked is None else [state.ledgers_asked + preflight.LEDGER_SECONDS]
     elif state.phase is Phase.TRAINING and state.attempt is not None:
         moments += state.attempt.wakes(state.membership.all_gone_at(state.attempt.training))
     elif state.phase is Phase.EVALUATING and state.evaluation is not None:

@@ -8,6 +8,7 @@ from unit.rounds.play import Play, job, of, only
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
+from umbel.rounds.preflight import LEDGER_SECONDS
 from umbel.server.handlers import preflights
 
 
@@ -71,3 +72,23 @@ def test_ledgers_are_asked_for_only_when_round_1_could_open() -> None:
     play.join("s2", "s3")
     assert (of(play.done, do.OpenRound), play.reason) == ([], "WaitingForLedgers")
     assert of(play.tell(changed()), do.OpenRound)
+
+
+def test_round_1_does_not_wait_for_ever_for_a_silo_that_never_debits() -> None:
+    play = Play(job(preflight=True))
+    play.tell(ev.PreflightChanged(frozenset(), {}, frozenset(["s3"])))
+    play.join("s0", "s1", "s2", "s3")
+    play.wait(LEDGER_SECONDS - 1)
+    assert not of(play.done, do.OpenRound)
+    play.wait(1)
+    assert of(play.done, do.OpenRound)
+
+
+def test_a_silo_that_fails_after_the_others_have_debited_does_not_waste_their_budgets() -> None:
+    play, early = Play(job(preflight=True)), frozenset(["s0", "s1", "s2"])
+    play.tell(ev.PreflightChanged(frozenset(), {}, early))
+    play.join(*early)
+    play.wait(120)
+    play.tell(ev.PreflightChanged(frozenset(), {"s3": "Data"}, frozenset()))
+    assert of(play.done, do.OpenRound)
+    assert not of(play.done, do.Finish)

@@ -23,7 +23,9 @@ class TurnQueue:
 
     def expect(self, uid: str, silo: str, has_client: bool, now: float) -> None:
         """Notes whether a job that was not reconciled yet has a client in the silo. Until it is, it counts as admitted
-        there, so that the jobs that are reconciled first after a restart do not take its room."""
+        there, so that the jobs that are reconciled first after a restart do not take its room. If it has
+        just ended, its client may still be leaving."""
+        self._vacated[silo] = now
         known = set(self._turns[uid].request.needs) if uid in self._turns else set()
         if silos := known | {silo} if has_client else known - {silo}:
             self._turns[uid] = unknown_turn(uid, silos)

@@ -6,6 +6,7 @@ Until it is first admitted, its silos get no certificates. So no client starts, 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -14,6 +15,7 @@ from umbel.job import Silo as Participant
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, seconds, timestamp
 from umbel_operator.hub import reasons
+from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
 from umbel_operator.hub.planning.observed import Object, Observed, SiloState
 from umbel_operator.hub.planning.turns import ANYTHING, PLACE, Request, Turn, next_turn
@@ -59,10 +61,12 @@ def admission(
         turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
         return Admission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
-    if (waiting := _approvals(job, silos, clients, certified, request.trains, now)) is not None:
+    if (waiting := _approvals(job, silos, clients, request, certified, now)) is not None:
         return waiting
-    answers = None if certified else _answers_due(job, silos, clients, stage.started or now, now)
-    turn = next_turn(replace(request, asking=answers is not None), observed.queue, now)
+    answers = None
+    if not certified and job.spec.approval_wait_seconds:
+        request, answers = _while_asking(request, silos, clients, stage.started or now, now)
+    turn = next_turn(request, observed.queue, now)
     certified = certified or turn.stage not in ("Asking", "Waiting")
     return Admission(_condition(turn), turn, certified, answers or turn.until)
 
@@ -82,38 +86,45 @@ def while_waiting(stage: JobStage, verdict: Admission | None, obj: Object, obser
 
 
 def _approvals(
-    job: FederatedJob, silos: list[SiloStatus], clients: Mapping[str, Object], certified: bool, trains: bool, now: float
+    job: FederatedJob,
+    silos: list[SiloStatus],
+    clients: Mapping[str, Object],
+    request: Request,
+    certified: bool,
+    now: float,
 ) -> Admission | None:
     """Returns the verdict on a job that waits for approvals; None if it does not."""
     pending = [silo.participant.name for silo in silos if silo.reason in reasons.UNAPPROVED]
     patience = job.spec.approval_wait_seconds
-    if not pending or not patience or trains:
+    if not pending or not patience or request.trains:
         return None
     approved, quorum = sum(silo.member for silo in silos), job.spec.rounds.quorum or 1
     until = max(_created(clients[name], now) for name in pending) + patience
     waits = f"waits for the approval of {named(pending)}"
     if approved < quorum <= approved + len(pending):
         message, end = f"{waits}; a round needs {quorum} silos, and {approved} have approved", None
-    elif not certified and now < until:
+    elif now < until and not (certified and (request.admitted or request.begun)):
         message, end = f"{waits} until {timestamp(until)}; lower spec.approvalWaitSeconds to start sooner", until
     else:
         return None
     return Admission(Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_APPROVAL, message), None, certified, end)
 
 
-def _answers_due(
-    job: FederatedJob, silos: list[SiloStatus], clients: Mapping[str, Object], started: float, now: float
-) -> float | None:
-    """Returns until when the first reports of live agents are waited for; None if they are not."""
-    silent = [silo.participant.name for silo in silos if silo.reason == reasons.NO_REPORT]
-    if not silent or not job.spec.approval_wait_seconds:
-        return None
-    due = max(_created(clients[name], started) if name in clients else now for name in silent) + ANSWER_SECONDS
-    return due if now < due else None
+def _while_asking(
+    request: Request, silos: list[SiloStatus], clients: Mapping[str, Object], started: float, now: float
+) -> tuple[Request, float | None]:
+    """Returns the request of a job that waits for the first reports of live agents, and until when it does."""
+    silent = {silo.participant.name for silo in silos if silo.reason == reasons.NO_REPORT}
+    due = ANSWER_SECONDS + max((_created(clients.get(name), started) for name in silent), default=-math.inf)
+    if now < due:
+        return replace(request, asking=True), due
+    if silent - clients.keys():  # they are asked once the server has an address; until then other jobs may pass
+        return replace(request, asking=True, needs={}), None
+    return request, None
 
 
-def _created(obj: Object, otherwise: float) -> float:
-    at = obj["metadata"].get("creationTimestamp")
+def _created(obj: Object | None, otherwise: float) -> float:
+    at = obj["metadata"].get("creationTimestamp") if obj else None
     return seconds(at) if at else otherwise
 
 
@@ -127,7 +138,7 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
     needs = {name: _needs(silo.participant, sites[name]) for name, silo in members.items()}
     ready, queued, coming = (
         sum(silo.ready for silo in members.values()),
-        sum(silo.reason in reasons.QUEUED for silo in members.values()),
+        sum(silo.reason == "Queued" for silo in members.values()),
         sum(silo.reason in ON_ITS_WAY for silo in members.values()),
     )
     quorum = job.spec.rounds.quorum or 1
@@ -136,14 +147,22 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         (_created(obj, 0.0), meta["namespace"], meta["name"]),
         needs,
         limits={name: site.max_clients for name, site in sites.items() if site.max_clients is not None},
-        lacks={name: _lacks(silo, needs[name]) for name, silo in members.items() if silo.lacks},
+        lacks={name: _lacks(silo.lacks, needs[name]) for name, silo in members.items() if silo.lacks},
+        unclear=frozenset(name for name, silo in members.items() if silo.lacks is None),
         starting=frozenset(name for name, silo in members.items() if silo.reason in BEFORE_PLACEMENT),
         admitted=_was_admitted(obj, observed),
         begun=bool((status.get("round") or {}).get("number")),
-        trains=is_training(observed.server),
+        trains=_trains(names.job_uid(obj), observed),
         queued=ready < quorum <= ready + queued,
         loading=ready + coming >= quorum,
     )
+
+
+def _trains(uid: str, observed: Observed) -> bool:
+    """A server that runs and cannot be reached is taken to go on as it did."""
+    if observed.server.status is None and server_pod.runs(observed.pod) and uid in observed.queue.turns:
+        return observed.queue.turns[uid].request.trains
+    return is_training(observed.server)
 
 
 def _was_admitted(obj: Object, observed: Observed) -> bool:
@@ -162,9 +181,9 @@ def _needs(participant: Participant, site: SiloState) -> frozenset[str]:
     return frozenset({name for name in devices if not name.startswith("umbel.dev/")} | places)
 
 
-def _lacks(silo: SiloStatus, needs: frozenset[str]) -> frozenset[str]:
+def _lacks(reported: tuple[str, ...], needs: frozenset[str]) -> frozenset[str]:
     """What the manifest does not name comes from the site's defaults, so every client there uses it."""
-    return frozenset(name if name in needs else ANYTHING for name in silo.lacks)
+    return frozenset(name if name in needs else ANYTHING for name in reported)
 
 
 def _condition(turn: Turn) -> Condition:

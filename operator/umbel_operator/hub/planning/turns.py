@@ -34,9 +34,10 @@ class Request:
     """What a job asks of its silos, and how far its clients have come. Times are Unix times.
 
     ``needs``: has an entry for every member. ``limits``: the maxClients of those that have one. ``lacks``: what clients
-    that cannot be placed wait for. ``starting``: silos that have not placed their client yet. ``admitted``, ``begun``:
-    the job's status says that it is admitted, and that it has committed a round. ``queued``: it only waits for the
-    queues of its sites. ``loading``: enough clients run, or are being started.
+    that cannot be placed wait for. ``unclear``: silos that do not know the state of their client now. ``starting``:
+    silos that have not placed their client yet. ``admitted``, ``begun``: the job's status says that it is admitted, and
+    that it has committed a round. ``queued``: it only waits for the queues of its sites. ``loading``: enough clients
+    run, or are being started.
     """
 
     uid: str
@@ -44,6 +45,7 @@ class Request:
     needs: Needs
     limits: Mapping[str, int] = field(default_factory=dict)
     lacks: Needs = field(default_factory=dict)
+    unclear: frozenset[str] = frozenset()
     starting: frozenset[str] = frozenset()
     asking: bool = False
     admitted: bool = False
@@ -103,6 +105,8 @@ class Queue:
 def next_turn(request: Request, queue: Queue, now: float) -> Turn:
     """Returns the job's position, given that of all others."""
     before = queue.turns.get(request.uid) or Turn(request, "Admitted" if request.admitted else "Waiting")
+    if still := {silo: names for silo, names in before.request.lacks.items() if silo in request.unclear}:
+        request = replace(request, lacks={**still, **request.lacks})
     lacking = {silo: before.found.get(silo, frozenset()) | names for silo, names in request.lacks.items()}
     turn = replace(before, request=request, found={**before.found, **lacking}, busy=frozenset(), until=None)
     if turn.stage == "Admitted":
@@ -165,7 +169,7 @@ def _blocked(turn: Turn, queue: Queue, now: float) -> Turn | None:
     """Returns the job's position if a client of it waits for room that other jobs have, or have just given up. A client
     that lacks room for another reason is like any that fails to start."""
     lacks = turn.request.lacks
-    held = {silo for silo in lacks if any(_holds(other, silo, lacks[silo]) for other in queue.others(turn))}
+    held = {silo for silo in lacks if any(_holds(other, silo) for other in queue.others(turn))}
     vacated = {silo for silo in lacks.keys() - held if _was_just_vacated(silo, queue, now)}
     if not held and not vacated:
         return None
@@ -173,17 +177,16 @@ def _blocked(turn: Turn, queue: Queue, now: float) -> Turn | None:
     return replace(turn, stage="Blocked", since=None, busy=frozenset(held | vacated), until=until)
 
 
-def _holds(turn: Turn, silo: str, wanted: frozenset[str]) -> bool:
-    """Whether the job's client has some of these resources in the silo."""
-    placed = turn.runs_in(silo) and silo not in turn.request.lacks
-    return placed and _overlap(wanted, turn.request.needs[silo])
+def _holds(turn: Turn, silo: str) -> bool:
+    """Whether the job's client has room in the silo. It may have any device there, because a site can add some."""
+    return turn.runs_in(silo) and silo not in turn.request.lacks
 
 
 def _waits_for(waiting: Turn, holder: Turn) -> bool:
     if waiting.stage == "Waiting":
         has_its_place = any(PLACE in holder.request.needs.get(silo, ()) for silo in waiting.busy)
         return has_its_place or holder.request.uid in waiting.passing
-    return any(_holds(holder, silo, lacking) for silo, lacking in waiting.request.lacks.items())
+    return any(_holds(holder, silo) for silo in waiting.request.lacks)
 
 
 def _may_be_busy(turn: Turn, silo: str, queue: Queue, now: float) -> bool:

@@ -21,7 +21,8 @@ NAMED = 20  # the most silos that one message names
 @dataclass(frozen=True, slots=True)
 class SiloStatus:
     """A silo's part in the job. ``present``: it is to have a FederatedClient. ``member``: the server lets its client
-    take part. ``lacks``: the resources for which its client waits. ``failure``: as its agent reports it."""
+    take part. ``lacks``: the resources for which its client waits; None if its agent cannot tell. ``failure``: as
+    its agent reports it."""
 
     participant: Participant
     present: bool
@@ -29,7 +30,7 @@ class SiloStatus:
     ready: bool
     reason: str
     message: str = ""
-    lacks: tuple[str, ...] = ()
+    lacks: tuple[str, ...] | None = ()
     failure: Failure | None = None
 
     def __str__(self) -> str:
@@ -106,10 +107,11 @@ def _silo_status(
         reason, is_ready = reasons.CERTIFICATE_REFUSED, False
     else:
         reason, is_ready = ready.get("reason") or reasons.NO_REPORT, ready.get("status") == "True"
-    lacks = (PLACE,) if reason == reasons.WAITING_FOR_TURN else lacking_resources(ready) if silo.alive else ()
+    lacks = (PLACE,) if ready.get("reason") == reasons.WAITING_FOR_TURN else lacking_resources(ready)
     failure = Failure.read(((client or {}).get("status") or {}).get("failure"))
     # A silo whose client is not ready, or whose agent is silent, stays a member, because its client may still train.
-    return SiloStatus(participant, True, accepted.get("status") != "False", is_ready, reason, trouble, lacks, failure)
+    member, known = accepted.get("status") != "False", ready.get("status") != "Unknown"
+    return SiloStatus(participant, True, member, is_ready, reason, trouble, lacks if known else None, failure)
 
 
 def without_old_agent(status: SiloStatus, silos: Mapping[str, SiloState]) -> SiloStatus:

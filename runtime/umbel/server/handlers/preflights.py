@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from umbel.rounds import events as ev
 
+LONGEST_SECONDS = 900.0  # after which a silo that still tries the code counts as absent
 GRACE_SECONDS = 30.0  # for a silo whose session has ended during its preflight, to come back or to say why
 
 
@@ -27,6 +28,7 @@ class Preflights:
     def welcomed(self, silo: str, session: int) -> None:
         if self.due():
             self._running[silo] = session
+            asyncio.get_running_loop().call_later(LONGEST_SECONDS, self._forget, silo, session)
             self._tell()
 
     def declared(self, silo: str, session: int, *, undebited: bool) -> None:

@@ -23,12 +23,14 @@ LEAVING_SECONDS = 4  # a stopped pod keeps its device this long
 @dataclass
 class Site:
     """``room``: how many clients fit. ``kind``: what limits them: `GPU`, "memory", or "maxClients". ``unapproved``:
-    names of jobs. ``broken``: names of jobs whose clients never start."""
+    names of jobs. ``broken``: names of jobs whose clients never start. ``agent``: "Silent" or "Unreachable"
+    while it cannot report, or cannot see its cluster."""
 
     room: int = 1
     kind: str = GPU
     unapproved: set[str] = field(default_factory=set)
     broken: set[str] = field(default_factory=set)
+    agent: str = ""
     pods: dict[str, float] = field(default_factory=dict)  # by the job's name: until when its pod has its room
 
 
@@ -42,6 +44,8 @@ class Sites(Cluster):
 
     def _agent(self, silo: str) -> None:
         site, namespace, now = self.sites[silo], names.silo_namespace(silo), Clock.time()
+        if site.agent == "Silent":
+            return
         self._beat(namespace, site)
         clients = [client for client in self.api.all("FederatedClient") if client["metadata"]["namespace"] == namespace]
         wanted = {client["spec"]["job"]["name"] for client in clients if self._is_to_run(client, site)}
@@ -75,6 +79,8 @@ class Sites(Cluster):
             return {"conditions": [{"type": "Accepted", **pending}, {"type": "Ready", **pending}]}
         reason, message = self._start(client, site)
         ready = {"type": "Ready", "status": str(reason == "Running"), "reason": reason, "message": message}
+        if site.agent == "Unreachable":
+            ready = {"type": "Ready", "status": "Unknown", "reason": "SiloUnreachable"}
         accepted = {"type": "Accepted", "status": "True", "reason": "PolicyAllows"}
         return {"certificateRequest": REQUEST, "conditions": [accepted, ready]}
 

@@ -194,6 +194,41 @@ def test_jobs_below_their_quorum_let_a_younger_one_pass_and_try_again(kind: str)
     play(four(kind=kind), story)
 
 
+@pytest.mark.parametrize("trouble", ["Silent", "Unreachable", "approval", "restart", "default device"])
+def test_a_job_does_not_start_without_a_busy_silo_whatever_happens_while_it_waits(trouble: str) -> None:
+    async def story(hub: Consortium) -> None:
+        busy = hub.sites[SILOS[3]]
+        busy.kind = "memory" if trouble == "default device" else GPU  # so that the first job does not name the GPU
+        hub.submit("a", rounds={"total": 1000, "quorum": 3})
+        busy.kind = GPU
+        await hub.until(lambda: hub.cohorts("a"))
+        hub.submit("b")
+        await hub.passes(20)
+        busy.agent = trouble
+        busy.unapproved = {"b"} if trouble == "approval" else set()
+        await hub.passes(150)
+        busy.agent, busy.unapproved = "", set()
+        await hub.passes(5)
+        hub.edit("a", suspend=True)
+        if trouble == "restart":
+            await hub.passes(1)
+            await hub.restart()
+        await hub.until_complete("b")
+        assert hub.cohorts("b") == [set(SILOS)] * 3
+
+    play([*four(room=9)[:3], Site()], story)
+
+
+def test_a_job_whose_server_gets_no_address_holds_up_no_other() -> None:
+    async def story(hub: Consortium) -> None:
+        hub.submit("a", server={"expose": {"type": "NodePort"}})
+        hub.submit("b")
+        await hub.until_complete("b", seconds=300)
+        assert hub.state("a") == "WaitingForEndpoint"
+
+    play(four(), story)
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_approved_job_ends_complete_in_any_order_of_events(seed: int) -> None:
     chance = random.Random(seed)
