@@ -37,6 +37,10 @@ def step(kind: str, **settings: Any) -> dict[str, Any]:
     return {"analysis": {"columns": COLUMNS, "steps": [{"describe": {}}, {kind: settings}]}}
 
 
+def rounded(kind: str, **settings: Any) -> dict[str, Any]:
+    return {"analysis": {**step(kind, **settings)["analysis"], "results": "Rounded"}}
+
+
 def column(**settings: Any) -> dict[str, Any]:
     return {"analysis": {"columns": {"a": settings}, "steps": [{"describe": {}}]}}
 
@@ -179,6 +183,13 @@ AT_APPLY: list[dict[str, Any]] = [
 
 # The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
 BY_OPERATOR: list[dict[str, Any]] = [
+    rounded("trees", target="y"),
+    rounded("glm", formula="y ~ age", covariance=True),
+    rounded("describe", weights="sex"),
+    rounded("describe", weights="age", by="sex", tests=True),
+    rounded("survival", time="age", event="y", weightedCurves=True),
+    step("describe", weights="age"),
+    step("survival", time="age", event="y", weights="age", weightedCurves=True),
     {"app": {**SCRIPT, "config": {"rate": 1}}},
     {"app__config": {"a": ["x" * 4096] * 5}},
     column(levels=[1], above=0),

@@ -76,6 +76,8 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "server.expose.gatewayRef": ({"name": "a"}, {"name": "a", "namespace": "b"}),
     "server.expose.annotations": ({"a": "b"}, {"a": "c"}),
     "suspend": (False, True),
+    "preflight": (False, True),
+    "approvalWaitSeconds": (1, 2),
     "activeDeadlineSeconds": (1, 2),
     "ttlSecondsAfterFinished": (1, 2),
     "managedBy": ("a/b", "a/c"),
