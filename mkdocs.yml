@@ -86,6 +86,7 @@ nav:
       - Go further:
           - train/choosing.md
           - train/simulation.md
+          - train/study.md
           - train/metrics.md
           - train/medical-images.md
           - train/large-models.md

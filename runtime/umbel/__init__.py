@@ -34,7 +34,9 @@ if TYPE_CHECKING:
     from umbel.manifest.built import Job as Job
     from umbel.sdk.api import Buffer, Client, Evaluation, Unsupported, Update, buffer
     from umbel.sdk.context import Context, Dataset
+    from umbel.sdk.data_names import DataNames
     from umbel.sdk.many import Cohort, Evaluations, Updates
+    from umbel.sdk.model_file import read_names as read_names
     from umbel.sdk.proximal import Proximal
     from umbel.sdk.questions import (
         ProgramContext,
@@ -55,6 +57,7 @@ _WHERE = {
     **dict.fromkeys(("Buffer", "Client", "Evaluation", "Unsupported", "Update", "buffer"), "umbel.sdk.api"),
     **dict.fromkeys(("Context", "Dataset"), "umbel.sdk.context"),
     **dict.fromkeys(("Cohort", "Evaluations", "Updates"), "umbel.sdk.many"),
+    "DataNames": "umbel.sdk.data_names",
     "Proximal": "umbel.sdk.proximal",
     **dict.fromkeys(("ProgramContext", "ProgramError", "Silos", "SilosRefused"), "umbel.sdk.questions"),
     **dict.fromkeys(("QuestionContext", "Refusal", "question"), "umbel.sdk.questions"),
@@ -64,6 +67,7 @@ _WHERE = {
 _COMMANDS = {
     "Algorithm": "umbel.algorithms.algorithm",
     "Job": "umbel.manifest.built",
+    "read_names": "umbel.sdk.model_file",
     "read_table": "umbel.tables.dataframe",
     "Strategy": "umbel.aggregation.strategy",
     **dict.fromkeys(("Comparison", "Run", "compare", "run", "simulate"), "umbel.api"),
@@ -76,6 +80,7 @@ __all__ = [
     "Client",
     "Cohort",
     "Context",
+    "DataNames",
     "Dataset",
     "Evaluation",
     "Evaluations",

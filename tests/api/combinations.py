@@ -159,6 +159,7 @@ AT_APPLY: list[dict[str, Any]] = [
     {"server__checkpoint__accessModes": ["ReadWriteOnce"] * 2},
     {"server__imagePullSecrets": [{"name": "a"}] * 2},
     {"server__transports": ["http"] * 2},
+    {"data": {"classes": ["ash", "beech", "ash"]}},
     # analysis
     {"analysis": {**ANALYSIS, "steps": [{}]}},
     {"analysis": {**ANALYSIS, "steps": [{"describe": {}}] * 31 + [{"describe": {}, "glm": {"formula": "a"}}]}},

@@ -85,6 +85,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
 APART = {  # fields that conflict with the others, or that no rule can see
     "siloSelector": ({**SELECTOR}, {**SELECTOR, "dataset": "e"}),
     "pool": ({"name": "a"}, {"name": "b"}),
+    "data": ({"features": ["a"], "classes": ["a"]}, {"features": ["a"], "classes": ["b"]}),
     "tracking": ({"mlflow": "http://a"}, {"mlflow": "http://b"}),
     "rounds.stopWhen.atMost": (1, 0.5),
     "rounds.stopWhen.plateau": ({"patience": 1}, {"patience": 2}),
@@ -100,6 +101,7 @@ SCRIPT = {"script": ("a.py", "b.py"), "args": (["-v", "-v", "1"], ["-v", "1", "-
 BESIDE: dict[str, dict[str, Any]] = {
     "siloSelector": {"silos": []},
     "tracking": {},
+    "data": {},
     "continueFrom": {},
     "strategy": {},
     **{name: {"rounds__quorum": 5} for name in ("app", "analysis", "privacy")},

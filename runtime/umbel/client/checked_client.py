@@ -32,6 +32,7 @@ from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics, seeding
 from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
 from umbel.sdk.context import Context, Dataset
+from umbel.sdk.data_names import file_metadata
 from umbel.sdk.steps import Progress
 from umbel.tensors.frozen import difference
 from umbel.tensors.layout import matches
@@ -215,7 +216,7 @@ class CheckedClient(UserCodeCaller):
         OSError."""
         batch = self._participant.own_models(self._batch(task, state))
         parameters, context = self.arguments(batch, 0, progress := Progress())
-        path = self.files.keep_final(parameters, task) if self.files else Path()
+        path = self.files.keep_final(parameters, task, file_metadata(self.job.config)) if self.files else Path()
         try:
             self._app.finished(parameters, context)
         except BaseException:

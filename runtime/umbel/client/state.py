@@ -116,10 +116,12 @@ class ClientFiles:
         self.receipt, self._pending = receipt, task.token
         return receipt
 
-    def keep_final(self, arrays: Mapping[str, Array], task: TaskRequest) -> Path:
+    def keep_final(
+        self, arrays: Mapping[str, Array], task: TaskRequest, about: Mapping[str, str] | None = None
+    ) -> Path:
         """Writes the final model, including the private parameters, and the private part of the best model. Returns the
-        path of the first."""
-        metadata = {**FILE_METADATA, "job_uid": self._uid}
+        path of the first. ``about``: further metadata."""
+        metadata = {**FILE_METADATA, **(about or {}), "job_uid": self._uid}
         for generation in self._up_to(-1 if task.best_round is None else task.best_round)[-1:]:
             if private := silo_state.private(read_tensors(self._path(generation))[0]):
                 write_tensors(self.directory / BEST, private, {**metadata, "round": str(task.best_round)})

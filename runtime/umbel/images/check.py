@@ -33,7 +33,7 @@ def app_of(job: FederatedJob) -> str:
         [
             f"--client={spec.app.reference}",
             f"--seed={spec.seed}",
-            f"--config={json.dumps(dict(spec.app.config))}",
+            f"--config={json.dumps(dict(spec.settings().common))}",
             f"--local-parameters={json.dumps(list(spec.model.local_parameters))}",
             *(["--optional"] if spec.model.initial.from_ != "App" else []),
         ]

@@ -87,6 +87,8 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
     }
     if spec.strategy.weights is not None:  # a repeated sum with other weights could be solved for single updates
         settings[_WEIGHTS] = dict(spec.strategy.weights)
+    if spec.data is not None:
+        settings["spec.data"] = _given(spec.data)
     if noise is not None:
         settings["spec.rounds.total"] = spec.rounds.total
         settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds

@@ -7,6 +7,7 @@ each of them.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
@@ -92,6 +93,12 @@ def _settings(spec: Spec) -> Iterator[Fault]:
             fault = f"with it the settings of the job have {size} bytes as JSON"
             yield Fault(path, fault, f"keep them to {config.MAX_BYTES} in all; put more into the image")
             return
+
+
+def _data(spec: Spec) -> Iterator[Fault]:
+    for kind, names in spec.data or ():
+        if twice := [name for name, count in Counter(names).items() if count > 1]:
+            yield Fault(f"spec.data.{kind}", f"has {shown(twice[0])} twice", "name each once")
 
 
 def _cohort(spec: Spec) -> Iterator[Fault]:
@@ -254,6 +261,7 @@ CHECKS = (
     _pool,
     _weights,
     _settings,
+    _data,
     _cohort,
     _clocks,
     _metrics,

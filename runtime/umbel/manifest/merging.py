@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+DATA_KEY = "umbel.dev/data"  # under which spec.data is among the settings
+
 
 def merge(common: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
     """Merges ``own`` into ``common``: two mappings key by key, at every depth. Any other value is replaced."""

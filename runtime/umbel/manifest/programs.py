@@ -75,6 +75,7 @@ _OF_TRAINING = {
         "self.model.initial.from == 'Checkpoint'",
     ),
     "model.localParameters": PRIVATE_PARAMETERS,
+    "data": _given("data"),
     "model.keep": _given("model.keep"),
     "continueFrom": _given("continueFrom"),
     "server.spool": _given("server.spool"),

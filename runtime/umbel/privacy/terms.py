@@ -133,7 +133,7 @@ class JobTerms:
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
-            config=dict(spec.app.config),
+            config=dict(spec.settings().common),
             silos={silo.name: dict(silo.config) for silo in spec.silos if masks or (fixes_config and silo.config)},
             strategy=spec.strategy.name,
             parameters=dict(spec.strategy.parameters),

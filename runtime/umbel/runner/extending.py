@@ -8,6 +8,7 @@ from umbel.job import FederatedJob, resolve
 from umbel.manifest.read import with_rounds
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
+from umbel.sdk.data_names import file_metadata
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.storage.lock import StateLock, StateLocked
@@ -25,7 +26,8 @@ def extend(run: RunDirectory, total: int) -> None:
     try:
         lock = StateLock(run.server_state)
         try:
-            _reopen(CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch), job)
+            about = file_metadata(job.spec.settings().common)
+            _reopen(CheckpointStore(run.server_state / "checkpoints", run.facts.uid, lock.epoch, about=about), job)
         finally:
             lock.release()
     except (StateLocked, CheckpointError) as error:

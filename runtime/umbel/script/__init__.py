@@ -11,12 +11,31 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
     from umbel.script.run import ScriptRun
+    from umbel.sdk.data_names import DataNames
 
-__all__ = ["exchange", "report", "rounds", "steps"]
+__all__ = ["data", "exchange", "report", "rounds", "steps"]
 
 _Item = TypeVar("_Item")
 
 _run: ScriptRun | None = None  # set by the process that a silo starts for the script
+_declared: DataNames | None = None  # and so is this
+
+
+def data(*, features: Sequence[str] = (), classes: Sequence[str] = ()) -> DataNames:
+    """Returns the names of ``spec.data``, which put this silo's columns and labels into the job's order.
+
+    Args:
+        features: The features to use outside a job, or if it declares none.
+        classes: The classes to use outside a job, or if it declares none.
+
+    Example:
+        >>> umbel.script.data(classes=["ash", "beech"]).class_numbers(["beech"]).tolist()
+        [1]
+    """
+    from umbel.sdk.data_names import NO_NAMES, DataNames  # imports NumPy
+
+    declared = _declared or NO_NAMES
+    return DataNames(declared.features or tuple(features), declared.classes or tuple(classes))
 
 
 def rounds(

@@ -12,6 +12,7 @@ import numpy as np
 
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.batches import Batches, epochs_of, unwrapped
+from umbel.sdk.data_names import KEY, NO_NAMES, DataNames, names_in
 from umbel.sdk.device import device
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.sdk.loaders import passes_of
@@ -34,6 +35,14 @@ def copied(settings: Any) -> Any:
     if isinstance(settings, Mapping):
         return {key: copied(value) for key, value in settings.items()}
     return [copied(value) for value in settings] if isinstance(settings, list) else settings
+
+
+def take_settings(fields: dict[str, Any]) -> None:
+    """Gives the fields of a context their own copy of ``config``, and moves the names of spec.data out of it."""
+    config = fields["config"]
+    if KEY in config:
+        fields["data"], config = names_in(config), {key: value for key, value in config.items() if key != KEY}
+    fields["config"] = copied(config)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +81,7 @@ class Context:
         silo: The silo's name. It is empty in `Client.initial`, which runs at the server.
         dataset: The `Dataset` to train on. Its name is empty at the server.
         config: A copy of ``spec.app.config``, with this silo's own ``config`` merged into it.
+        data: The `DataNames` of ``spec.data``, which put columns and classes into the job's order.
         seed: The job's seed. It is public, so never draw the noise of differential privacy from it.
         round: The current round, from 1. It is 0 outside a round.
         rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.
@@ -116,9 +126,10 @@ class Context:
     _only_initial: bool = field(default=False, repr=False)  # nothing follows `initial`, so its arrays may be views
     _job: Any = field(default=None, repr=False)  # the `JoinedJob`, for a script
     _published: Mapping[str, float] = field(default_factory=dict, repr=False)  # each metric's last value, for a script
+    data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "config", copied(self.config))
+        take_settings(vars(self))
 
     def turn_to(self, present: Context) -> Context:
         """Becomes a copy of ``present`` and returns itself. So a context that was kept from an earlier call describes
@@ -194,7 +205,7 @@ def changed(context: Context, changes: dict[str, Any]) -> Context:
     the constructor of a frozen dataclass is slow."""
     fields = context.__dict__ | changes
     fields.pop("generator", None)
-    fields["config"] = copied(fields["config"])
+    take_settings(fields)
     made = object.__new__(Context)
     object.__setattr__(made, "__dict__", fields)
     return made

@@ -14,7 +14,8 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from umbel.sdk.context import copied
+from umbel.sdk.context import take_settings
+from umbel.sdk.data_names import NO_NAMES, DataNames
 from umbel.sdk.gradient_terms import GradientTerms
 from umbel.tensors.layout import Array
 
@@ -34,6 +35,7 @@ class Cohort:
         datasets: The name of each client's dataset.
         paths: The path of each client's dataset. It is empty if the simulation has no ``data``.
         config: A copy of ``spec.app.config``.
+        data: The `DataNames` of ``spec.data``.
         seed: The job's seed.
         round: The current round, from 1.
         strategy: The name of the job's strategy.
@@ -79,9 +81,10 @@ class Cohort:
     _terms: GradientTerms = field(default_factory=GradientTerms, repr=False)
     paths: Sequence[Path | None] = ()
     _after_step: Callable[[int], object] | None = field(default=None, repr=False)
+    data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "config", copied(self.config))
+        take_settings(vars(self))
 
     def __len__(self) -> int:
         return len(self.silos)

@@ -11,6 +11,7 @@ from typing import Any
 from safetensors import SafetensorError, safe_open
 
 from umbel.errors import UmbelError
+from umbel.sdk.data_names import DataNames, names_of_file
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import Array
 
@@ -19,12 +20,38 @@ class ModelFileError(UmbelError, ValueError):
     """The error for a model's file that cannot be read, or that does not fit the model."""
 
 
+def read_names(path: str | os.PathLike[str]) -> DataNames:
+    """Returns the features and classes that the job of a model has declared. It reads no tensor.
+
+    Args:
+        path: The ``model.safetensors`` that a job has written.
+
+    Raises:
+        UmbelError: The file cannot be read.
+
+    Example:
+        >>> job = umbel.Job("client:app", rounds=1, data={"classes": ["ash", "beech"]})
+        >>> umbel.read_names(umbel.simulate(job, quiet=True).path / "model.safetensors").classes
+        ('ash', 'beech')
+    """
+    try:
+        with safe_open(os.fspath(path), framework="numpy") as file:
+            return names_of_file(file.metadata() or {})
+    except (OSError, SafetensorError) as error:
+        raise _unreadable(path, error) from error
+
+
+def _unreadable(path: str | os.PathLike[str], error: Exception) -> ModelFileError:
+    return ModelFileError(f"{path}: cannot be read ({error}); name the model.safetensors of a job")
+
+
 class ModelFile:
     """A job's ``model.safetensors``, read into memory. The constructor raises ModelFileError.
 
     Attributes:
         arrays: The file's tensors by name.
         frozen: The digests of the frozen weights, whose values are not in the file.
+        names: The features and classes that the job has declared.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -34,10 +61,11 @@ class ModelFile:
                 names, metadata = file.keys(), file.metadata() or {}
                 self.arrays: dict[str, Array] = {name: file.get_tensor(name) for name in names}
         except (OSError, SafetensorError) as error:
-            raise ModelFileError(f"{path}: cannot be read ({error}); name the model.safetensors of a job") from error
+            raise _unreadable(path, error) from error
         if not self.arrays:
             raise ModelFileError(f"{path}: has no tensors; name the model.safetensors of a job")
         self.frozen: dict[str, str] = json.loads(metadata.get("frozen", "{}"))
+        self.names = names_of_file(metadata)
 
     def check(self, shapes: Mapping[str, tuple[int, ...]], remedy: str) -> None:
         """Raises ModelFileError unless a model with these ``shapes`` has a place for each tensor of the file."""

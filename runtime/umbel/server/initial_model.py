@@ -229,7 +229,7 @@ async def from_app(
     with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
         config = Path(scratch) / "config.json"
-        config.write_text(json.dumps(dict(job.spec.app.config)), "utf-8")
+        config.write_text(json.dumps(dict(job.spec.settings().common)), "utf-8")
         training = Path(scratch) / "training.json"
         training.write_text(json.dumps(training_of(job, file)), "utf-8")
         arguments = [

@@ -22,6 +22,7 @@ from umbel.masking.server_side import aggregation_of
 from umbel.rounds import events as ev
 from umbel.rounds.members.membership import Membership
 from umbel.rounds.members.pool import PoolMembership
+from umbel.sdk.data_names import file_metadata
 from umbel.server.control import OperatorControl
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers import handover
@@ -155,7 +156,9 @@ class JobServer:
         log = Log()
         log("starting", job=job.metadata.name, namespace=job.metadata.namespace, epoch=epoch, version=version("umbel"))
         job = with_forces(job)
-        store = CheckpointStore(options.state / "checkpoints", options.uid, epoch)
+        store = CheckpointStore(
+            options.state / "checkpoints", options.uid, epoch, about=file_metadata(job.spec.settings().common)
+        )
         # `umbel run` passes a copy of the manifest, and the folder of the original as a path.
         folders = [*map(Path, options.paths), options.job.parent]
         start = await starting_state(job, store, list(options.paths), folders)

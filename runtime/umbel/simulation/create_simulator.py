@@ -93,7 +93,7 @@ def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedMode
         return
     spec, training = plan.job.spec, initial_model.training_of(plan.job, file)
     try:
-        initial.check_job(app, training, spec.seed, spec.app.config, spec.model.local_parameters, made=made)
+        initial.check_job(app, training, spec.seed, spec.settings().common, spec.model.local_parameters, made=made)
     except initial.JobRefused as error:
         raise ClientError(str(error) if str(error).startswith("spec.") else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:
@@ -169,7 +169,7 @@ def _made(app: Client, plan: SimulationPlan) -> initial.InitialModel:
     """Call the client's `initial`. Raises ClientError."""
     spec = plan.job.spec
     try:
-        return initial.make(app, spec.seed, dict(spec.app.config), spec.model.local_parameters)
+        return initial.make(app, spec.seed, dict(spec.settings().common), spec.model.local_parameters)
     except (initial.InitialError, Unsupported) as error:
         raise ClientError(str(error) if str(error).startswith("spec.") else f"spec.app.client: {error}") from error
     except (Exception, SystemExit) as error:

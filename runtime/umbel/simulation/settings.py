@@ -74,7 +74,7 @@ class SimulationPlan:
     @cached_property
     def config(self) -> Config:
         """Returns the settings for the user's code. In a numbered population all clients have the common ones."""
-        return self.job.spec.settings() if self.silos else Config(self.job.spec.app.config)
+        return self.job.spec.settings() if self.silos else Config(self.job.spec.settings().common)
 
     @property
     def evaluator_seed(self) -> int:

@@ -38,6 +38,7 @@ REFUSED: dict[str, dict[str, Any]] = {
     "metrics": {"metrics": [{"name": "accuracy"}]},
     "model.initial.from": {"model": {"initial": {"from": "Checkpoint", "uri": "a"}}},
     "model.localParameters": {"model": {"localParameters": ["head.*"]}},
+    "data": {"data": {"features": ["age"]}},
     "model.keep": {"model": {"keep": {"metric": "loss"}}},
     "continueFrom": {"continueFrom": "earlier"},
     "tracking": {"tracking": {"tensorboard": "logs"}},

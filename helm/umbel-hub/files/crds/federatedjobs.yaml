@@ -701,6 +701,10 @@ spec:
               message: model.localParameters is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .model.localParameters
+            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.data)))'
+              message: data is incompatible with spec.analysis or spec.app.program, which has no rounds
+                of training; leave it out
+              fieldPath: .data
             - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.model.keep)))'
               message: model.keep is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
@@ -772,6 +776,11 @@ spec:
                 with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .analysis
+            - rule: 'has(self.data) ? has(oldSelf.data) && self.data == oldSelf.data : !has(oldSelf.data)'
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
+              reason: FieldValueForbidden
+              fieldPath: .data
             - rule: 'has(self.continueFrom) ? has(oldSelf.continueFrom) && self.continueFrom == oldSelf.continueFrom
                 : !has(oldSelf.continueFrom)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -1546,6 +1555,32 @@ spec:
                       reveal a few rows together. Default: Exact.'
                     type: string
                     enum: [Exact, Rounded]
+              data:
+                description: The features and classes by name, so that they mean the same in every silo.
+                type: object
+                properties:
+                  features:
+                    description: Names of the input columns, in the model's order. A silo whose table
+                      lacks one does not take part.
+                    type: array
+                    maxItems: 1000
+                    default: []
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 100
+                  classes:
+                    description: Names of the classes, which are numbered from 0 in this order. A silo
+                      may lack some. A silo that has another one does not take part.
+                    type: array
+                    maxItems: 1000
+                    default: []
+                    x-kubernetes-list-type: set
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 100
               seed:
                 description: Seed of the initial model, of the selection of members and of the clients.
                 type: integer

@@ -263,6 +263,8 @@ def _config_unchanged(parsed: FederatedJob, running: Object | None) -> None:
     changed = list(changed_settings(silos, parsed))
     if (running["app"].get("config") or {}) != parsed.spec.app.config:
         changed.insert(0, "spec.app.config")
+    if running.get("data") != (parsed.spec.data and parsed.spec.data.model_dump(mode="json")):
+        changed.append("spec.data")  # the API server compares these lists without their order
     if changed:
         remedy = "change it back, or apply a new job, which may continue this one with spec.continueFrom"
         raise JobError(Fault(path, "cannot change once the job exists", remedy) for path in changed)

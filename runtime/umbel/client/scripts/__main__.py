@@ -26,7 +26,7 @@ def main() -> int:
     lifeline.hold()
     os.set_inheritable(descriptor := int(sys.argv[1]), False)
     connection = Connection(descriptor)
-    sys.argv, paths, seed, directory = connection.recv()
+    sys.argv, paths, seed, directory, script._declared = connection.recv()
     file, silo = sys.argv[0], SiloLink(connection)
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)

@@ -64,7 +64,7 @@ class ScriptClient(Client):
         if not (sample := self._folder / self._command.sample).exists():
             raise Unsuitable(f"spec.app.sample: there is no {sample}; name it relative to the manifest's folder")
         try:
-            with contextlib.closing(self._start(sample, ctx.seed, None)) as process:
+            with contextlib.closing(self._start(sample, ctx, None)) as process:
                 process.ask(ScriptTask("initial"), {}, (arrays := Tensors()).__setitem__, Progress())
         except Unsupported as error:
             raise Unsuitable(f"spec.app.script: {error}") from None
@@ -140,14 +140,16 @@ class ScriptClient(Client):
             if self._command.reads_data and ctx.dataset.path is None:
                 remedy = f"give it with --data {ctx.dataset.name}=PATH, or in the site file"
                 raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
-            self._process = self._start(ctx.dataset.path or Path(), ctx.seed, ctx.state_dir)
+            self._process = self._start(ctx.dataset.path or Path(), ctx, ctx.state_dir)
             self._started = self._process.started
         return self._process
 
-    def _start(self, data: Path, seed: int, folder: Path | None) -> ScriptProcess:
+    def _start(self, data: Path, ctx: Context, folder: Path | None) -> ScriptProcess:
         arguments = [word.replace(DATA, str(data.absolute())) for word in self._command.args]
         command = [str(self._folder / self._command.script), *arguments]
-        return ScriptProcess(command, self._paths, seed, folder and folder.absolute(), logged=self.logged)
+        return ScriptProcess(
+            command, self._paths, ctx.seed, folder and folder.absolute(), logged=self.logged, data=ctx.data
+        )
 
 
 def _take(into: Any, array: Any) -> None:

@@ -18,6 +18,7 @@ from umbel.common import lifeline
 from umbel.common.failure import CODE, KILLED, MEMORY, describe_end
 from umbel.script.messages import STOP, Answer, EndedBadly, LoopReached, NamedArray, Nothing, ScriptTask
 from umbel.sdk.api import ScriptFailed, Unsuitable
+from umbel.sdk.data_names import NO_NAMES, DataNames
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress
 
@@ -34,10 +35,18 @@ class ScriptProcess:
         paths: Folders for its import path.
         folder: Where its working directory is. With None, all that it writes is thrown away.
         logged: Its output goes to a file in that folder.
+        data: What `umbel.script.data` returns.
     """
 
     def __init__(
-        self, command: Sequence[str], paths: Sequence[str], seed: int, folder: Path | None, *, logged: bool = False
+        self,
+        command: Sequence[str],
+        paths: Sequence[str],
+        seed: int,
+        folder: Path | None,
+        *,
+        logged: bool = False,
+        data: DataNames = NO_NAMES,
     ) -> None:
         self.ended = False
         self.saved = bytearray()  # the checkpoint that came with the last answer
@@ -60,7 +69,7 @@ class ScriptProcess:
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
-        started = self._serve((list(command), list(paths), seed, directory), {}, lambda *_: None, Progress())
+        started = self._serve((list(command), list(paths), seed, directory, data), {}, lambda *_: None, Progress())
         assert isinstance(started, LoopReached)
         self.started = started
 

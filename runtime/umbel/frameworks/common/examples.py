@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from umbel.frameworks.common.arguments import takes_positional
+from umbel.frameworks.common.declared_data import as_declared
 from umbel.frameworks.common.splits import splits_of
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import WholeDataset, is_whole, length_of
@@ -100,7 +101,7 @@ class Examples:
     def _both(self, ctx: Context) -> tuple[Loader, Loader]:
         if self._loaded is None:
             returned = self._examples(ctx) if self._takes_context else self._examples()
-            train, test = map(_as_whole, _pair(self._splits(returned, ctx)))
+            train, test = (_as_whole(as_declared(part, ctx.data)) for part in _pair(self._splits(returned, ctx)))
             if length_of(train) == 0:
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if _is_iterator(train) or _is_iterator(test):

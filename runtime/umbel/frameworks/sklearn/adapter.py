@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -12,8 +13,8 @@ from umbel.frameworks.common.adapter import Adapter, Evaluate, Steps, Train, ref
 from umbel.frameworks.common.arguments import gets_context, takes_context
 from umbel.frameworks.common.examples import Count, ExamplesOf, Loader
 from umbel.frameworks.common.returned import split
+from umbel.frameworks.sklearn import columns, missing_classes, scalers
 from umbel.frameworks.sklearn import fitted_state as state
-from umbel.frameworks.sklearn import missing_classes, scalers
 from umbel.frameworks.sklearn.estimators import Estimators, check_solver, noticing_restarts, starts_cold
 from umbel.sdk.api import Buffer, Client, ReturnError, Update
 from umbel.sdk.context import Context
@@ -40,7 +41,7 @@ def federate(
     evaluate: Evaluate,
     examples: ExamplesOf,
     *,
-    features: int,
+    features: int | None = None,
     classes: Sequence[Any] | None,
     outputs: int | None = None,
     dtype: Any = np.float64,
@@ -64,8 +65,8 @@ def federate(
             also gets ``ctx`` if it takes a third argument.
         examples: ``examples(ctx)`` returns this silo's ``(training batches, held-out batches)``. The second may be
             None.
-        features: The number of input columns. If a pipeline begins with texts or named columns, it is the number of
-            columns that its first steps make of them.
+        features: The number of input columns, by default that of ``spec.data.features``. If a pipeline begins with
+            texts or named columns, it is the number of columns that its first steps make of them.
         classes: All classes of a classifier, even if a silo lacks some. None for a regressor.
         outputs: The number of columns of a regressor's targets, if there are several.
         dtype: The type of the inputs.
@@ -113,12 +114,15 @@ def load(
     model: Any,
     path: str | os.PathLike[str],
     *,
-    features: int,
+    features: int | None = None,
     classes: Sequence[Any] | None,
     outputs: int | None = None,
     dtype: Any = np.float64,
 ) -> Any:
     """Returns the model of a job as a fitted estimator or pipeline.
+
+    If the job has declared its features, they are the model's ``feature_names_in_``, so it refuses a DataFrame with
+    other columns or another order.
 
     Args:
         model: The model that the job gave to `federate`. If that is a function which needs the context, call it
@@ -143,7 +147,8 @@ def load(
     """
     if not hasattr(model, "get_params") and takes_context(model):
         raise TypeError("umbel.sklearn.load: the model's function needs the context; call it, and give its result")
-    file, made = ModelFile(path), Estimators(model, features, classes, outputs, dtype).allocated(Context())
+    file = ModelFile(path)
+    made = Estimators(model, features, classes, outputs, dtype).allocated(Context(data=file.names))
     arrays = state.arrays(made)
     shapes = {name: array.shape for name, array in (arrays | scalers.initial(made)).items()}
     file.check(shapes, "give the model, features and classes that the job gave to `federate`")
@@ -186,7 +191,7 @@ class SklearnClient(Adapter):
         refuse_proximal(job)
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
-        model = self._estimators.allocated(self._same_context(Context(config=job.config, seed=job.seed)))
+        model = self._estimators.allocated(self._same_context(Context(config=job.config, seed=job.seed, data=job.data)))
         if self._pool_scalers:
             arrays = state.arrays(model)
             given = () if zeros is None else arrays.keys() - zeros
@@ -227,6 +232,9 @@ class SklearnClient(Adapter):
             trained, metrics = split(returned, lambda part: hasattr(part, "get_params"))
             model = model if trained is None else trained
             self._check_classes(model)
+            columns.check(model, ctx.data.features)
+        if not ctx.data.features and columns.are_named(model, self._examples.as_returned(ctx)):
+            ctx._progress.remarks += (columns.BY_POSITION,)
         if state.decays(fitted := state.parts(model)[-1][1]):
             self._state[SGD_STEPS] = np.asarray(fitted.t_)
         if missing_classes.had_one_class(last):
@@ -273,6 +281,7 @@ class SklearnClient(Adapter):
     def _loaded(self, parameters: Mapping[str, Any], ctx: Context) -> Any:
         model = self._estimators.allocated(ctx)
         state.load(model, parameters)
+        warnings.filterwarnings("ignore", "X has feature names, but|X does not have valid feature names")
         return model
 
 
@@ -281,8 +290,8 @@ def _shaped(array: Any, like: Any) -> Any:
     if array.size == like.size:
         return array.reshape(like.shape)
     if array.ndim > like.ndim:
-        columns = f"outputs={array.shape[0]}"
-        raise ReturnError(f"the targets have several columns; give umbel.sklearn.federate their number: {columns}")
+        outputs = f"outputs={array.shape[0]}"
+        raise ReturnError(f"the targets have several columns; give umbel.sklearn.federate their number: {outputs}")
     return array
 
 

@@ -14,7 +14,9 @@ from sklearn.neural_network import MLPClassifier, MLPRegressor
 
 from umbel.frameworks.common.arguments import build
 from umbel.frameworks.inferred.unsaved_values import noticing
+from umbel.frameworks.sklearn import columns
 from umbel.frameworks.sklearn import fitted_state as state
+from umbel.sdk.api import Unsupported
 from umbel.sdk.context import Context
 from umbel.sdk.local_solver import SolverCheck, SolverSettings
 from umbel.sdk.reported_metrics import Remark
@@ -61,7 +63,7 @@ class Estimators:
     """A factory of the job's estimator. The arguments are those of `umbel.sklearn.federate`."""
 
     def __init__(
-        self, model: Any, features: int, classes: Sequence[Any] | None, outputs: int | None, dtype: Any
+        self, model: Any, features: int | None, classes: Sequence[Any] | None, outputs: int | None, dtype: Any
     ) -> None:
         self._source = model
         self._features = features
@@ -73,6 +75,9 @@ class Estimators:
 
     def allocated(self, ctx: Context) -> Any:
         """Returns a new estimator whose arrays exist. scikit-learn creates them only when the estimator is fitted."""
+        features = self._features or len(ctx.data.features)
+        if not features:
+            raise Unsupported("the model's inputs are unknown; list them in spec.data.features, or give `features=`")
         is_estimator = hasattr(self._source, "get_params") and not isinstance(self._source, type)
         model = clone(self._source) if is_estimator else build(self._source, ctx)
         _, last = state.parts(model)[-1]
@@ -80,27 +85,27 @@ class Estimators:
         state.indicate_all_features(model)
         needs_fit = getattr(last, "early_stopping", False) or getattr(last, "class_weight", None) == "balanced"
         if last is model and hasattr(last, "partial_fit") and not needs_fit:
-            self._begin(model)
+            self._begin(model, features)
         else:
-            self._fit_noise(model)
+            self._fit_noise(model, features)
         if hasattr(last, "get_params") and "warm_start" in last.get_params():
             last.set_params(warm_start=True)  # `fit` then continues from the received weights
         state.forget_training(last)
-        warnings.filterwarnings("ignore", "X has feature names, but")  # the inputs that created the arrays had none
+        columns.name(model, ctx.data.features)
         return model
 
-    def _begin(self, model: Any) -> None:
+    def _begin(self, model: Any, features: int) -> None:
         if self.classes is None:
-            model.partial_fit(np.zeros((1, self._features), self._dtype), np.zeros((1, *self._targets)))
+            model.partial_fit(np.zeros((1, features), self._dtype), np.zeros((1, *self._targets)))
         else:
-            inputs = np.zeros((len(self.classes), self._features), self._dtype)
+            inputs = np.zeros((len(self.classes), features), self._dtype)
             model.partial_fit(inputs, self.classes, classes=self.classes)
 
-    def _fit_noise(self, model: Any) -> None:
+    def _fit_noise(self, model: Any, features: int) -> None:
         """Fits the model to noise, with ten examples of every class. Only the shape of the result matters."""
         kinds = 1 if self.classes is None else len(self.classes)
         draw = np.random.default_rng(0)
-        noise = draw.normal(size=(10 * kinds, self._features)).astype(self._dtype)
+        noise = draw.normal(size=(10 * kinds, features)).astype(self._dtype)
         positive = draw.uniform(1, 2, size=(10, *self._targets))  # some regressors take no others
         targets = positive if self.classes is None else np.tile(self.classes, 10)
         with warnings.catch_warnings():

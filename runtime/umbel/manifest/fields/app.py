@@ -1,4 +1,4 @@
-"""The fields ``metadata``, ``spec.app`` and ``spec.model``."""
+"""The fields ``metadata``, ``spec.app``, ``spec.data`` and ``spec.model``."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ from umbel.manifest.rules import OBJECT
 
 STOCK_APP = {"client": "umbel.analytics:app", "program": "umbel.analytics:program"}  # of spec.analysis
 MAX_NAME = 40  # limits a job's name, because the names of other objects contain it
+MAX_DATA_NAMES = 1000
 GENERATED = 5  # the characters that Kubernetes appends to metadata.generateName
 
 
@@ -71,6 +72,26 @@ class App(Part):
     def reference(self) -> str:
         """What a silo runs: the client as module:object, or the script with its arguments."""
         return self.command.reference if self.command else self.client
+
+
+Names = Annotated[
+    tuple[Annotated[str, Field(strict=True, min_length=1, max_length=100)], ...], Field(max_length=MAX_DATA_NAMES)
+]
+
+
+class Data(Part):
+    """The names of the model's inputs and outputs. They are stored with the model."""
+
+    features: Names = Field(
+        default=(),
+        description="Names of the input columns, in the model's order. A silo whose table lacks one does not take "
+        "part.",
+    )
+    classes: Names = Field(
+        default=(),
+        description="Names of the classes, which are numbered from 0 in this order. A silo may lack some. A silo that "
+        "has another one does not take part.",
+    )
 
 
 class Initial(Part):

@@ -25,12 +25,13 @@ from pydantic import Field, model_validator
 
 from umbel.common.script_command import STAND_IN
 from umbel.manifest.fields.analysis import Analysis
-from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Metadata, Model
+from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Data, Metadata, Model
 from umbel.manifest.fields.config import Settings
 from umbel.manifest.fields.kubernetes import SCHEMES, Pool, Server, Silo, SiloSelector
 from umbel.manifest.fields.rounds import DAY, MAX_METRICS, MAX_SILOS, Evaluation, Limits, Metric, Privacy, Rounds
 from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
+from umbel.manifest.merging import DATA_KEY
 
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
@@ -86,6 +87,9 @@ class Spec(Part):
     app: App = Field(description="The user's code. Not needed for spec.analysis.")
     analysis: Analysis | None = Field(
         default=None, description="Statistics and models of the silos' tables in place of training, without code."
+    )
+    data: Data | None = Field(
+        default=None, description="The features and classes by name, so that they mean the same in every silo."
     )
     # The generators of numpy, scikit-learn and torch all accept 32 bits.
     seed: Integer = Field(
@@ -183,7 +187,9 @@ class Spec(Part):
 
     def settings(self) -> Settings:
         """Returns the settings for the user's code in each silo."""
-        return Settings(self.app.config, {silo.name: silo.config for silo in self.silos if silo.config})
+        declared = self.data.model_dump(mode="json", exclude_defaults=True) if self.data else {}
+        common = {**self.app.config, DATA_KEY: declared} if declared else self.app.config
+        return Settings(common, {silo.name: silo.config for silo in self.silos if silo.config})
 
 
 class FederatedJob(Part):

@@ -46,7 +46,7 @@ def model_size(job: FederatedJob, folder: Path) -> ModelSize | None:
         return _size_of_checkpoint(job, folder)
     with tempfile.TemporaryDirectory() as scratch:
         file, config = Path(scratch) / "initial.safetensors", Path(scratch) / "config.json"
-        config.write_text(json.dumps(dict(job.spec.app.config)), "utf-8")
+        config.write_text(json.dumps(dict(job.spec.settings().common)), "utf-8")
         child = subprocess.run(
             [
                 *(sys.executable, "-m", "umbel.client.initial", "--client", job.spec.app.reference),

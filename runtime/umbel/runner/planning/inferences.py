@@ -84,7 +84,7 @@ def describe(
     if job.spec.strategy.weights:
         yield "  in the mean of the updates, spec.strategy.weights replaces the examples; metrics still use them"
     try:
-        made = make(app, job.spec.seed, job.spec.app.config, job.spec.model.local_parameters)
+        made = make(app, job.spec.seed, job.spec.settings().common, job.spec.model.local_parameters)
     except Exception as error:  # a job that starts from a file may do without `initial`
         yield f"  the tensors are not known: `initial` raised {described(error)}"
         return

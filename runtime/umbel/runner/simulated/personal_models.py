@@ -6,6 +6,7 @@ from umbel.client.best_personal import BEST
 from umbel.client.files import write_tensors
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.api import Client
+from umbel.sdk.data_names import file_metadata
 from umbel.simulation.baselines import Baseline
 from umbel.simulation.clients import Clients
 from umbel.simulation.one_by_one import OneByOne
@@ -36,6 +37,7 @@ class PersonalModels:
         if self._local is None or not isinstance(simulator, Simulator):
             return
         metadata = {**FILE_METADATA, "job_uid": self._run.facts.uid, "round": str(simulator.version)}
+        metadata |= file_metadata(self._local.plan.config.common)
         for name in self._names:
             folder = self._run.silo_state(name)
             folder.mkdir(parents=True, exist_ok=True)

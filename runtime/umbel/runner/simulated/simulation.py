@@ -31,6 +31,7 @@ from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_w
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.simulated.tracked import tracked
 from umbel.runner.status import Status
+from umbel.sdk.data_names import file_metadata
 from umbel.server.initial_model import InitialModelError
 from umbel.server.storage import tensors
 from umbel.server.storage.model_uri import ModelUriError
@@ -170,6 +171,7 @@ class _Progress:
         personal: PersonalModels,
     ) -> None:
         self._personal = personal
+        self._about = file_metadata(simulator.clients.plan.config.common)
         self._run = run
         self._simulator = simulator
         self._presenter = presenter
@@ -217,7 +219,7 @@ class _Progress:
         """The initial model is no result of a simulation that has failed or was stopped in round 1."""
         simulator = self._simulator
         if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
-            tensors.write_model(self._run.model, simulator.layout, simulator.model)
+            tensors.write_model(self._run.model, simulator.layout, simulator.model, self._about)
             self._personal.write_last(simulator)
         else:
             self._run.model.unlink(missing_ok=True)
@@ -225,7 +227,7 @@ class _Progress:
     def _keep_if_best(self, record: RoundRecord) -> None:
         """The simulator still has this round's model."""
         if record.best:
-            tensors.write_model(self._run.best, self._simulator.layout, self._simulator.model)
+            tensors.write_model(self._run.best, self._simulator.layout, self._simulator.model, self._about)
             self._personal.write_best(self._simulator)
             self._best = record.best
 

@@ -82,9 +82,19 @@ class CheckpointStore:
 
     ``uid``: the job's UID. Checkpoints of another job are refused. ``epoch``: the server epoch. Once a server with a
     later epoch has written here, this one cannot write any more. ``read_only``: the directory is another server's.
+    ``about``: further metadata for each model's file.
     """
 
-    def __init__(self, directory: Path, uid: str, epoch: int = 0, *, read_only: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        uid: str,
+        epoch: int = 0,
+        *,
+        read_only: bool = False,
+        about: Mapping[str, str] | None = None,
+    ) -> None:
+        self._about = about
         self.directory = directory
         self._uid = uid
         self._epoch = epoch
@@ -122,7 +132,7 @@ class CheckpointStore:
             self._check_fence()
             shutil.rmtree(temporary, ignore_errors=True)
             temporary.mkdir()
-            digests = {MODEL: tensors.write_model(temporary / MODEL, layout, model)}
+            digests = {MODEL: tensors.write_model(temporary / MODEL, layout, model, self._about)}
             for file in (STRATEGY, MASTERS):
                 if arrays := {n: a for n, a in strategy_state.items() if n.startswith(MASTER) == (file == MASTERS)}:
                     digests[file] = tensors.write_arrays(temporary / file, arrays)

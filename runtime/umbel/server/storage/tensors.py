@@ -40,13 +40,13 @@ NAMES = {code: name for name, code in CODES.items()}
 Spec = tuple[str, str, tuple[int, ...], int]  # name, dtype, shape, bytes
 
 
-def write_model(path: Path, layout: Layout, model: NDArray[np.uint8]) -> str:
-    """Write a model. Returns the hexadecimal SHA-256 of the file. Raises OSError."""
+def write_model(path: Path, layout: Layout, model: NDArray[np.uint8], about: Mapping[str, str] | None = None) -> str:
+    """Write a model, with ``about`` among its metadata. Returns the hexadecimal SHA-256 of the file. Raises OSError."""
     specs = [(t.name, t.dtype, t.shape, t.nbytes) for t in layout.tensors]
     metadata = {"buffers": json.dumps([t.name for t in layout.tensors if t.buffer])}
     if layout.frozen:
         metadata["frozen"] = json.dumps(dict(layout.frozen))
-    return _write(path, specs, [model.data], {**FILE_METADATA, **metadata})
+    return _write(path, specs, [model.data], {**FILE_METADATA, **metadata, **(about or {})})
 
 
 def write_arrays(path: Path, arrays: Mapping[str, Array]) -> str:

@@ -1,0 +1,129 @@
+"""The names of a job's features and classes, ``spec.data``, and the checks of a silo's data against them.
+
+A model knows its inputs and outputs only by position. If silos order their columns or number their classes differently,
+their models are averaged all the same, and the result is wrong. So the job declares both once.
+
+The names travel to the user's code within the job's settings, under `KEY`. So they reach every process that has a
+context, and they are among the terms that a silo approves.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from umbel.common.failure import DATA
+from umbel.errors import UmbelError
+from umbel.manifest.merging import DATA_KEY as KEY
+
+MOST_LISTED: Final = 10
+
+
+class DataMismatch(UmbelError, ValueError):
+    """A silo's data is not what the job declares. The text has the names, and stays in the silo."""
+
+    failure = DATA
+
+
+@dataclass(frozen=True, slots=True)
+class DataNames:
+    """The features and classes that a job declares in ``spec.data``. `umbel.read_names` returns them.
+
+    Attributes:
+        features: The names of the model's input columns, in their order. It is empty if the job declares none.
+        classes: The names of the classes. A class's number is its position. It is empty if the job declares none.
+
+    Example:
+        >>> umbel.DataNames(classes=("ash", "beech")).class_numbers(["beech", "beech"]).tolist()
+        [1, 1]
+    """
+
+    features: tuple[str, ...] = ()
+    classes: tuple[str, ...] = ()
+
+    def select_features(self, table: Any) -> Any:
+        """Returns the declared columns of a DataFrame in the declared order, and leaves out all others.
+
+        Args:
+            table: A DataFrame of pandas or Polars.
+
+        Raises:
+            UmbelError: The table lacks a feature, or has one twice.
+        """
+        if not self.features:
+            raise UmbelError("select_features: the job declares no features; list them in spec.data.features")
+        if not is_frame(table):
+            raise TypeError(f"select_features: a {type(table).__name__} has no named columns; give a DataFrame")
+        found = Counter(table.columns)
+        if missing := [name for name in self.features if name not in found]:
+            raise DataMismatch(
+                f"spec.data.features: the table lacks {listed(missing)}; add or rename these columns "
+                f"(it has {listed(list(found))})"
+            )
+        if twice := [name for name in self.features if found[name] > 1]:
+            raise DataMismatch(f"spec.data.features: the table has {listed(twice)} more than once; keep one of each")
+        return table[list(self.features)]
+
+    def class_numbers(self, labels: Iterable[Any]) -> NDArray[np.int64]:
+        """Returns the job's number for each label. It is the same in every silo, whichever classes the silo has.
+
+        Args:
+            labels: One label for each example. They are compared as text, so ``1`` is the class ``"1"``.
+
+        Raises:
+            UmbelError: A label is not among the classes.
+        """
+        if not self.classes:
+            raise UmbelError("class_numbers: the job declares no classes; list them in spec.data.classes")
+        if isinstance(labels, str) or len(getattr(labels, "shape", (0,))) != 1:
+            raise TypeError("class_numbers: give a list or one column of labels, as in class_numbers([label])")
+        numbers = {name: number for number, name in enumerate(self.classes)}
+        names = [str(label) for label in (labels.tolist() if hasattr(labels, "tolist") else labels)]
+        if unknown := sorted(set(names) - numbers.keys()):
+            raise DataMismatch(
+                f"spec.data.classes: the labels {listed(unknown)} are not among the job's classes, "
+                f"{listed(self.classes)}; rename them, or leave these examples out"
+            )
+        return np.array([numbers[name] for name in names], np.int64)
+
+
+NO_NAMES: Final = DataNames()
+
+
+def names_in(settings: Mapping[str, Any]) -> DataNames:
+    """Returns the names that are among a job's settings."""
+    declared = settings.get(KEY)
+    return DataNames(tuple(declared.get("features", ())), tuple(declared.get("classes", ()))) if declared else NO_NAMES
+
+
+def file_metadata(settings: Mapping[str, Any]) -> dict[str, str]:
+    """Returns what the file of a model with these settings says about its features and classes."""
+    return {kind: json.dumps(names) for kind, names in settings.get(KEY, {}).items()}
+
+
+def names_of_file(metadata: Mapping[str, str]) -> DataNames:
+    """Reads what `file_metadata` has made. Another program may have used these keys for something else."""
+
+    def read(kind: str) -> tuple[str, ...]:
+        try:
+            names = json.loads(metadata.get(kind, "[]"))
+        except ValueError:
+            return ()
+        return tuple(names) if isinstance(names, list) and all(isinstance(name, str) for name in names) else ()
+
+    return DataNames(read("features"), read("classes"))
+
+
+def is_frame(value: Any) -> bool:
+    return hasattr(value, "columns") and len(getattr(value, "shape", ())) == 2 and hasattr(value, "dtypes")
+
+
+def listed(names: Sequence[Any]) -> str:
+    """Returns the first names, as one line of bounded length."""
+    return ", ".join(repr(str(name)[:60]) for name in names[:MOST_LISTED]) + " …" * (len(names) > MOST_LISTED)
