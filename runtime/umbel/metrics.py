@@ -160,7 +160,8 @@ def dice(labels: Any, predictions: Any, label: Label = None) -> float:
     """Returns the Dice coefficient over all pixels of all images.
 
     Args:
-        labels: The true class of each pixel.
+        labels: The true class of each pixel. Channels are not told from other axes, so for masks with a channel for
+            each region, measure each channel by itself, or use `dice_by_case`.
         predictions: The predicted class of each pixel.
         label: The class to measure, ``"macro"`` for the mean over all classes that occur, or ``"foreground"`` for that
             mean without class 0. By default it is class 1, and only the classes 0 and 1 may occur.

@@ -142,7 +142,7 @@ def _print_result(run: RunDirectory, ended: SimulationResult) -> None:
     click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")
     if run.model.exists():
         click.echo(f"model   {short(run.model)}")
-    if ended.best:
+    if ended.best and run.best.exists():
         click.echo(f"best    {short(run.best)} ({ended.best})")
     if personal := run.personal_best:
         click.echo(f"        measured on each silo's own model, {short(personal)}")

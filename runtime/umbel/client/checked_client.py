@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from umbel.client import initial, notices, sent_rounds
+from umbel.client import initial, notices, own_metrics, sent_rounds
 from umbel.client.notices import Notices
 from umbel.client.ranks.place import ALONE, Place
 from umbel.client.state import ClientFiles
@@ -242,6 +242,9 @@ class CheckedClient(UserCodeCaller):
     def _evaluated(self, batch: TaskBatch) -> Result:
         (found,) = self._participant.evaluate(batch)
         assert isinstance(found, Measurement), "a fault is raised"
+        if self.files is not None:
+            own = own_metrics.OwnEvaluation(batch.round, found.examples, found.metrics)
+            own_metrics.note(self._info.state, self.job.uid, own)
         return EvaluationReply.of(found.examples, found.metrics)
 
     # ---- for the caller

@@ -186,6 +186,10 @@ def spent(runs: Sequence[ComparedRun], cost: ComparisonColumn) -> dict[int, floa
 def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[ComparisonColumn]:
     for name in metric_names(variants):
         yield ComparisonColumn(name, partial(_final, name), number)
+    if any(record.best for variant in variants for run in variant.runs for record in run.records):
+        for name in metric_names(variants):
+            yield ComparisonColumn(f"kept {name}", partial(_kept, name), number)
+        yield ComparisonColumn("kept round", _kept_round, _count)
     yield ComparisonColumn("rounds", _rounds, _count)
     yield from costs()
     if target:
@@ -196,6 +200,15 @@ def _columns(variants: Sequence[Variant], target: Target | None) -> Iterator[Com
 
 def _final(metric: str, run: ComparedRun) -> float | None:
     return _last(run).get(metric)
+
+
+def _kept(metric: str, run: ComparedRun) -> float | None:
+    """Returns a metric of the model that spec.model.keep has kept."""
+    return next((headline(record).get(metric) for record in reversed(run.records) if record.best), None)
+
+
+def _kept_round(run: ComparedRun) -> float | None:
+    return next((record.round for record in reversed(run.records) if record.best), None)
 
 
 def _last(run: ComparedRun) -> dict[str, float]:

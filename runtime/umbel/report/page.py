@@ -158,6 +158,8 @@ def _rounds(records: Sequence[Record], listed: int) -> Iterable[str]:
     yield section("Rounds", report_charts.grouping_note(len(records)), figures)
     yield _table(records, listed)
     yield from _clipped(records)
+    if any(record.below_threshold for record in records):
+        yield '<p class="note">Some metrics are withheld, since too few silos or examples are behind them.</p>'
 
 
 def _phases_shown(records: Sequence[Record]) -> tuple[str, Sequence[str]]:

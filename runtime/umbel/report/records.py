@@ -54,6 +54,12 @@ class Record:
     departures: Mapping[str, int] = field(default_factory=dict)  # from the algorithm's paper, by kind
     test: Mapping[str, float] = field(default_factory=dict)  # on a simulation's central test set
     spread: Mapping[str, Mapping[str, float]] = field(default_factory=dict)  # over a simulation's clients, by metric
+    best: bool = False  # spec.model.keep has kept this round's model
+
+    @property
+    def below_threshold(self) -> bool:
+        """Whether a metric was withheld because too few silos or examples are behind it."""
+        return any(self.withheld.get(reason) for reason in ("below_min_cohort", "below_min_examples"))
 
 
 def parse(data: Mapping[str, Any]) -> Record:
@@ -86,6 +92,7 @@ def parse(data: Mapping[str, Any]) -> Record:
         test=_finite(data.get("test")),
         spread={str(name): _finite(values) for name, values in (data.get("spread") or {}).items()},
         update_error=float(data.get("updateError") or 0.0),
+        best=bool(data.get("best")),
     )
 
 

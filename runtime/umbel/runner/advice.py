@@ -24,7 +24,11 @@ TOLD_AT_ONCE = (reasons.QUORUM_NOT_ELIGIBLE, reasons.TOO_FEW_EXAMPLES)
 # At first the clients may still be importing their libraries.
 TOLD_LATER = (reasons.QUORUM_NOT_CONNECTED, reasons.WAITING_FOR_MEMBERS)
 LATER_SECONDS = 20.0
-BELOW_THRESHOLD = ("below_min_cohort", "below_min_examples")  # the server's reasons to withhold a metric
+
+
+def threshold_text(silos: int, examples: int) -> str:
+    least = f"{silos} silos with {examples} examples"
+    return f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
 
 
 class SiloNotices:
@@ -94,7 +98,7 @@ class AdvisingPresenter:
 
     def _missing(self, status: Status) -> Iterator[str]:
         for record in self._rounds.new(status):
-            if any(record.withheld.get(reason) for reason in BELOW_THRESHOLD) and self._is_new("withheld"):
+            if record.below_threshold and self._is_new("withheld"):
                 yield self._threshold(record.invited)
             yield from (f"round {record.round}: {text}" for text in unexplained(record.departures, self._once))
         if status.message.endswith((UNCHANGED, SOME_ENDED, TOO_FEW)) and self._is_new(UNCHANGED):
@@ -104,8 +108,7 @@ class AdvisingPresenter:
         """Under secure aggregation, a metric is left out of the sum before it is known which silos drop out."""
         privacy = self._privacy
         spare = max(0, invited - (self._quorum or invited)) if privacy.secure_aggregation else 0
-        least = f"{privacy.min_cohort + spare} silos with {privacy.min_examples} examples"
-        text = f"a metric is not shown unless at least {least} have reported it (spec.privacy)"
+        text = threshold_text(privacy.min_cohort + spare, privacy.min_examples)
         reason = f"minCohort is {privacy.min_cohort}, and {spare} of {invited} may drop out of a secure sum"
         return f"{text}: {reason}" if spare else text
 

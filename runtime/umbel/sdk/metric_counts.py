@@ -18,6 +18,7 @@ from umbel.tensors.layout import Array
 Label = int | Literal["macro", "foreground"] | None
 CurveLabel = int | Literal["macro", "weighted"] | None
 
+SCAN_AXES = 4  # cases, and three of space
 NOT_FINITE = "there are no values, or one is not finite"
 
 
@@ -95,9 +96,13 @@ def by_class(name: str, labels: Any, predictions: Any, label: Label) -> Pooled:
         remedy = 'turn scores into classes, and with more than two, give label=CLASS or label="macro"'
         raise (_no_classes(name, count, remedy) if error.finite else input_error(name, NOT_FINITE)) from None
     one_image = labels.ndim > 2 and len(labels) == 1
-    if label in ("macro", "foreground") and not one_image and all(max(divmod(key, CLASSES)) < 2 for key in cells):
+    binary_mean = label in ("macro", "foreground") and all(max(divmod(key, CLASSES)) < 2 for key in cells)
+    if binary_mean and not one_image:
         require_one_column(name, labels)
     _not_one_hot(name, labels)
+    if binary_mean and labels.ndim > SCAN_AXES and min(labels.shape[1:]) > 1:
+        remedy = "make one metric of each channel, as of labels[:, 0], or use dice_by_case"
+        raise input_error(name, f"the masks have channels, and {label!r} is a mean over classes; {remedy}")
     return Pooled.of(kind, dict(cells))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import pytest
 import yaml
 from commands import umbel
 
+from umbel.client import own_metrics
 from umbel.common import kept_log
 from umbel_operator.agent.backends.local import directory
 from umbel_operator.agent.backends.local.records import Owner
@@ -59,6 +61,14 @@ def test_log_and_model_of_a_client_outside_a_pod(tmp_path: Path) -> None:
     assert umbel("agent", "logs", "digits", "--uid", "2", *where) == "older\nnewer\n"
     assert "11111111, 22222222; name one with --uid" in umbel("agent", "logs", "digits", *where, fails=True)
     assert "no state of this job" in umbel("agent", "logs", "other", *where, fails=True)
+
+    show = ("agent", "metrics", "digits", "--uid", "2", *where)
+    assert "has no metrics here" in umbel(*show, fails=True)
+    for job, round_, loss in (("earlier", 3, 1), ("j", 1, 9), ("j", 1, 0.5), ("j", 2, math.nan)):
+        own_metrics.note(folder / "state", job, own_metrics.OwnEvaluation(round_, 20, {"loss": loss}))
+    with (folder / "state" / own_metrics.FILE).open("a") as file:
+        file.write('[]\n{"job": "j", "rou')
+    assert umbel(*show) == "round  examples  loss\n    1        20   0.5\n    2        20     -\n"
 
     out, stored = tmp_path / "out", folder / "state/model.safetensors"
     fetch = ("agent", "model", "digits", "--uid", "2", "-o", out, *where)

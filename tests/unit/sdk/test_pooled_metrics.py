@@ -123,6 +123,7 @@ def test_only_scores_that_are_too_close_get_a_notice():
     [
         (metrics.auc, [0, 1], [[0.5, 0.5], [0.1, 0.9]], r"scores\[:, 1\]"),
         (metrics.auc, [-1, 1], [0.5, 0.5], "labels == CLASS"),
+        (partial(metrics.dice, label="macro"), np.ones((1, 3, 2, 2, 2)), np.ones((1, 3, 2, 2, 2)), "have channels"),
         (metrics.recall, [0, 2], [0, 1], 'label="macro"'),
         (metrics.recall, [0, 1], [0.2, 0.9], "turn scores into classes"),
         (metrics.f1, ["ill"], ["well"], "classes as integers"),

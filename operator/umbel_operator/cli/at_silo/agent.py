@@ -42,7 +42,7 @@ for command in (
     *(agent_approvals.pending, agent_approvals.approve, agent_approvals.deny, agent_series.series_command),
     *(agent_join.join_command, agent_upkeep.check_command, agent_upkeep.uninstall_command),
     *(agent_results.logs, agent_results.model, agent_privacy.fingerprint_command, agent_privacy.ledger_command),
-    *(agent_audit.audit_command, agent_show.show_command),
+    *(agent_audit.audit_command, agent_show.show_command, agent_results.metrics),
 ):
     agent.add_command(command)
 

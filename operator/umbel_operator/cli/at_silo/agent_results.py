@@ -1,4 +1,4 @@
-"""``umbel agent logs`` and ``model``: what a job's client has left in the silo, for the silo's administrator."""
+"""``umbel agent logs``, ``metrics`` and ``model``: what a job's client has left in the silo, for its administrator."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from typing import Any, BinaryIO, TypeVar
 import click
 
 from umbel.cli.options import OUT
+from umbel.client import own_metrics
 from umbel.common import kept_log
+from umbel.common.failure import bounded
 from umbel.errors import CliError
 from umbel_operator import access, kube, names
 from umbel_operator.agent.backends.local import directory
@@ -41,6 +43,27 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
     if not state.copy(text, on_volume=kept_log.parts(kept_log.CLIENT), in_folder=kept_log.parts(directory.LOG)):
         raise CliError(f"{state.job}: has no log; its client has not started, or has a version before Umbel 0.2")
     click.echo(text.getvalue().decode(errors="replace"), nl=False)
+
+
+@click.command("metrics")
+@click.argument("job")
+@UID
+@IMAGE
+@silo_options
+def metrics(job: str, uid: str, image: str, **where: Any) -> None:
+    """Print how each round's model of JOB did on this silo's own held-out data."""
+    state, content = StoredClientState(job, uid, image, AgentState.of(**where)), io.BytesIO()
+    state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
+    if not (found := own_metrics.parse(content.getvalue())):
+        raise CliError(f"{state.job}: has no metrics here; its client has not evaluated yet, or has Umbel 0.3 or older")
+    titles = list(dict.fromkeys(name for each in found for name in each.metrics))
+    rows = [["round", "examples", *map(bounded, titles)]]
+    for each in found:
+        values = (f"{each.metrics[name]:.4g}" if name in each.metrics else "-" for name in titles)
+        rows.append([str(each.round), str(each.examples), *values])
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        click.echo("  ".join(map(str.rjust, row, widths)))
 
 
 @click.command("model")

@@ -20,6 +20,7 @@ from umbel.frameworks.inferred.keras.keras_callbacks import KeptCallbacks
 from umbel.frameworks.inferred.keras.keras_model import ProcessModel
 from umbel.frameworks.inferred.keras.keras_normalization import IN_EVALUATE, normalizations
 from umbel.frameworks.inferred.keras.keras_optimizers import inner, value_of
+from umbel.frameworks.keras.counts import without_counts
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Unsupported, Update
 from umbel.sdk.context import Context, changed
@@ -224,6 +225,8 @@ class KerasClient(Adapter):
             for other in stepped.keys() - _step_counts(model).keys() if solver.active else ():
                 solver.observe(keras_steps.settings_of(other, not stepped[other]), keras_steps.first_weight(other))
             trained, metrics = split(_by_name(returned, model), lambda part: _is_model(part, model))
+            metrics, remarks = without_counts(metrics, model)
+            ctx._progress.remarks += remarks
             if isinstance(trained, list):
                 model.set_weights(trained)
             elif trained not in (None, model) and _shapes(trained) == _shapes(model):  # others are parts or wrappers
@@ -247,9 +250,11 @@ class KerasClient(Adapter):
         finally:
             adapted = {layer.unpooled for layer in given if not np.array_equal(layer.values(), given[layer])}
             self._made.unpooled |= adapted
-        if adapted and isinstance(named := by_name(measured), Mapping):
-            measured = WithRemarks(named)
-            measured.remarks = (IN_EVALUATE,)
+        if isinstance(named := by_name(measured), Mapping):
+            means, remarks = without_counts(named, model)
+            if adapted or remarks:
+                measured = WithRemarks(means)
+                measured.remarks = (IN_EVALUATE,) * bool(adapted) + remarks
         return measured
 
     def _model(self, ctx: Context) -> Any:

@@ -7,7 +7,8 @@ from umbel.client.files import write_tensors
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.api import Client
 from umbel.sdk.data_names import file_metadata
-from umbel.simulation.baselines import Baseline
+from umbel.server.storage.tensors import write_model
+from umbel.simulation.baselines import Baseline, LocalBaseline
 from umbel.simulation.clients import Clients
 from umbel.simulation.one_by_one import OneByOne
 from umbel.simulation.simulator import Simulator
@@ -17,7 +18,7 @@ LAST = "model.safetensors"
 
 
 class PersonalModels:
-    """The writer of single clients' models. It does nothing for a baseline, or if no client is named."""
+    """The writer of single clients' models. The local baseline also writes those of the manifest's silos."""
 
     def __init__(self, run: RunDirectory, app: Client, clients: Clients) -> None:
         self._run = run
@@ -30,10 +31,12 @@ class PersonalModels:
 
     def write_best(self, simulator: Simulator | Baseline) -> None:
         """Call it while the simulator's newest round is the best one."""
-        if self._local is not None and self._local.has_own_models:
+        if isinstance(simulator, LocalBaseline) or (self._local is not None and self._local.has_own_models):
             self._write(simulator, BEST)
 
     def _write(self, simulator: Simulator | Baseline, file: str) -> None:
+        if isinstance(simulator, LocalBaseline):
+            self._write_local(simulator, file)
         if self._local is None or not isinstance(simulator, Simulator):
             return
         metadata = {**FILE_METADATA, "job_uid": self._run.facts.uid, "round": str(simulator.version)}
@@ -42,3 +45,12 @@ class PersonalModels:
             folder = self._run.silo_state(name)
             folder.mkdir(parents=True, exist_ok=True)
             write_tensors(folder / file, self._local.own_model(simulator.newest_for(name)), metadata)
+
+    def _write_local(self, baseline: LocalBaseline, file: str) -> None:
+        plan = baseline.plan
+        for name in baseline.panel:
+            if name in plan.silos or name in self._names:
+                folder = self._run.silo_state(name)
+                folder.mkdir(parents=True, exist_ok=True)
+                model = baseline.start_of([name])[0]
+                write_model(folder / file, baseline.layout, model, file_metadata(plan.config.common))

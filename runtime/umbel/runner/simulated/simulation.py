@@ -22,6 +22,7 @@ from umbel.privacy.opacus import simulation_warnings
 from umbel.report import records
 from umbel.report.units import as_best
 from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
+from umbel.runner.advice import threshold_text
 from umbel.runner.directory import RunDirectory
 from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
@@ -36,7 +37,7 @@ from umbel.server.initial_model import InitialModelError
 from umbel.server.storage import tensors
 from umbel.server.storage.model_uri import ModelUriError
 from umbel.simulation import scripts
-from umbel.simulation.baselines import Baseline
+from umbel.simulation.baselines import Baseline, LocalBaseline
 from umbel.simulation.clients import ClientError
 from umbel.simulation.create_simulator import create_simulator
 from umbel.simulation.details import details
@@ -158,6 +159,12 @@ class _Faults:
             self._shown += 1
             self._presenter.note(text)
 
+    def once(self, text: str) -> None:
+        """Shows a text that is about no client, however many faults there are."""
+        if text not in self._told:
+            self._told.add(text)
+            self._presenter.note(text)
+
 
 class _Progress:
     """The loop around the simulator. It writes each released round to the history, and shows the progress."""
@@ -219,15 +226,20 @@ class _Progress:
         """The initial model is no result of a simulation that has failed or was stopped in round 1."""
         simulator = self._simulator
         if simulator.version or (simulator.end and simulator.end.outcome == "Complete"):
-            tensors.write_model(self._run.model, simulator.layout, simulator.model, self._about)
+            self._write(self._run.model)
             self._personal.write_last(simulator)
         else:
             self._run.model.unlink(missing_ok=True)
 
+    def _write(self, path: Path) -> None:
+        """Clients that train alone have no common model."""
+        if not isinstance(self._simulator, LocalBaseline):
+            tensors.write_model(path, self._simulator.layout, self._simulator.model, self._about)
+
     def _keep_if_best(self, record: RoundRecord) -> None:
         """The simulator still has this round's model."""
         if record.best:
-            tensors.write_model(self._run.best, self._simulator.layout, self._simulator.model, self._about)
+            self._write(self._run.best)
             self._personal.write_best(self._simulator)
             self._best = record.best
 
@@ -236,6 +248,9 @@ class _Progress:
         self._unseen += 1
         for text in unexplained(record.departures, self._explained):
             self._presenter.note(f"round {record.round}: {text}")
+        if record.below_threshold and not self._simulator.clients.plan.baseline:
+            privacy = self._simulator.clients.plan.job.spec.privacy
+            self._faults.once(threshold_text(privacy.min_cohort, privacy.min_examples))
         if record.evaluate or record.train:
             self._last = record
         if self._unseen == RECENT_ROUNDS or time.monotonic() - self._shown >= SHOW_SECONDS:

@@ -1,0 +1,50 @@
+"""Keeps a silo's own metrics in its state directory. Only pooled ones are published, and those can hide that the model
+is bad in one silo, or that its labels are wrong."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import math
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+log = logging.getLogger("umbel.client")
+
+FILE = "own-metrics.jsonl"
+
+
+class OwnEvaluation(NamedTuple):
+    """How the model of a round did on this silo's held-out examples."""
+
+    round: int
+    examples: int
+    metrics: Mapping[str, float]
+
+
+def note(state: Path, job_uid: str, found: OwnEvaluation) -> None:
+    """Appends a line. The job goes on if that fails."""
+    finite = {name: float(value) for name, value in found.metrics.items() if math.isfinite(value)}
+    try:
+        with (state / FILE).open("a", encoding="utf-8") as file:
+            file.write(json.dumps({"job": job_uid, **found._asdict(), "metrics": finite}) + "\n")
+    except OSError as error:
+        log.warning("%s cannot be written, so it lacks round %d: %s", state / FILE, found.round, error.strerror)
+
+
+def parse(content: bytes) -> list[OwnEvaluation]:
+    """Returns the newest job's last evaluation of each round. The job's code can write to the file, and a crash can cut
+    a line, so other lines are skipped."""
+    rounds: dict[int, OwnEvaluation] = {}
+    job = None
+    for line in content.splitlines():
+        with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
+            given = json.loads(line)
+            metrics = {name: float(value) for name, value in given["metrics"].items()}
+            found = OwnEvaluation(int(given["round"]), int(given["examples"]), metrics)
+            if given["job"] != job:
+                job, rounds = given["job"], {}
+            rounds[found.round] = found
+    return [rounds[number] for number in sorted(rounds)]
