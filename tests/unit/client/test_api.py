@@ -18,6 +18,7 @@ def test_the_public_names_are_these():
         "Client",
         "Cohort",
         "Context",
+        "DataNames",
         "Dataset",
         "Evaluation",
         "Evaluations",

@@ -22,7 +22,7 @@ REMEDY = "divide it by the number of examples, or report umbel.metrics.recall or
 
 
 def without_counts(values: Mapping[str, Any], model: Any) -> tuple[dict[str, Any], tuple[Remark, ...]]:
-    """Returns the values that are not the result of one of the model's counting metrics, and a notice for each other."""
+    """Returns the values that are not among the model's counts, and a notice for each of the others."""
     metrics = [inner for metric in getattr(model, "metrics", ()) for inner in getattr(metric, "metrics", [metric])]
     counts = [
         metric.name
