@@ -23,6 +23,8 @@ COMPARED, COMPARED_IN_STEP = 64, 16
 UNIQUE = {
     "spec.silos": ".name",
     "spec.metrics": ".name",
+    "spec.data.features": "",
+    "spec.data.classes": "",
     "spec.model.localParameters": "",
     "spec.server.checkpoint.accessModes": "",
     "spec.server.imagePullSecrets": ".name",

@@ -7,7 +7,6 @@ each of them.
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
@@ -97,8 +96,7 @@ def _settings(spec: Spec) -> Iterator[Fault]:
 
 def _data(spec: Spec) -> Iterator[Fault]:
     for kind, names in spec.data or ():
-        if twice := [name for name, count in Counter(names).items() if count > 1]:
-            yield Fault(f"spec.data.{kind}", f"has {shown(twice[0])} twice", "name each once")
+        yield from _twice(f"spec.data.{kind}", names)
 
 
 def _cohort(spec: Spec) -> Iterator[Fault]:

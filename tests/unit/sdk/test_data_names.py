@@ -136,7 +136,7 @@ def test_the_names_are_approved_and_fixed_but_are_no_config() -> None:
     assert "data" not in json.loads(resolved_manifest(plain))["spec"]
     context = umbel.Context(config=one.spec.settings().of("silo-1"))
     assert (context.config, context.data.classes) == ({"rate": 1}, ("a", "b"))
-    with pytest.raises(umbel.UmbelError, match=r"spec\.data\.features: has .a. twice"):
+    with pytest.raises(umbel.UmbelError, match=r"spec\.data\.features\[1\]: 'a' is already"):
         umbel.Job("a:b", data={"features": ["a", "a"]})
 
 
