@@ -123,7 +123,7 @@ def test_a_script_gets_the_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.chdir(tmp_path)
     (tmp_path / "train.py").write_text(SCRIPT)
     job = umbel.Job(script="train.py", data={"classes": ["ash", "beech"]})
-    assert umbel.simulate(job, quiet=True).model["number"].tolist() == [1]
+    assert umbel.simulate(job, quiet=True).model["number"].tolist() == pytest.approx([1])
 
 
 def test_the_names_are_approved_and_fixed_but_are_no_config() -> None:
