@@ -20,8 +20,9 @@ from numpy.typing import NDArray
 
 from umbel.common.failure import DATA
 from umbel.errors import UmbelError
-from umbel.manifest.merging import DATA_KEY as KEY
+from umbel.manifest.merging import DATA_KEY
 
+KEY: Final = DATA_KEY
 MOST_LISTED: Final = 10
 
 
