@@ -246,6 +246,17 @@ def test_one_answer_401_does_not_end_the_operator(api: Api, proxy: Proxy, operat
     api.kubectl("delete", "fj", "let-in", "--timeout=60s")
 
 
+def test_a_job_beside_the_operator_runs_without_a_finalizer(api: Api, proxy: Proxy, operator: Operator) -> None:
+    """One would block the deletion of that namespace, which takes the operator with it."""
+    install(api, SILOS)
+    operator.start()
+    api.kubectl("apply", "-f", "-", input=json.dumps(manifest("beside", SILOS, "umbel-system")))
+    until(lambda: len(clients(api, "beside")) == 3, "made", told=operator.log)
+    assert not api.kubectl("get", "fj", "beside", "-n", "umbel-system", "-o", "jsonpath={.metadata.finalizers}")
+    api.kubectl("delete", "fj", "beside", "-n", "umbel-system", "--timeout=60s")
+    until(lambda: not clients(api, "beside"), "removed", told=operator.log)
+
+
 def test_objects_of_an_earlier_job_are_replaced(api: Api, proxy: Proxy, operator: Operator) -> None:
     """The earlier job was deleted while no hub ran, and its finalizer removed, as by an uninstallation."""
     install(api, SILOS)
