@@ -62,7 +62,8 @@ def test_metrics_get_the_noise_of_their_share_and_others_stay() -> None:
     values = np.array([it["accuracy"] for it in sent])
     multiplier = values.std() * 500
     assert values.mean() == pytest.approx(0.9, abs=0.001)
-    assert gaussian_epsilon(11 / multiplier**2, 1e-5) == pytest.approx(8.0, rel=0.08)
+    sharing = 3  # the metrics with a range, whether or not a silo sends them
+    assert gaussian_epsilon(sharing * 11 / multiplier**2, 1e-5) == pytest.approx(8.0, rel=0.08)
     assert not silo_privacy.noised(job.noise, {"accuracy": (0.9, 0.901)}, 500, metrics)
 
 

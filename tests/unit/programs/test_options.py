@@ -42,8 +42,8 @@ def test_settings_for_one_dataset_override_those_for_all(tmp_path: Path) -> None
     (tmp_path / "table.yaml").write_text("delimiter: ';'\nallowTrees: false")
     found = tables.from_options(JOB.manifest, [f"a={tmp_path}/table.yaml"], ["b=y, x", "x,y"])
     assert [tables.of_dataset(found, name) for name in "ab"] == [
-        {"names": ["x", "y"], "delimiter": ";", "allowTrees": False},
-        {"names": ["y", "x"], "allowTrees": True},
+        {"names": ["x", "y"], "delimiter": ";", "allowTrees": False, "allowRoundedResults": True},
+        {"names": ["y", "x"], "allowTrees": True, "allowRoundedResults": True},
     ]
 
 

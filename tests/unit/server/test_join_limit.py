@@ -63,7 +63,12 @@ async def test_a_device_above_the_limit_has_to_come_back_unless_its_update_is_aw
         job=job(),
         uid="uid",
         settings=Settings({}),
-        driver=Mock(engine=engine, strategy=SimpleNamespace(scalars=()), coordinator=Mock(weights_feature=None)),
+        driver=Mock(
+            engine=engine,
+            preflights=Mock(due=lambda: False),
+            strategy=SimpleNamespace(scalars=()),
+            coordinator=Mock(weights_feature=None),
+        ),
         sessions=Sessions(),
         uploads=Mock(),
         traffic=traffic,

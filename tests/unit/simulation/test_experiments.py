@@ -122,7 +122,7 @@ for _ in range(2):
 
 def test_workers_take_the_gpus_in_turn(tmp_path: Path) -> None:
     """The client replaces the count of GPUs, since the test's machine has none."""
-    two = "import os, umbel.sdk.device as d\nif d.WORKER in os.environ: d._count = lambda *_: 2"
+    two = "import os, umbel.sdk.device as d\nif d.WORKER in os.environ: d.visible_gpus = lambda *_: 2"
     client(tmp_path, module=two, metrics='loss=int(ctx.device.removeprefix("cuda:"))')
     assert simulate(manifest(tmp_path, silos=4), workers=2).history[-1]["loss"] == 0.5
 
