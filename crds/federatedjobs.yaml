@@ -3809,7 +3809,8 @@ spec:
                           type: string
                           maxLength: 63
                         failure:
-                          description: Why it keeps failing. Code, Memory, Data or Policy.
+                          description: Why it keeps failing, or at the end has failed. Code, Memory, Data
+                            or Policy.
                           type: string
                           maxLength: 63
                         exception:

@@ -53,7 +53,7 @@ def test_a_missed_round_and_a_single_failure_change_no_row_until_the_end(table: 
     play(table, A, B, C)
     assert table.rows("Complete") == [
         SiloRow(A, "Ended", rounds="All"),
-        SiloRow(B, "Ended", rounds="Some"),
+        SiloRow(B, "Ended", "Code", KEY_ERROR.exception, "Some"),
         SiloRow(C, "Ended", rounds="Some"),
     ]
 
@@ -79,11 +79,11 @@ def test_a_silo_that_has_recovered_is_named_again_at_the_end(table: SiloTable) -
     assert (failures(table), failures(table, "Complete")) == (["", "", ""], ["", "", "Code"])
 
 
-@pytest.mark.parametrize(("outcome", "expected"), [("Complete", ["", "", "Code"]), ("Failed", ["", "Code", "Code"])])
-def test_the_failures_of_a_short_job(table: SiloTable, outcome: str, expected: list[str]) -> None:
+@pytest.mark.parametrize("outcome", ["Complete", "Failed"])
+def test_every_silo_that_has_failed_is_named_at_the_end_also_after_a_restart(table: SiloTable, outcome: str) -> None:
     play(table, A, B, failing=C)
     play(table, A, failing=B)
-    assert failures(table, outcome) == expected
+    assert failures(restarted(table), outcome) == failures(table, outcome) == ["", "Code", "Code"]
 
 
 def test_a_client_that_gave_up_is_failing_until_it_joins(table: SiloTable) -> None:

@@ -195,6 +195,8 @@ def _condition(turn: Turn) -> Condition:
         return Condition(reasons.ADMITTED, "False", reasons.STARTING, "its silos are starting its clients")
     if turn.stepped_back is not None:
         message = "it stayed below its quorum, so other jobs go first; then it tries again"
+    elif turn.stage == "Blocked":
+        message = f"the clients of other jobs have not left {named(sorted(turn.busy))}; it starts by itself after them"
     else:
         message = f"other jobs come first in {named(sorted(turn.busy))}; it starts by itself after them"
     return Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_TURN, message)

@@ -14,6 +14,7 @@ from umbel.common import failure, silo_rows
 from umbel.common.silo_rows import SiloRow
 from umbel_operator.conditions import Condition, find
 from umbel_operator.hub import reasons
+from umbel_operator.hub.planning.admission import BEFORE_PLACEMENT
 from umbel_operator.hub.planning.observed import Object
 from umbel_operator.hub.silos.participants import SiloStatus
 from umbel_operator.hub.view import JobView
@@ -21,7 +22,7 @@ from umbel_operator.hub.view import JobView
 REASON_CHARACTERS = 63
 RECOVERED = "Recovered"
 UNREPORTED = (reasons.NO_SUCH_SILO, reasons.NEVER_SEEN, reasons.AGENT_SILENT, reasons.NOT_CREATED)
-SELF_EVIDENT = (reasons.NO_REPORT, "Running", "Suspended", "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
+SELF_EVIDENT = (*BEFORE_PLACEMENT, "Running", "Finished", "ApprovalPending", "Denied", "WaitingForTurn")
 FAILURE_REASONS = {
     failure.CODE: "CodeFailed",
     failure.MEMORY: "OutOfMemory",
@@ -60,7 +61,8 @@ def _current(view: JobView, silo: SiloStatus, said: SiloRow) -> dict[str, str]:
         row = replace(row, failure=silo.failure.reason, exception=silo.failure.exception)
     if view.stage.outcome is not None and not row.rounds and silo.reason == "ApprovalPending":
         row = replace(row, rounds=silo_rows.NONE)  # true whatever the server's version
-    explains = row.state not in (silo_rows.CONNECTED, silo_rows.ENDED) and silo.reason not in SELF_EVIDENT
+    is_well = row.state in (silo_rows.APPROVED, silo_rows.CONNECTED, silo_rows.ENDED)
+    explains = not is_well and silo.reason not in SELF_EVIDENT
     return row.as_json() | ({"reason": silo.reason[:REASON_CHARACTERS]} if explains else {})
 
 

@@ -3,7 +3,7 @@ whether it was in all, some or none of the committed rounds.
 
 It is the one exception to the rule that nothing published is about a single silo. So it keeps no number of a round, and
 shows as little change as it can. One failure is not shown, and neither is the next success. A failure of tasks appears
-only when a round is released. Who has missed a round is told once, when the job has ended.
+only when a round is released. Who has missed a round, or has failed at all, is told once, when the job has ended.
 """
 
 from __future__ import annotations
@@ -50,7 +50,6 @@ class Streak:
     last: Failure | None = None
     failed: int = 0
     good: int = 0
-    ever_good: bool = False
 
 
 class SiloTable:
@@ -67,7 +66,7 @@ class SiloTable:
         known = saved is not None and given.get("known", True)
         self.attendance = Attendance(every, frozenset(given.get("some", ())) | (every or set()), known)
         self._joined = set(given.get("joined", ()))
-        self._kept_failing = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
+        self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
         self._sessions: dict[str, int] = {}  # the newest one of each connected silo
         self._present: set[str] = set()  # in the open attempt
         self._streaks: dict[str, dict[str, Streak]] = {}  # by silo, and by the kind of task
@@ -97,11 +96,12 @@ class SiloTable:
         if self._listed:
             streak = self._streak(silo, kind)
             streak.last, streak.failed, streak.good = failure.shared(self._takes_exceptions), streak.failed + 1, 0
+            self._ever_failed[silo] = streak.last
 
     def succeeded(self, silo: str, kind: str) -> None:
         if self._listed:
             streak = self._streak(silo, kind)
-            streak.good, streak.ever_good = streak.good + 1, True
+            streak.good += 1
             streak.failed *= streak.good < RECOVERED
             self._refused.pop(silo, None)
 
@@ -132,7 +132,6 @@ class SiloTable:
             for streak in streaks.values()
             if streak.last is not None and streak.failed >= KEEPS_FAILING
         }
-        self._kept_failing |= self._shown
 
     def state(self) -> dict[str, Any]:
         """Returns what has to outlive the process, as JSON."""
@@ -141,7 +140,7 @@ class SiloTable:
             **({} if every is None else {"all": sorted(every), "some": sorted(some - every)}),
             "known": self.attendance.known,
             "joined": sorted(self._joined),
-            "failed": {silo: failure.as_json() for silo, failure in self._kept_failing.items()},
+            "failed": {silo: failure.as_json() for silo, failure in self._ever_failed.items()},
         }
 
     # ---- reading
@@ -152,7 +151,6 @@ class SiloTable:
         if phase not in ("Complete", "Failed"):
             return [self._live_row(name) for name in names]
         if self._final is None:
-            self.release()
             self._final = [self._final_row(name, job_failed=phase == "Failed") for name in names]
         return self._final
 
@@ -161,11 +159,8 @@ class SiloTable:
         return _row(silo, state, self._gave_up.get(silo) or self._shown.get(silo))
 
     def _final_row(self, silo: str, *, job_failed: bool) -> SiloRow:
-        """A short job ends before a silo can fail often, so it counts too if no task of a kind has succeeded."""
-        streaks = self._streaks.get(silo, {}).values()
-        last = (it.last for it in streaks if it.last and not it.good and (job_failed or not it.ever_good))
         refusal = self._refused.get(silo) if job_failed else None
-        failure = self._gave_up.get(silo) or refusal or next(last, None) or self._kept_failing.get(silo)
+        failure = self._gave_up.get(silo) or refusal or self._ever_failed.get(silo)
         row = _row(silo, silo_rows.ENDED, failure)
         return replace(row, rounds=self.attendance.of(silo, joined=silo in self._joined))
 
