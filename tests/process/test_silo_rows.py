@@ -52,7 +52,7 @@ def test_a_complete_run_names_the_silos_that_failed(
         *[("All",)] * 3,
         ("Code", "KeyError in client.py, line 8", "None"),
         ("Code", "FileNotFoundError in client.py, line 12", "None"),
-        ("Some",),
+        ("Memory", "Some"),
     ]
     said, page = capsys.readouterr().err, (run.path / "report.html").read_text()
     assert "warning: the job's code failed in silo-4 (KeyError in client.py, line 8), and the job ended with" in said
