@@ -93,6 +93,7 @@ def test_a_client_that_gave_up_is_failing_until_it_joins(table: SiloTable) -> No
     table.joined(A, 7)
     table.left(A, 0)  # the older session
     assert table.rows("Gathering")[0] == SiloRow(A, "Connected")
+    assert failures(table, "Complete") == ["Data", "", ""]
 
 
 def test_an_abandoned_attempt_is_no_round_and_a_restart_loses_none(table: SiloTable) -> None:

@@ -152,17 +152,18 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
         starting=frozenset(name for name, silo in members.items() if silo.reason in BEFORE_PLACEMENT),
         admitted=_was_admitted(obj, observed),
         begun=bool((status.get("round") or {}).get("number")),
-        trains=_trains(names.job_uid(obj), observed),
+        trains=_trains(obj, observed),
         queued=ready < quorum <= ready + queued,
         loading=ready + coming >= quorum,
     )
 
 
-def _trains(uid: str, observed: Observed) -> bool:
+def _trains(obj: Object, observed: Observed) -> bool:
     """A server that runs and cannot be reached is taken to go on as it did."""
-    if observed.server.status is None and server_pod.runs(observed.pod) and uid in observed.queue.turns:
-        return observed.queue.turns[uid].request.trains
-    return is_training(observed.server)
+    if observed.server.status is not None or not server_pod.runs(observed.pod):
+        return is_training(observed.server)
+    before = observed.queue.turns.get(names.job_uid(obj))
+    return before.request.trains if before is not None else _was_admitted(obj, observed)
 
 
 def _was_admitted(obj: Object, observed: Observed) -> bool:

@@ -168,8 +168,11 @@ def _without_a_place(turn: Turn, queue: Queue) -> frozenset[str]:
 def _blocked(turn: Turn, queue: Queue, now: float) -> Turn | None:
     """Returns the job's position if a client of it waits for room that other jobs have, or have just given up. A client
     that lacks room for another reason is like any that fails to start."""
-    lacks = turn.request.lacks
-    held = {silo for silo in lacks if any(_holds(other, silo) for other in queue.others(turn))}
+    if not (lacks := turn.request.lacks):
+        return None
+    # A job that only tries must not send an admitted one back, or the two would take turns without ever training.
+    rivals = [other for other in queue.others(turn) if other.stage == "Admitted" or turn.stage != "Admitted"]
+    held = {silo for silo in lacks if any(_holds(other, silo) for other in rivals)}
     vacated = {silo for silo in lacks.keys() - held if _was_just_vacated(silo, queue, now)}
     if not held and not vacated:
         return None

@@ -90,7 +90,7 @@ class SiloTable:
     def gave_up(self, silo: str, failure: Failure) -> None:
         """The silo's client has ended, because it cannot take part. That holds until the silo joins again."""
         if self._listed:
-            self._gave_up[silo] = failure.shared(self._takes_exceptions)
+            self._gave_up[silo] = self._ever_failed[silo] = failure.shared(self._takes_exceptions)
 
     def failed(self, silo: str, kind: str, failure: Failure) -> None:
         if self._listed:

@@ -219,6 +219,16 @@ def test_a_job_does_not_start_without_a_busy_silo_whatever_happens_while_it_wait
     play([*four(room=9)[:3], Site()], story)
 
 
+def test_jobs_that_find_a_silo_full_of_other_workloads_end_without_it() -> None:
+    async def story(hub: Consortium) -> None:
+        for name in "abc":
+            hub.submit(name)
+        await hub.until_complete("a", "b", "c", seconds=900)
+        assert all(hub.cohorts(job) == [set(SILOS[:3])] * 3 for job in "abc")
+
+    play([*four(room=9)[:3], Site(room=0)], story)
+
+
 def test_a_job_whose_server_gets_no_address_holds_up_no_other() -> None:
     async def story(hub: Consortium) -> None:
         hub.submit("a", server={"expose": {"type": "NodePort"}})
