@@ -37,12 +37,13 @@ ALL = [query for path in FILES for query in queries(read(path)) if query.panel !
 # What shows that something went wrong.
 FAULTS = {
     *("Updates refused A", "Metrics withheld A", "Checkpoints not written A", "Alerts firing A", "Jobs G"),
-    "Reconcile errors A",
+    *("Jobs H", "Silos failing A", "Reconcile errors A"),
 }
 # What may be the same through a whole job: the rounds that it is to have, the examples of its silos, and what encoding
 # saves in whole updates.
 STEADY = {*FAULTS, "Round B", "Rounds committed B", "Jobs C", "Examples behind the last round A", "Bytes moved B"}
 STEADY |= {"Silos of the job B", "Last round A"}  # the number of its silos, which all deliver in every round
+STEADY |= {"Jobs queued A", "Approvals pending A"}  # it is the only job, and its silos approve automatically
 # What says that there is a job, and that it has ended.
 COURSE = {"Job A", "Jobs A", "Jobs by phase A", "Active for A"}
 # Panels whose changes Prometheus may miss, because they are brief or come before its first scrape.
