@@ -124,7 +124,7 @@ def test_absent_mappings_get_the_defaults_of_their_fields() -> None:
     optional.remove("spec.siloSelector.matchLabels")
     optional.discard("spec.siloSelector.resources")  # a default would be an unknown field to an earlier operator
     optional.remove("spec.tracking")  # stays absent, since the server in an older image does not know it
-    optional.remove("spec.strategy.weights")  # likewise
+    optional -= {"spec.strategy.weights", "spec.data"}  # likewise
     optional = {path for path in optional if not path.startswith("spec.analysis")} | {"spec.app"}
     there = {
         path: SPEC[path]["default"] for path in SPEC if SPEC[path].get("type") == "object" and "default" in SPEC[path]

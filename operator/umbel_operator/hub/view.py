@@ -9,7 +9,7 @@ from typing import Any
 from umbel.job import FederatedJob
 from umbel_operator import names
 from umbel_operator.hub.manifests.common import JobIdentity
-from umbel_operator.hub.planning.admission import Admission
+from umbel_operator.hub.planning.admission import JobAdmission
 from umbel_operator.hub.planning.job_stage import JobStage
 from umbel_operator.hub.planning.observed import Object, Observed
 from umbel_operator.hub.settings import HubSettings
@@ -34,7 +34,7 @@ class JobView:
     url: str | None
     model: Mapping[str, Any]
     now: float
-    admission: Admission | None = None
+    admission: JobAdmission | None = None
 
     @property
     def members(self) -> frozenset[str]:

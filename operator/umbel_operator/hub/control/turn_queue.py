@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from umbel_operator.hub.planning.turns import Queue, Turn, next_turn, unknown_turn
+from umbel_operator.hub.planning.turns import JobQueue, Turn, next_turn, unknown_turn
 
 
 class TurnQueue:
@@ -33,10 +33,10 @@ class TurnQueue:
         else:
             self.store(uid, None, now)
 
-    def seen_by(self, uid: str) -> Queue:
+    def seen_by(self, uid: str) -> JobQueue:
         if uid in self._unknown:
-            return Queue({other: turn for other, turn in self._turns.items() if other != uid}, self._vacated)
-        return Queue(self._turns, self._vacated)
+            return JobQueue({other: turn for other, turn in self._turns.items() if other != uid}, self._vacated)
+        return JobQueue(self._turns, self._vacated)
 
     def store(self, uid: str, turn: Turn | None, now: float) -> None:
         """``turn``: None for a job that needs no silo now. There must be no await between `seen_by` and this call."""
@@ -66,7 +66,7 @@ class TurnQueue:
 
     def _wake_others(self, changed: str, *, everybody: bool, now: float) -> None:
         """A job that needs nothing scarce matters only to jobs that do."""
-        queue = Queue(self._turns, self._vacated)
+        queue = JobQueue(self._turns, self._vacated)
         for uid, turn in self._turns.items():
             concerned = uid != changed and uid not in self._unknown and (everybody or turn.competes)
             if concerned and next_turn(turn.request, queue, now) != turn:

@@ -27,7 +27,7 @@ ON_ITS_WAY = (*BEFORE_PLACEMENT, "StillPending", "Submitting", "Starting")
 
 
 @dataclass(frozen=True, slots=True)
-class Admission:
+class JobAdmission:
     """The verdict on a job that has not ended and is not suspended.
 
     ``condition``: the job's condition Admitted. ``turn``: None while it waits for approvals. ``certificates``: whether
@@ -50,7 +50,7 @@ class Admission:
 
 def admission(
     obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, stage: JobStage, now: float
-) -> Admission | None:
+) -> JobAdmission | None:
     """Returns None for a job that is suspended, or whose clients have been told that it has ended."""
     if stage.clients != "Running":
         return None
@@ -59,7 +59,7 @@ def admission(
     if stage.outcome is not None:  # its clients still fetch the final model
         held = observed.queue.turns.get(request.uid)
         turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
-        return Admission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
+        return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
     if (waiting := _approvals(job, silos, clients, request, certified, now)) is not None:
         return waiting
@@ -68,10 +68,10 @@ def admission(
         request, answers = _while_asking(request, silos, clients, stage.started or now, now)
     turn = next_turn(request, observed.queue, now)
     certified = certified or turn.stage not in ("Asking", "Waiting")
-    return Admission(_condition(turn), turn, certified, answers or turn.until)
+    return JobAdmission(_condition(turn), turn, certified, answers or turn.until)
 
 
-def while_waiting(stage: JobStage, verdict: Admission | None, obj: Object, observed: Observed) -> JobStage:
+def while_waiting(stage: JobStage, verdict: JobAdmission | None, obj: Object, observed: Observed) -> JobStage:
     """Returns the stage without a server and a deadline if the job waits."""
     if verdict is None or not verdict.waits:
         return stage
@@ -92,7 +92,7 @@ def _approvals(
     request: Request,
     certified: bool,
     now: float,
-) -> Admission | None:
+) -> JobAdmission | None:
     """Returns the verdict on a job that waits for approvals; None if it does not."""
     pending = [silo.participant.name for silo in silos if silo.reason in reasons.UNAPPROVED]
     patience = job.spec.approval_wait_seconds
@@ -107,7 +107,9 @@ def _approvals(
         message, end = f"{waits} until {timestamp(until)}; lower spec.approvalWaitSeconds to start sooner", until
     else:
         return None
-    return Admission(Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_APPROVAL, message), None, certified, end)
+    return JobAdmission(
+        Condition(reasons.ADMITTED, "False", reasons.WAITING_FOR_APPROVAL, message), None, certified, end
+    )
 
 
 def _while_asking(

@@ -8,7 +8,7 @@ from typing import Any
 
 from umbel_operator.digest import AppliedDigest
 from umbel_operator.hub.planning.ownership import Occupant
-from umbel_operator.hub.planning.turns import Queue
+from umbel_operator.hub.planning.turns import JobQueue
 
 Object = Mapping[str, Any]
 Key = tuple[str, str, str]  # kind, namespace, name
@@ -94,7 +94,7 @@ class Observed:
     invalid: str = ""  # what the API server rejects about an object that the server needs
     earlier_job: Object | None = None  # the job of spec.continueFrom, until the status has recorded it
     earlier_volume: bool = False  # whether its model volume exists
-    queue: Queue = field(default_factory=Queue)  # the turns of all jobs
+    queue: JobQueue = field(default_factory=JobQueue)  # the turns of all jobs
 
 
 def with_written(seen: Observed, written: Iterable[Object]) -> Observed:

@@ -92,7 +92,7 @@ class Turn:
 
 
 @dataclass(frozen=True, slots=True)
-class Queue:
+class JobQueue:
     """The ``turns`` of all jobs by their uids, and when a client was last told to leave each silo."""
 
     turns: Mapping[str, Turn] = field(default_factory=dict)
@@ -102,7 +102,7 @@ class Queue:
         return (other for uid, other in self.turns.items() if uid != turn.request.uid)
 
 
-def next_turn(request: Request, queue: Queue, now: float) -> Turn:
+def next_turn(request: Request, queue: JobQueue, now: float) -> Turn:
     """Returns the job's position, given that of all others."""
     before = queue.turns.get(request.uid) or Turn(request, "Admitted" if request.admitted else "Waiting")
     if still := {silo: names for silo, names in before.request.lacks.items() if silo in request.unclear}:
@@ -116,7 +116,7 @@ def next_turn(request: Request, queue: Queue, now: float) -> Turn:
     return _before_admission(turn, queue, now)
 
 
-def _before_admission(turn: Turn, queue: Queue, now: float) -> Turn:
+def _before_admission(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
     if busy := _needed_by_an_older_job(turn, queue) or _without_a_place(turn, queue):
         return replace(turn, stage="Waiting", since=None, busy=busy)
@@ -128,7 +128,7 @@ def _before_admission(turn: Turn, queue: Queue, now: float) -> Turn:
     return _while_admitted(replace(turn, stage="Admitted", since=now), queue, now)
 
 
-def _while_admitted(turn: Turn, queue: Queue, now: float) -> Turn:
+def _while_admitted(turn: Turn, queue: JobQueue, now: float) -> Turn:
     request = turn.request
     if request.trains or request.queued:
         return replace(turn, since=None, found={} if request.trains else turn.found)
@@ -148,7 +148,7 @@ def _while_admitted(turn: Turn, queue: Queue, now: float) -> Turn:
     return replace(turn, stage="Waiting", since=None, until=now)
 
 
-def _needed_by_an_older_job(turn: Turn, queue: Queue) -> frozenset[str]:
+def _needed_by_an_older_job(turn: Turn, queue: JobQueue) -> frozenset[str]:
     """Returns the silos in which one of the jobs that go first needs the same as this one."""
     for other in queue.others(turn):
         goes_first = other.stage != "Admitted" or other.request.uid in turn.passing
@@ -159,13 +159,13 @@ def _needed_by_an_older_job(turn: Turn, queue: Queue) -> frozenset[str]:
     return frozenset()
 
 
-def _without_a_place(turn: Turn, queue: Queue) -> frozenset[str]:
+def _without_a_place(turn: Turn, queue: JobQueue) -> frozenset[str]:
     admitted = [other for other in queue.others(turn) if other.stage == "Admitted"] if turn.request.limits else []
     limits = turn.request.limits.items()
     return frozenset(silo for silo, limit in limits if sum(other.runs_in(silo) for other in admitted) >= limit)
 
 
-def _blocked(turn: Turn, queue: Queue, now: float) -> Turn | None:
+def _blocked(turn: Turn, queue: JobQueue, now: float) -> Turn | None:
     """Returns the job's position if a client of it waits for room that other jobs have, or have just given up. A client
     that lacks room for another reason is like any that fails to start."""
     if not (lacks := turn.request.lacks):
@@ -192,13 +192,13 @@ def _waits_for(waiting: Turn, holder: Turn) -> bool:
     return any(_holds(holder, silo) for silo in waiting.request.lacks)
 
 
-def _may_be_busy(turn: Turn, silo: str, queue: Queue, now: float) -> bool:
+def _may_be_busy(turn: Turn, silo: str, queue: JobQueue, now: float) -> bool:
     if turn.request.needs[silo] or _was_just_vacated(silo, queue, now):
         return True
     return any(other.runs_in(silo) for other in queue.others(turn))
 
 
-def _was_just_vacated(silo: str, queue: Queue, now: float) -> bool:
+def _was_just_vacated(silo: str, queue: JobQueue, now: float) -> bool:
     return silo in queue.vacated and now < queue.vacated[silo] + LEAVE_SECONDS
 
 
