@@ -80,7 +80,7 @@ def test_the_manuals_steps_run(tmp_path):
     consent = {"allowRoundedResults": True}
     asked, settings = (*study["steps"], *compared, *summarized), {"results": study["results"]}
     steps = analyse(tmp_path, incomplete(), study["columns"], *asked, settings=settings, table=consent)["steps"]
-    assert [step.get("failed") for step in steps] == [None] * 6
+    assert [step.get("failed") for step in steps] == [None] * 7
 
 
 def test_server_and_silos_can_restart_after_a_result_is_known(tmp_path):
