@@ -175,7 +175,7 @@ def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) ->
             fault = f"has shape {array.shape}, but {tuple(shape)} in the model; {remedy} in your code"
         elif marked and dtype in HALVES and array.dtype.name != dtype:
             fault = f"is {array.dtype}, but {dtype} in the model; convert it, or remove the file's metadata `buffers`"
-        elif dtype == "float16" and array.size and max(array.max(), -array.min()) > np.finfo(np.float16).max:
+        elif dtype == "float16" and array.size and _largest(array) > float(np.finfo(np.float16).max):
             fault = "has values that are too large for the model's float16; use bfloat16 or float32"
         else:
             continue
@@ -353,3 +353,8 @@ def _buffers(text: str, names: list[str]) -> list[str]:
     if not isinstance(listed, list) or not all(name in names for name in listed):
         raise ValueError("its metadata `buffers` is not a JSON list of names of its tensors; correct or remove it")
     return listed
+
+
+def _largest(array: Any) -> float:
+    """Returns the largest absolute value, without a copy of the array."""
+    return max(float(array.max()), -float(array.min()))

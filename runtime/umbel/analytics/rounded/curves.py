@@ -44,7 +44,8 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
     else:
         persons = np.stack([counts.sum(axis=1), counts[:, EVENT]], axis=1)
-    independent, weighed = not (repeats or step.weighted_curves), counts
+    independent = not (repeats or step.weighted_curves)
+    weighed: Any = counts
     if step.weighted_curves:
         found = silos.sum("curve_weights", step=index, unit=grid.unit, length=counts.shape[-1])
         # In units of a typical person's weight, in which large ones count more. Five of these hide one person.
