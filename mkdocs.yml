@@ -128,6 +128,8 @@ nav:
       - reference/algorithms.md
       - reference/algorithm-interface.md
       - reference/client-reference.md
+      - reference/inferred.md
+      - reference/runs.md
       - reference/simulation.md
       - reference/server.md
       - reference/exact-results.md

@@ -1,5 +1,5 @@
 """The exit codes of the commands. Schedulers, the agent and the operator decide by them whether to start a process
-again; docs/train/running.md has the table for users."""
+again; docs/reference/runs.md has the table for users."""
 
 from __future__ import annotations
 
