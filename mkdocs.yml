@@ -132,6 +132,9 @@ nav:
       - reference/runs.md
       - reference/simulation.md
       - reference/server.md
+      - reference/objects.md
+      - reference/slurm.md
+      - reference/prometheus.md
       - reference/exact-results.md
       - Hub chart: hub-chart.md
       - Silo chart: silo-chart.md

@@ -74,6 +74,6 @@ def test_the_status_of_a_client_that_ends_by_itself_is_the_jobs(script: Path, st
 
 
 def test_the_table_names_each_scheduler_of_the_section() -> None:
-    page = (ROOT / "docs/silo/hpc.md").read_text("utf-8").partition("## Other schedulers")[2]
+    page = (ROOT / "docs/reference/slurm.md").read_text("utf-8").partition("## Other schedulers")[2]
     for name in ("PBS", "LSF", "Grid Engine", "HTCondor"):
         assert f"\n| {name} | " in page

@@ -141,7 +141,7 @@ def test_every_metric_of_the_server_is_on_a_page_or_known_not_to_be() -> None:
 
 # ---- the page of the docs
 
-DOCS = (ROOT / "docs/hub/monitoring.md").read_text("utf-8")
+DOCS = "".join((ROOT / "docs" / page).read_text("utf-8") for page in ("hub/monitoring.md", "reference/prometheus.md"))
 
 
 @pytest.mark.parametrize("name", OF_A_JOB)
