@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import get_args
 
 import click
 
@@ -28,9 +27,8 @@ from umbel_operator.cli.at_silo import (
     agent_show,
     agent_upkeep,
 )
+from umbel_operator.cli.at_silo.agent_state import BACKEND, STATE_DIR, backend_of, site_to_run
 from umbel_operator.cli.chart_version import CHART_VERSION
-
-BACKENDS = get_args(site.BackendName)
 
 
 @click.group("agent")
@@ -48,7 +46,13 @@ for command in (
 
 
 @agent.command("run")
-@click.option("--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file.")
+@click.option(
+    "--site",
+    "site_file",
+    type=click.Path(path_type=Path),
+    envvar="UMBEL_SITE",
+    help="The silo's site file. Default: $UMBEL_SITE, or that of the agent that last ran on this machine.",
+)
 @click.option(
     "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, from `umbel silo add`. Or use --join."
 )
@@ -57,14 +61,8 @@ for command in (
     type=click.Path(path_type=Path),
     help="Invitation bundle from `umbel silo invite`. Used if the agent has not joined yet.",
 )
-@click.option(
-    "--backend", type=click.Choice(BACKENDS), default="kubernetes", show_default=True, help="Where the clients run."
-)
-@click.option(
-    "--state-dir",
-    type=click.Path(path_type=Path),
-    help="Folder for clients outside pods and for the keys from joining. Default: ~/.local/state/umbel/SILO.",
-)
+@BACKEND
+@STATE_DIR
 @click.option(
     "--hub-secret",
     default="",
@@ -89,10 +87,10 @@ for command in (
 )
 @CHART_VERSION
 def run(
-    site_file: Path,
+    site_file: Path | None,
     hub: Path | None,
     join: Path | None,
-    backend: site.BackendName,
+    backend: site.BackendName | None,
     state_dir: Path | None,
     hub_secret: str,
     kubeconfig: Path | None,
@@ -104,7 +102,9 @@ def run(
 
     The clients keep running when the agent stops, and the next agent takes them over.
     """
-    found = site.load(site_file, backend)
+    site_file, state_dir = site_to_run(site_file, state_dir)
+    found = site.load(site_file)
+    backend = backend_of(found, backend)
     given = {"--hub-secret": hub_secret, "--kubeconfig": kubeconfig, "--namespace": namespace, "--state-dir": state_dir}
     selection.check_options(backend, given)
     if hub is not None and join is not None:

@@ -13,16 +13,13 @@ from umbel_operator.agent.backends.selection import default_directory
 from umbel_operator.agent.join.decisions import JoinError
 from umbel_operator.agent.join.hub_access import join_once
 from umbel_operator.agent.join.store import FileStore
+from umbel_operator.cli.at_silo.agent_state import STATE_DIR
 from umbel_operator.joining import BundleError, read_bundle
 
 
 @click.command("join")
 @click.argument("bundle", type=click.Path(path_type=Path))
-@click.option(
-    "--state-dir",
-    type=click.Path(path_type=Path),
-    help="The agent's state folder, as for `umbel agent run`. Default: ~/.local/state/umbel/SILO.",
-)
+@STATE_DIR
 def join_command(bundle: Path, state_dir: Path | None) -> None:
     """Join the hub that made BUNDLE, once. `umbel agent run` then needs nothing more.
 

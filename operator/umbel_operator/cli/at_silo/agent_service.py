@@ -16,6 +16,7 @@ from umbel.errors import CliError
 from umbel_operator.agent.backends import selection
 from umbel_operator.agent.settings import site
 from umbel_operator.agent.upkeep import service
+from umbel_operator.cli.at_silo.agent_state import backend_of, site_to_run
 from umbel_operator.cli.output import is_special, writing
 
 HELP = """Keep an agent running after you have logged out, and start it again when the machine restarts.
@@ -35,7 +36,10 @@ def command(run: click.Command) -> click.Command:
     ]
 
     def write(cron: bool, output: Path | None, **options: Any) -> None:
-        found = site.load(options["site_file"], options["backend"])
+        # The service gets these as options, because it will not have this shell's variables.
+        options["site_file"], options["state_dir"] = site_to_run(options["site_file"], options["state_dir"])
+        found = site.load(options["site_file"])
+        options["backend"] = backend_of(found, options["backend"])
         names = ("hub_secret", "kubeconfig", "namespace", "state_dir")
         selection.check_options(options["backend"], {f"--{name.replace('_', '-')}": options[name] for name in names})
         words = [sys.executable, "-m", "umbel", "agent", "run", *_words(run, options)]

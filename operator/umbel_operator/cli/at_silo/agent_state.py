@@ -33,27 +33,31 @@ def _if_given(ctx: click.Context, option: click.Parameter, value: str) -> str | 
     return None if ctx.get_parameter_source(str(option.name)) is ParameterSource.DEFAULT else value
 
 
+SITE = click.option(
+    "--site",
+    "site_file",
+    type=click.Path(path_type=Path),
+    envvar="UMBEL_SITE",
+    help="The silo's site file. Default: $UMBEL_SITE, or that of the agent on this machine or in the cluster.",
+)
+BACKEND = click.option(
+    "--backend",
+    type=click.Choice(get_args(BackendName)),
+    default="kubernetes",
+    callback=_if_given,
+    help="Where the clients run. Default: the backend that the site file has a section for, or kubernetes.",
+)
+STATE_DIR = click.option(
+    "--state-dir",
+    type=click.Path(path_type=Path),
+    envvar="UMBEL_STATE_DIR",
+    help="The agent's folder, for its keys and for clients outside pods. "
+    "Default: $UMBEL_STATE_DIR, or ~/.local/state/umbel/SILO.",
+)
 OPTIONS = (
-    click.option(
-        "--site",
-        "site_file",
-        type=click.Path(path_type=Path),
-        envvar="UMBEL_SITE",
-        help="The silo's site file. Default: $UMBEL_SITE, or that of the agent on this machine or in the cluster.",
-    ),
-    click.option(
-        "--backend",
-        type=click.Choice(get_args(BackendName)),
-        default="kubernetes",
-        callback=_if_given,
-        help="The agent's --backend. Default: the one that the site file has a section for, or kubernetes.",
-    ),
-    click.option(
-        "--state-dir",
-        type=click.Path(path_type=Path),
-        envvar="UMBEL_STATE_DIR",
-        help="The agent's --state-dir. Default: $UMBEL_STATE_DIR, or the agent's default.",
-    ),
+    SITE,
+    BACKEND,
+    STATE_DIR,
     click.option("--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the silo's own cluster."),
     CONTEXT,
     click.option(
@@ -98,11 +102,9 @@ class AgentState:
         if site_file is not None:
             site = load(site_file)
         else:
-            found = _find(backend, state_dir, kubeconfig, namespace, context)
+            found = find_agent(backend, state_dir, kubeconfig, namespace, context)
             site, state_dir, namespace = found.site, found.state_dir or state_dir, found.namespace
-            click.echo(f"silo {site.silo}, in {found.state_dir or f'the namespace {namespace}'}", err=True)
-        backend = backend or ("slurm" if site.slurm else "process" if site.process else "kubernetes")
-        check_backend(site, backend)
+        backend = backend_of(site, backend)
         selection.check_options(backend, of_clusters)
         if backend == "kubernetes" and state_dir is not None:
             raise CliError("--state-dir: is not where an agent in a cluster keeps its state; leave it out")
@@ -139,6 +141,35 @@ class AgentState:
 
 def _connect(kubeconfig: Path | None, context: str | None) -> kube.Kube:
     return kube.Kube.from_kubeconfig(kubeconfig or access.default_kubeconfig(), context)
+
+
+def backend_of(site: SiteFile, given: BackendName | None) -> BackendName:
+    """Returns the given backend, or the one that the site file has a section for. Raises SiteError if they clash."""
+    backend = given or ("slurm" if site.slurm else "process" if site.process else "kubernetes")
+    check_backend(site, backend)
+    return backend
+
+
+def site_to_run(site_file: Path | None, state_dir: Path | None) -> tuple[Path, Path | None]:
+    """Returns the site file and the state directory of an agent that is to start. Raises CliError or SiteError.
+
+    It never looks in a cluster: an agent that it found there would still be running.
+    """
+    if site_file is not None:
+        return site_file, state_dir
+    found = finding.on_this_machine(state_dir)
+    if found is None or found.site_file is None:
+        raise CliError("no agent has run here yet; name its site file with --site or UMBEL_SITE")
+    return found.site_file, found.state_dir
+
+
+def find_agent(
+    backend: BackendName | None, state_dir: Path | None, kubeconfig: Path | None, namespace: str, context: str | None
+) -> finding.FoundAgent:
+    """Returns the agent that the options leave, and tells the user which it is. Raises CliError."""
+    found = _find(backend, state_dir, kubeconfig, namespace, context)
+    click.echo(f"silo {found.site.silo}, in {found.state_dir or f'the namespace {found.namespace}'}", err=True)
+    return found
 
 
 def _find(

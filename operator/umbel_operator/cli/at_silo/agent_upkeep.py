@@ -19,15 +19,15 @@ from umbel_operator.agent.backends.base import BackendError
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 from umbel_operator.agent.upkeep import check, uninstall
+from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
 
 BACKENDS = get_args(BackendName)
-SITE = click.option("--site", "site_file", required=True, type=click.Path(path_type=Path), help="The silo's site file.")
 KUBECONFIG = click.option(
     "--kubeconfig",
     type=click.Path(path_type=Path),
-    help="Kubeconfig for the silo's own cluster. Default: the pod's service account.",
+    help="Kubeconfig for the silo's own cluster. Default: the pod's service account; without a site file, kubectl's.",
 )
 NAMESPACE = click.option(
     "--namespace", default="", help="The agent's namespace. Default: the kubeconfig's, or the pod's."
@@ -41,6 +41,7 @@ NAMESPACE = click.option(
     type=click.Choice(BACKENDS),
     help="Backend to check the site file for. Default: check only the file's format.",
 )
+@STATE_DIR
 @click.option(
     "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, to check whether it is reachable."
 )
@@ -50,8 +51,9 @@ NAMESPACE = click.option(
 @CONTEXT
 @NAMESPACE
 def check_command(
-    site_file: Path,
+    site_file: Path | None,
     backend: BackendName | None,
+    state_dir: Path | None,
     hub: Path | None,
     hub_secret: str,
     volumes: bool,
@@ -60,10 +62,18 @@ def check_command(
     namespace: str,
 ) -> int:
     """Check a site file, and the silo that it describes."""
-    site = load(site_file, backend)
+    as_kubectl = site_file is None
+    if site_file is not None:
+        site = load(site_file, backend)
+    else:
+        found = find_agent(
+            "kubernetes" if volumes or hub_secret else backend, state_dir, kubeconfig, namespace, context
+        )
+        site, site_file, namespace = found.site, found.site_file, found.namespace
+        backend = backend_of(site, backend)
     counts = f"datasets: {len(site.datasets)}, allowed image patterns: {len(site.policy.images)}"
-    click.echo(f"{site_file}: silo {site.silo}, {counts}")
-    if backend in (None, "kubernetes"):
+    click.echo(f"{site_file or 'its site file'}: silo {site.silo}, {counts}")
+    if site_file is not None and backend in (None, "kubernetes"):
         warn_of_changes(site_file)
     _show_open_choices(site)
     if hub is None and not hub_secret and not volumes:
@@ -96,7 +106,7 @@ def check_command(
             async for look in check.secrets(silo, namespace or silo.access.namespace, site):
                 show(look)
 
-    _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret), context=context)
+    _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret), context=context, as_kubectl=as_kubectl)
     return 1 if faults else 0
 
 
@@ -119,7 +129,7 @@ def _show_open_choices(site: SiteFile) -> None:
 @KUBECONFIG
 @NAMESPACE
 def uninstall_command(
-    site_file: Path,
+    site_file: Path | None,
     deployment: str,
     pods: str,
     hub_secret: str,
@@ -132,7 +142,12 @@ def uninstall_command(
 
     The chart runs this command before it is uninstalled.
     """
-    site, end = load(site_file), time.monotonic() + timeout
+    if site_file is not None:
+        site = load(site_file)
+    else:
+        found = find_agent("kubernetes", None, kubeconfig, namespace, None)
+        site, namespace = found.site, found.namespace
+    end = time.monotonic() + timeout
 
     async def work(silo: kube.Kube | None) -> None:
         assert silo is not None
@@ -145,7 +160,7 @@ def uninstall_command(
         await uninstall.remove_clients(silo, here, site, hub_secret, end, click.echo)
         await uninstall.forget(silo, here, site, hub_secret)
 
-    _with_cluster(kubeconfig, work, needed=True)
+    _with_cluster(kubeconfig, work, needed=True, as_kubectl=site_file is None)
 
 
 def _with_cluster(
@@ -153,16 +168,17 @@ def _with_cluster(
     work: Callable[[kube.Kube | None], Awaitable[None]],
     *,
     needed: bool,
+    as_kubectl: bool,
     context: str | None = None,
 ) -> None:
     """Runs ``work`` with a connection to the silo's own cluster if one is ``needed``. Raises CliError for its
-    errors."""
+    errors. ``as_kubectl``: the agent was found with kubectl's kubeconfig, so that is the default here too."""
 
     async def run() -> None:
         if not needed:
             await work(None)
             return
-        given = kubeconfig or context
+        given = kubeconfig or context or as_kubectl
         silo = (
             kube.Kube.from_kubeconfig(kubeconfig or default_kubeconfig(), context) if given else kube.Kube.in_cluster()
         )

@@ -25,11 +25,12 @@ KEY = "site.yaml"
 
 @dataclass(frozen=True, slots=True)
 class FoundAgent:
-    """An agent's site file, and either its state directory or its namespace."""
+    """An agent's site file, and either its state directory and that file's path, or its namespace."""
 
     site: SiteFile
     state_dir: Path | None = None
     namespace: str = ""
+    site_file: Path | None = None
 
 
 def on_this_machine(state_dir: Path | None) -> FoundAgent | None:
@@ -46,7 +47,7 @@ def on_this_machine(state_dir: Path | None) -> FoundAgent | None:
         raise CliError(f"{found[0] / SITE_NOTE}: cannot be read ({error.strerror}); give --site") from None
     if not os.path.isfile(path):
         raise CliError(f"{path}: the site file of the agent in {found[0]} is gone; give --site")
-    return FoundAgent(load(path), state_dir=found[0])
+    return FoundAgent(load(path), state_dir=found[0], site_file=path)
 
 
 async def in_cluster(api: kube.Kube, namespace: str) -> FoundAgent:

@@ -195,7 +195,7 @@ def get(
     click.echo(with_hub(kubeconfig, context, work), err=is_special(out))
 
 
-@model.command("logs")
+@click.command("logs")
 @click.argument("job")
 @click.option("--image", help="Image of the pod that reads the volume; the job's by default.")
 @POD_LABELS
@@ -344,3 +344,5 @@ def _listed(found: list[volumes.ModelVolume]) -> str:
 
 add_alias(model, "ls", "list")
 add_alias(model, "rm", "remove")
+model.add_command(logs)
+add_alias(model, "logs", "logs")  # hides the earlier name of `umbel logs`

@@ -105,3 +105,58 @@ def test_of_several_agents_none_is_picked(cluster: Cluster) -> None:
     assert AgentState.of().site.silo == "north"
     cluster.install("c", "own", "west")
     assert "different site files" in umbel("agent", "pending", fails=True)
+
+
+def test_check_finds_the_agent(cluster: Cluster, tmp_path: Path) -> None:
+    cluster.install("hub", "umbel", "west")
+    assert umbel("agent", "check").startswith("its site file: silo west")
+    site = ran(tmp_path, "north")
+    assert umbel("agent", "check").startswith(f"{site}: silo north")
+    assert umbel("agent", "check", "--namespace", "umbel").startswith("its site file: silo west")
+
+
+def test_a_service_is_told_what_the_environment_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def service() -> str:
+        umbel("agent", "service", "-o", tmp_path / "unit")
+        return (tmp_path / "unit").read_text()
+
+    site = ran(tmp_path, "north", tmp_path / "shared")
+    monkeypatch.setenv("UMBEL_STATE_DIR", str(tmp_path / "shared"))
+    assert f'"--site={site}" "--backend=process" "--state-dir={tmp_path / "shared"}"' in service()
+    monkeypatch.setenv("UMBEL_SITE", str(other := ran(tmp_path, "south")))
+    assert f'"--site={other}"' in service()
+
+
+def test_run_finds_only_an_agent_of_this_machine(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A function stands in for the agent's loop, which needs a hub."""
+    started = []
+
+    async def serve(site: Any, hub: Any, opening: Any, *_: object) -> None:
+        async with opening as opened:
+            started.append((site.silo, hub.state_dir, type(opened.backend).__name__))
+
+    monkeypatch.setattr("umbel_operator.cli.at_silo.agent.serve", serve)
+    monkeypatch.setattr("umbel_operator.logs.set_up", lambda: None)
+    cluster.install("hub", "umbel", "west")
+    assert "--site or UMBEL_SITE" in umbel("agent", "run", fails=True)
+    ran(tmp_path, "north")
+    umbel("agent", "run")
+    assert started == [("north", tmp_path / "home/umbel/north", "ProcessBackend")]
+
+
+def test_uninstall_finds_only_an_agent_in_a_cluster(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A function stands in for the look at Helm's release, and ends the command before it removes anything."""
+
+    async def stay(_: object, namespace: str, __: str) -> str:
+        return f"stays in {namespace}"
+
+    monkeypatch.setattr("umbel_operator.cli.at_silo.agent_upkeep.reason_to_stay", stay)
+    command = ("agent", "uninstall", "--deployment", "agent", "--pods", "app=agent")
+    ran(tmp_path, "north")
+    assert "the cluster has no agent" in umbel(*command, fails=True)
+    cluster.install("hub", "umbel", "west")
+    assert umbel(*command) == "stays in umbel\n"
