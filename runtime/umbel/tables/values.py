@@ -162,8 +162,8 @@ class Converter:
         if {*found.values()} <= self._missing_dates:  # a code need not have the column's order of day and month
             return math.nan
         if DAY_ZERO in found.values():
-            fault = "is what a spreadsheet makes of an empty date, and of one before 1900"
-            remedy = f"write an early date as text, and otherwise empty the cell, or list '{DAY_ZERO}' in `missing`"
+            fault = "is what a spreadsheet makes of an empty date"
+            remedy = f"empty the cell, or list '{DAY_ZERO}' in `missing`"
             raise _BadCell("NotADate", f"{fault}; {remedy}")
         if len({*found.values()}) > 1 and not self._date_order:
             raise _BadCell(

@@ -320,6 +320,39 @@ def test_an_xlsb_sheet_may_have_more_cells_than_a_packed_row(tmp_path):
     assert outcome(written(tmp_path / "t.xlsb", cells)) == [*range(2, 701)]
 
 
+EARLY = [datetime.date(1895, 3, 4), datetime.date(1899, 12, 28), datetime.date(1900, 3, 1)]
+
+
+def days_in(path):
+    with Table.open(path, {"x": {"date": True}}, {}) as table:
+        return next(table.batches())["x"].astype("datetime64[D]").tolist()
+
+
+@pytest.mark.parametrize("far", [False, True])
+@pytest.mark.parametrize("name", ["t.xlsx", "t.xls", "t.ods"])
+def test_dates_before_1900(tmp_path, name, far):
+    cells = {(row, 0): value for row, value in enumerate(["x", *EARLY])} | {(0, 1): "y", (1, 1): -3}
+    assert days_in(written(tmp_path / name, cells | ({(0, 250): "z", (3, 250): 1} if far else {}))) == EARLY
+
+
+def test_early_dates_with_a_time_and_in_other_calendars(tmp_path):
+    moments = [datetime.datetime.combine(day, datetime.time(18)) for day in EARLY]
+    book = openpyxl.Workbook()
+    for value in ["x", *moments]:
+        book.active.append([value])
+    for book.epoch in datetime.datetime(1899, 12, 30), datetime.datetime(1904, 1, 1):
+        book.save(tmp_path / "t.xlsx")
+        assert days_in(tmp_path / "t.xlsx") == EARLY
+
+
+def test_early_dates_as_xlsxwriter_counts_them(tmp_path):
+    """That library is no dependency, so the file gets its mark, and the day number that it writes."""
+    path = written(tmp_path / "t.xlsx", {(0, 0): "x", (1, 0): EARLY[0]})
+    edited(path, "<workbookPr", '<fileVersion appName="xl" rupBuild="4505"/><workbookPr')
+    edited(path, ">-1762<", ">-1763<")
+    assert days_in(path) == EARLY[:1]
+
+
 def test_day_zero_is_no_date(path):
     written(path, {(0, 0): "x", (1, 0): datetime.date(1899, 12, 30), (2, 0): datetime.date(1970, 1, 3)})
     if path.suffix == ".xls":  # xlwt counts from the day after

@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import datetime
 import io
+import math
 from collections.abc import Iterator
 from typing import Any
 
+from umbel.tables.dates import early_date
 from umbel.tables.errors import NO_RESULT, TableError
 from umbel.tables.sheets.sheet import Sheet
 from umbel.tables.sheets.superscripts import marked_number, runs_of
@@ -26,7 +28,7 @@ class XlsLoader:
         except ImportError:
             text = "xls files need xlrd; run pip install xlrd, or save the table as xlsx"
             raise TableError("TableUnreadable", text) from None
-        self._xlrd, self._is_uncalculated = xlrd, BY_XLWT in content
+        self._xlrd, self._is_by_xlwt = xlrd, BY_XLWT in content
         with _parsing():  # merged cells count as formatting
             self._book = xlrd.open_workbook(
                 file_contents=content, logfile=io.StringIO(), ragged_rows=True, formatting_info=True
@@ -48,7 +50,7 @@ class XlsLoader:
                     sheet.put(number, place, int(value) if value.is_integer() and abs(value) < 2**29 else value)
                 elif value != "":
                     sheet.put(number, place, bool(value) if kind == xlrd.XL_CELL_BOOLEAN else value)
-                elif kind == xlrd.XL_CELL_TEXT and self._is_uncalculated:
+                elif kind == xlrd.XL_CELL_TEXT and self._is_by_xlwt:
                     sheet.put_error(number, place, NO_RESULT)
         with _parsing():
             self._mark_numbers(loaded, sheet)
@@ -63,6 +65,8 @@ class XlsLoader:
                 sheet.put(number, place, text)
 
     def _date(self, days: float) -> Any:
+        if -math.inf < days <= -1:
+            return early_date(days, from_1904=bool(self._book.datemode), one_late=self._is_by_xlwt)
         try:
             moment = self._xlrd.xldate_as_datetime(days, self._book.datemode)
         except OverflowError:

@@ -8,7 +8,9 @@ empty cell, so these are looked up in the sheet's XML.
 
 from __future__ import annotations
 
+import datetime
 import io
+import math
 import re
 import shutil
 import zipfile
@@ -20,6 +22,7 @@ from xml.etree import ElementTree
 
 from python_calamine import CalamineError, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
+from umbel.tables.dates import early_date
 from umbel.tables.errors import NO_RESULT
 from umbel.tables.sheets.sheet import Sheet, column_of
 from umbel.tables.sheets.superscripts import marked_number
@@ -31,6 +34,8 @@ AREA = re.compile(r"([A-Z]+)(\d+):([A-Z]+)(\d+)")
 XLSXWRITER = re.compile(
     rb'calcId="124519" ((calcMode="autoNoTable" )?fullCalcOnLoad="1"|calcMode="manual" calcOnSave="0")'
 )
+FROM_1904 = re.compile(rb"""date1904=["'](1|true)["']""")
+ONE_DAY_LATE = re.compile(rb'(?s)rupBuild="4505".*' + XLSXWRITER.pattern)  # openpyxl has only the second part
 SUPERSCRIPT = b"superscript"
 FORMULA_SIGNS = (b't="e"', b"t='e'", b"<f>", b"<f ", b"<f/", b":f>", b":f ", b":f/")
 
@@ -42,9 +47,11 @@ class XlsxLoader:
         file.seek(0)
         self._book, self._archive = CalamineWorkbook.from_filelike(file), archive
         self.visible, self._marked = visible_sheets(self._book), _marked_strings(archive)
+        self._settings = archive.read(BOOK) if BOOK in archive.namelist() else b""
 
     def load(self, name: str) -> Sheet:
         sheet = self._stored(name)
+        self._restore_early_dates(name, sheet)
         for number, place in sheet.zeros if self._may_lack_results(sheet) else ():
             if place not in sheet.calculated and place < sheet.width:
                 sheet.put_error(number, place, NO_RESULT)
@@ -55,8 +62,24 @@ class XlsxLoader:
 
         Other libraries also ask for a new calculation, but one result shows that they have calculated the sheet.
         """
-        book = self._archive.read(BOOK) if BOOK in self._archive.namelist() else b""
+        book = self._settings
         return bool(XLSXWRITER.search(book)) or (b'fullCalcOnLoad="1"' in book and not sheet.calculated)
+
+    def _restore_early_dates(self, name: str, sheet: Sheet) -> None:
+        """Of a date before 1900, calamine keeps only the time of day."""
+        rows = (row.values() if isinstance(row, dict) else row for row in sheet.rows.values())
+        if not any(datetime.time in map(type, row) for row in rows) or not (part := _part_of(self._archive, name)):
+            return
+        from_1904, one_late = (bool(sign.search(self._settings)) for sign in (FROM_1904, ONE_DAY_LATE))
+        with self._archive.open(part) as file:
+            if not any(b">-" in chunk or chunk.startswith(b"-") for chunk in iter(lambda: file.read(1 << 20), b"")):
+                return
+            file.seek(0)
+            for number, place, cell in _cells(file, []):
+                if (text := cell.findtext("v", "")).startswith("-") and place < sheet.width:
+                    is_time = isinstance(sheet.row(number, sheet.width)[place], datetime.time)
+                    if is_time and -math.inf < float(text) <= -1:
+                        sheet.put(number, place, early_date(float(text), from_1904=from_1904, one_late=one_late))
 
     def _see(self, sheet: Sheet, number: int, place: int, cell: ElementTree.Element) -> bool:
         """Notes what calamine would lose of a cell, and returns whether that includes its value."""
