@@ -90,7 +90,7 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
             result = required_results(analysis, done) | _run(asked, ctx, analysis, done)
             published = _published(ctx)
         except ProgramError as error:
-            result = {"failed": f"spec.analysis.steps[{index}].{step.kind}: {error}"}
+            result = {"failed": f"step {index + 1} ({step.kind}): {error}"}
             errors.append(error if isinstance(error, SilosRefused) else ProgramError(result["failed"]))
         done = [*done, {"step": step.kind, "title": step.settings.title, "where": step.settings.where} | result]
         ctx.save({"steps": done, **published})

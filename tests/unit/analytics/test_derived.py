@@ -265,5 +265,5 @@ def test_an_ordinary_table_of_related_columns_is_published(tmp_path, seed, rows)
 
 def test_a_refusal_about_one_column_names_the_steps():
     sums = [PublishedSum(step, "died", 0) for step in (4, 1)]
-    assert "in steps[1] and steps[4], the counts of died" in str(_refusal("counts", sums, 11))
+    assert "in step 2 and step 5, the counts of died" in str(_refusal("counts", sums, 11))
     assert "leave died out" in str(_refusal("counts", sums[:1], 11))

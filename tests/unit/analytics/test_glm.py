@@ -137,7 +137,7 @@ def test_rows_do_not_give_away_a_few_missing_values(tmp_path, table):
 @pytest.mark.parametrize(
     ("extra", "step", "message"),
     [
-        ("male * 2 - 1", {"formula": "sex ~ extra + year"}, r"steps\[0\].glm: separation: .* from extra, so"),
+        ("male * 2 - 1", {"formula": "sex ~ extra + year"}, r"step 1 \(glm\): separation: .* from extra, so"),
         ("male * (year == 2007)", {"formula": "sex ~ body_mass_g + extra"}, "separation: .* from extra, so"),
         ("male * (visits > 4)", {"formula": "sex ~ extra", "adjustForSilo": True}, "separation: .* from extra, so"),
         ("visits * male", {"formula": "extra ~ sex", "family": "Poisson"}, r"separation: .* from sex\[T.male\]"),

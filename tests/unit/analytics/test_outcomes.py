@@ -30,7 +30,7 @@ def test_the_other_steps_are_handed_out(tmp_path) -> None:
     assert rare.keys() == refused.keys() == {"step", "title", "where", "failed"}
     assert "silo-1, silo-2, silo-3 refused glm_survey: InvalidResponse" in refused["failed"]
     assert good == analyse(tmp_path, penguins(), PENGUINS, GOOD)["steps"][0]
-    assert outcome.warning.startswith("2 of 3 steps failed (step 1, 2): spec.analysis.steps[0].glm: fewer than 11")
+    assert outcome.warning.startswith("2 of 3 steps failed (step 1, 2): step 1 (glm): fewer than 11")
     assert "1. Regression This step failed: fewer than 11" in said(outcome.result)
     assert ">Incomplete<" in page("job", outcome.result)
     assert list(frames(outcome.result)) == ["glm3", "glm3.fit"]

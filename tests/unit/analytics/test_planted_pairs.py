@@ -167,7 +167,7 @@ def test_columns_are_compared_if_the_sums_of_one_give_those_of_the_other(kinds, 
     columns = {"logged": {"compute": "log(t)"}, "late": {"compute": "t >= 6"}, "thirds": {"from": "t", "cuts": [3, 6]}}
     steps = map(about, responses, map(step_of, kinds, "ab"))
     _, second = analyse(tmp_path, table_of(0, 2), COLUMNS | columns | {"alias": {"from": "y"}}, *steps)["steps"]
-    assert "together with steps[0]" in second["failed"] if refused else "failed" not in second
+    assert "together with step 1" in second["failed"] if refused else "failed" not in second
 
 
 @pytest.mark.parametrize("size", [1, 4, 10])
@@ -196,7 +196,7 @@ def test_steps_that_differ_by_enough_rows_are_all_published(outcome: dict, tmp_p
 @pytest.mark.parametrize("kind", ["cox", "within"])
 def test_models_within_silos_are_compared_with_each_other(kind: str, tmp_path) -> None:
     _, second = analyse(tmp_path, table_of(0, 2), COLUMNS, step_of(kind, "a"), step_of(kind, "b"))["steps"]
-    assert "together with steps[0] it would reveal the y of fewer than 11 rows; their terms" in second["failed"]
+    assert "together with step 1 it would reveal the y of fewer than 11 rows; their terms" in second["failed"]
 
 
 def test_a_study_with_a_few_missing_values_is_told_its_filter(tmp_path) -> None:
@@ -251,7 +251,7 @@ def test_silos_that_know_no_recodings_still_compare_by_name(tmp_path) -> None:
     steps = step_of("means", "a"), step_of("within", "a"), step_of("linear", "b")
     _, within, last = run(tmp_path, table_of(0, 2), *steps, program=without_questions("union_rec")).result["steps"]
     assert within["unchecked"] is True
-    assert "together with steps[0]" in last["failed"]
+    assert "together with step 1" in last["failed"]
 
 
 def test_silos_without_the_newer_questions_keep_the_older_checks(tmp_path) -> None:
@@ -260,7 +260,7 @@ def test_silos_without_the_newer_questions_keep_the_older_checks(tmp_path) -> No
     first, model, last = run(tmp_path, table_of(0, 2), *steps, program=program).result["steps"]
     assert first["correlations"]["values"][0][1] is not None
     assert first["unchecked"] is model["unchecked"] is True
-    assert "its rows differ from those of steps[0]" in last["failed"]
+    assert "its rows differ from those of step 1" in last["failed"]
 
 
 def test_a_standard_deviation_does_not_give_the_planted_row(tmp_path) -> None:

@@ -148,7 +148,7 @@ def test_curves_that_differ_by_a_few_rows(tmp_path) -> None:
     curve = {"time": "y", "event": "v"}
     steps = {"survival": curve}, {"survival": curve | {"where": "u < 1"}}
     _, second = analyse(tmp_path, rows.assign(u=1 * few, v=1 * (rows.v > 0)), COLUMNS, *steps)["steps"]
-    assert "differ from those of steps[0] by fewer than 11" in second["failed"]
+    assert "differ from those of step 1 by fewer than 11" in second["failed"]
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def _refusal(numbers: str, involved: Sequence[PublishedSum], least: int) -> Prog
     names = " and ".join(dict.fromkeys(found.column for found in involved))
     fault = f"the {numbers} of {names} together reveal fewer than {least} rows"
     if len({found.column for found in involved}) == 1:
-        steps = [f"steps[{index}]" for index in sorted({found.step for found in involved})]
+        steps = [f"step {index + 1}" for index in sorted({found.step for found in involved})]
         if len(steps) == 1:
             return ProgramError(f"{fault}; leave {names} out, or use larger groups")
         remedy = "leave this step out, or change its `where` so that it differs from the others by more rows"

@@ -60,7 +60,9 @@ def _check_withheld(analysis: Analysis, results: Mapping[int, Result], least: in
         unknown -= {other.get("by") for other in results.values()}
         for name in unknown if len(unknown) == 1 else ():
             for source in sorted(withheld & _imputed(analysis, name)):
-                fault = f"the model of steps[{index}] and its columns' means give the {source} that a silo has withheld"
+                fault = (
+                    f"the model of step {index + 1} and its columns' means give the {source} that a silo has withheld"
+                )
                 raise ProgramError(f"{fault}; use {source} in place of {name}, or set adjustForSilo")
 
 

@@ -36,7 +36,7 @@ def check_together(silos: Silos, analysis: Analysis, results: Sequence[Result], 
     for subject in published[-1] if least > 1 else ():
         sets = {index: subjects[subject] for index, subjects in enumerate(published) if subject in subjects}
         if len(sets) > 1 and _set_few_apart(silos, subject[0], sets, least):
-            named = " and ".join(f"steps[{index}]" for index in list(sets)[:-1])
+            named = " and ".join(f"step {index + 1}" for index in list(sets)[:-1])
             fault = f"its rows differ from those of {named} by fewer than {least}, whose {subject[0]} would follow"
             remedy = filter_remedy(_incomplete_columns(analysis, subject[0], {index: results[index] for index in sets}))
             raise ProgramError(f"{fault}; {remedy}. If a silo has very few values of {subject[0]}, leave that out")
@@ -108,7 +108,7 @@ def _check_regression_line(silos: Silos, index: int, means: Mapping[str, Mapping
             return
     for name, sets in unknown.items():
         if _set_few_apart(silos, name, sets, least):
-            fault = f"the model of steps[{index}] and its columns' means give the {name} of fewer than {least} rows"
+            fault = f"the model of step {index + 1} and its columns' means give the {name} of fewer than {least} rows"
             raise ProgramError(f"{fault}; {filter_remedy(other for other in means if other != name)}")
 
 

@@ -39,7 +39,7 @@ def check_union(silos: Silos, analysis: Analysis, results: Sequence[dict[str, An
         if all(part.kind in ("summary", "curves") and part.column == parts[0].column for part in lines):
             continue  # `steps` has made this very search
         if culprits := _revealing(silos, lines, least):
-            others = " and ".join(f"steps[{part.step}]" for part in culprits if part.step < len(results) - 1)
+            others = " and ".join(f"step {part.step + 1}" for part in culprits if part.step < len(results) - 1)
             fault = f"together with {others or 'the other steps'} it would reveal the {culprits[0].column}"
             raise ProgramError(f"{fault} of fewer than {least} rows; {_remedy(analysis, culprits, results)}")
 

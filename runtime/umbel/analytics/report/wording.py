@@ -107,7 +107,8 @@ class Wording:
     def basis(self, step: Json) -> str:
         """Says how many silos and rows are behind a result, and which rows are not; or why there is no result."""
         if "failed" in step:
-            fault = re.sub(r"^spec\.analysis\.steps\[\d+\]\.\w+: ", "", step["failed"])  # the headings count from 1
+            # Umbel 0.3 wrote the manifest's paths, which count from 0.
+            fault = re.sub(r"^(step \d+ \(\w+\)|spec\.analysis\.steps\[\d+\]\.\w+): ", "", step["failed"])
             return "This step failed: " + re.sub(r"steps\[(\d+)\]", lambda it: f"step {int(it[1]) + 1}", fault)
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
