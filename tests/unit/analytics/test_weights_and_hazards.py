@@ -6,12 +6,12 @@ import numpy as np
 import pandas as pd
 import pytest
 import statsmodels.formula.api as smf
-from analyses import COHORT, cohort, lung, rounded
+from analyses import COHORT, LUNG, cohort, lung, rounded
 from lifelines import CoxPHFitter, KaplanMeierFitter
 from lifelines.statistics import proportional_hazard_test
 
 from umbel.analytics.report import frames, page, text
-from umbel.analytics.rounded import numbers
+from umbel.analytics.rounded import curves, numbers
 from umbel.manifest.analysis_checks import faults
 from umbel.manifest.fields.analysis import Analysis
 
@@ -67,8 +67,29 @@ def test_weighted_curves_follow_lifelines(tmp_path):
         weighted, plain = (abs(fit.predict(times).to_numpy() - drawn).mean() for fit in fits)
         assert weighted < min(0.015, plain / 2)
         assert abs(curve["median"] - fits[0].median_survival_time_) <= found["interval"] / 2
-    assert found["logRank"] is None
-    assert "<polygon" not in page("study", result)
+    assert "<polygon" in page("study", result)
+    repeated = rounded(tmp_path, table, COLUMNS, SCORE, {"survival": step}, person="id")
+    assert repeated["steps"][1]["logRank"] is None
+    assert "<polygon" not in page("study", repeated)
+    assert "no confidence intervals and no log-rank test" in " ".join(text(repeated).split())
+
+
+@pytest.mark.parametrize("is_rounded", [True, False])
+def test_weighted_bands_and_tests_equal_those_of_r(tmp_path, monkeypatch, is_rounded):
+    """From survival 3.8: `survfit` with ``robust = TRUE, conf.type = "log-log"``, and the ``rscore`` of `coxph`."""
+    if not is_rounded:
+        monkeypatch.setattr(numbers, "step_above", lambda least: 0.0)
+        monkeypatch.setattr(curves, "to_five", lambda counts: counts)
+    columns = LUNG | {"w": {"compute": "(age / 60)^3"}, "group": {"compute": "age", "cuts": [55, 70]}}
+    step = {"time": "time", "event": "status", "resolution": 1, "interval": 1, "times": [180, 360, 540]}
+    steps = [{"survival": step | {"by": by, "weights": "w", "weightedCurves": True}} for by in ("sex", "group")]
+    by_sex, by_age = rounded(tmp_path, lung(), columns, *steps)["steps"]
+    limits = [(at["low"], at["high"]) for curve in by_sex["curves"] for at in curve["times"]]
+    men, women = [0.5286, 0.7035, 0.2457, 0.4225, 0.1059, 0.2536], [0.7339, 0.9044, 0.4311, 0.6759, 0.2221, 0.4794]
+    assert np.ravel(limits) == pytest.approx(men + women, abs=0.07 if is_rounded else 0.0006)
+    assert [(curve["medianLow"], curve["medianHigh"]) for curve in by_sex["curves"]] == [(197, 303), (345, 520)]
+    tests = [step["logRank"]["statistic"] ** 0.5 for step in (by_sex, by_age)]
+    assert tests == pytest.approx(np.sqrt([11.10338117, 3.910971195]), abs=0.4 if is_rounded else 1e-7)
 
 
 def test_a_curve_that_rests_on_one_weight_is_not_published(tmp_path):

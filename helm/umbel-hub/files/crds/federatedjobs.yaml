@@ -1415,8 +1415,8 @@ spec:
                               minLength: 1
                               maxLength: 63
                             weightedCurves:
-                              description: Weight the curves too, which then have no bands or test. It
-                                needs rounded results.
+                              description: Weight the curves and the log-rank test too. It needs rounded
+                                results.
                               type: boolean
                             robust:
                               description: 'Report robust standard errors for the Cox model. Default:

@@ -159,7 +159,7 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         notes.append("A median that is given as a range contains the median of the exact times.")
     if step.get("weights"):
         weighted = f"Curves and medians are weighted by {words.label(step['weights'])}, and counts are not"
-        notes.append(f"{weighted}. For intervals and a test, see a weighted Cox model.")
+        notes.append(f"{weighted}." + " Intervals and the test use robust variances." * (not step.get("repeated")))
     elif step["cox"] and step["cox"].get("weights"):
         notes.append("The curves and the log-rank test are not weighted; only the Cox model is.")
     if step["crowded"]:
@@ -182,6 +182,8 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         events = "" if cox["events"] is None else f" {cox['events']:,} events."
         stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
         notes = [words.basis(cox) + events, stratified, event, *_weighting(words, cox, "Lin and Wei")]
+        if words.is_rounded and "proportionalHazards" not in cox:
+            notes.append("No test of proportional hazards: it needs a model without weights or robust errors.")
         yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
         yield from _joint_tests(words, cox)
         yield from _proportional_hazards(words, cox)

@@ -75,7 +75,7 @@ def _explanation(words: Wording) -> str:
 
 
 def _has_bands(step: Json) -> bool:
-    return not (step.get("repeated") or step.get("weights"))
+    return not step.get("repeated")
 
 
 def _known(curve: Json) -> list[Json]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -26,7 +27,8 @@ from umbel.analytics.models.curves import (
 from umbel.analytics.models.overlap import CENSORED, EVENT
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.models import cox
-from umbel.analytics.rounded.numbers import rounded_counts, rounded_test, to_five
+from umbel.analytics.rounded.numbers import rounded_counts, rounded_error, rounded_test, to_five
+from umbel.analytics.rounded.weighted_curves import robust_log_rank, robust_variance
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
 from umbel.manifest.fields.analysis import Analysis, Survival
@@ -44,15 +46,19 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         persons = silos.sum("curve_persons", step=index, unit=grid.unit, length=counts.shape[-1])["counts"]
     else:
         persons = np.stack([counts.sum(axis=1), counts[:, EVENT]], axis=1)
-    independent = not (repeats or step.weighted_curves)
     weighed: Any = counts
+    variances: list[Floats | None] = [None] * len(counts)
+    log_rank = partial(exact.log_rank, counts)
     if step.weighted_curves:
         found = silos.sum("curve_weights", step=index, unit=grid.unit, length=counts.shape[-1])
         # In units of a typical person's weight, in which large ones count more. Five of these hide one person.
         totals = found["weights"].sum(axis=(1, 2))
         weighed = found["weights"] * (totals / np.where(totals > 0, found["squares"], 1))[:, None, None]
+        variances = list(map(robust_variance, found["weights"], found["rowSquares"]))
+        log_rank = partial(robust_log_rank, found["weights"], found["rowSquares"])
         result["weights"] = step.weights
-    groups = [_Curve(*own, least, has_band=independent) for own in zip(counts, persons, weighed, strict=True)]
+    of_groups = zip(counts, persons, weighed, variances, strict=True)
+    groups = [_Curve(*own, least, has_band=not repeats) for own in of_groups]
     if not step.interval:
         grid = _default_grid(grid, max(group.last for group in groups))
     tabled = [round(time / grid.unit) for time in step.times or ()] or tabled_moments(counts, grid, least)
@@ -62,7 +68,7 @@ def survival(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         {"level": level} | own.published(grid, tabled) for level, own in zip(levels, groups, strict=True)
     ]
     events = persons[:, EVENT].sum(axis=1)
-    test = None if not independent or small(events, least).any() or not events.any() else exact.log_rank(counts)
+    test = None if repeats or small(events, least).any() or not events.any() else log_rank()
     result["logRank"] = test and rounded_test(test, events[events > 0].min())
     return result | {"cox": cox(silos, ctx, analysis, index, step) if step.formula else None}
 
@@ -79,11 +85,13 @@ class _Curve:
     """The estimate for one group, up to the moment ``last``, at which ``least`` persons are still followed.
 
     ``persons`` counts them by their latest moment, and by that of their first event. ``weighed`` is ``counts`` with
-    any weights. Greenwood's band needs independent rows without weights.
+    any weights, and ``robust`` then replaces Greenwood's variance. The band needs independent rows.
     """
 
-    def __init__(self, counts: Counts, persons: Counts, weighed: Any, least: int, *, has_band: bool) -> None:
-        self._counts, self._least, self._has_band = weighed, least, has_band
+    def __init__(
+        self, counts: Counts, persons: Counts, weighed: Any, robust: Floats | None, least: int, *, has_band: bool
+    ) -> None:
+        self._counts, self._robust, self._least, self._has_band = weighed, robust, least, has_band
         self._size = np.array([counts.sum(), persons[0].sum()])
         self._events = np.stack([counts[EVENT], persons[EVENT]]).cumsum(axis=1)
         self._remaining = self._size[:, None] - np.stack([counts.sum(axis=0), persons[0]]).cumsum(axis=1)
@@ -94,6 +102,11 @@ class _Curve:
         drops = np.diff(events, prepend=0)
         uncensored = to_five(weighed.sum() - weighed[CENSORED].cumsum() + weighed[CENSORED])
         self._survival, variance = product_limit(drops, np.maximum(uncensored - events + drops, drops))
+        if robust is not None:
+            # It is taken where the rounded curve steps, since its own steps would give the times of single events.
+            variance = np.zeros(len(robust))
+            for at in np.flatnonzero(drops):
+                variance[at:] = rounded_error(math.sqrt(robust[at]), max(1, self._events[1, at])) ** 2
         self._band = band(self._survival, variance)
 
     def published(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
@@ -119,6 +132,7 @@ class _Curve:
     def _median(self, grid: TimeGrid) -> dict[str, float | None]:
         """Rounds the exact curve's median to the grid, and its limits outward. None is "not reached"."""
         survival, variance = product_limit(self._counts[EVENT], at_risk_of(self._counts))
+        variance = variance if self._robust is None else self._robust
 
         def crossing(curve: Floats, rounding: Any) -> float | None:
             reached = np.flatnonzero(curve[: self.last + 1] <= 0.5 + 1e-12)

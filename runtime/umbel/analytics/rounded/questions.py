@@ -136,20 +136,21 @@ class RoundedQuestions:
 
     @question
     def curve_weights(self, ctx: QuestionContext, *, step: int, unit: float, length: int) -> dict[str, Any]:
-        """The weights by group, censoring or event, and time. For each group, the sum of the persons' squared ones."""
+        """The weights and their squares by group, censoring or event, and time, and the persons' squares by group."""
         takes_part = self.curve_rows(ctx, step=step)["silos"]
         analysis, own = step_of(ctx, step, Survival)
         if not own.weighted_curves:
             raise Refusal("NotApproved", "the step has no weighted curves")
         groups = _groups_on_grid(analysis, own, unit, length)
-        sums = np.zeros((groups, 2, length))
+        sums, row_squares = np.zeros((2, groups, 2, length))
 
         def weights_by_group() -> Iterator[tuple[Batch, Floats]]:
             for batch, rows, _ in survival_questions.curve_batches(ctx, analysis, own) if takes_part else ():
                 group, weights = batch[own.by] if own.by else np.zeros(rows), survival_questions.weights_of(own, batch)
                 cell = group, batch[own.event], survival_questions.moments_of(batch[own.time], unit).clip(0, length - 1)
-                np.add.at(sums, tuple(axis.astype(np.intp) for axis in cell), weights)
+                for total, values in (sums, weights), (row_squares, weights**2):
+                    np.add.at(total, tuple(axis.astype(np.intp) for axis in cell), values)
                 yield batch, weights * (np.arange(groups)[:, None] == group)
 
         squares = sum((np.square(part).sum(axis=1) for part in by_person(ctx, weights_by_group())), np.zeros(groups))
-        return {"weights": sums, "squares": squares}
+        return {"weights": sums, "rowSquares": row_squares, "squares": squares}

@@ -227,7 +227,7 @@ class Survival(_Rows):
         default=None, description="A column of weights for the Cox model, and with `weightedCurves` for the curves."
     )
     weighted_curves: Flag | None = Field(
-        default=None, description="Weight the curves too, which then have no bands or test. It needs rounded results."
+        default=None, description="Weight the curves and the log-rank test too. It needs rounded results."
     )
     robust: Flag | None = Field(
         default=None, description="Report robust standard errors for the Cox model. Default: true if it has weights."
