@@ -118,6 +118,7 @@ RESTRICTIONS = """\
 | | `strategy.weights` is not available. | A large weight magnifies one update. |
 | differential privacy | `rounds.stopWhen.metric` and `model.keep.metric` must have `min` and `max` in `spec.metrics`. | No other metric is published. |
 | | `continueFrom` is not available. | The budget is planned for one job. |
+| | `results.bySilo` is not available. | The budget covers only pooled results. |
 | `unit: Example` or `Person`, in addition | In `metrics`, a range of accuracy, precision, recall or auc must be 0 to 1. | They are shares of counts. |
 | `unit: Member`, in addition | `strategy.weights` is not available, and `strategy.weighting` must be `Uniform`. | All updates must have the same weight. |
 | | `privacy.secureAggregation` is not available. | The server has to clip each update. |"""  # noqa: E501

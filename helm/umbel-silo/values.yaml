@@ -30,6 +30,8 @@ site: {}
   # policy.privacy.minExamples: Minimum spec.privacy.minExamples that a job must have. Default: 0
   # policy.privacy.allowRulesOnSum: Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows
   #   than minExamples, and trusts the hub to apply the thresholds to the sum. Default: false
+  # policy.privacy.allowResultsBySilo: Allow jobs with spec.results.bySilo. Whoever can read their results then sees
+  #   this silo's own metrics or estimates under its name, also under secure aggregation. Default: false
   # policy.privacy.minSiloRows: Minimum spec.analysis.minSiloRows that an analysis must have. Default: 0
   # policy.privacy.secureAggregation: Weakest spec.privacy.secureAggregation that a job may have. Default: none is
   #   required.

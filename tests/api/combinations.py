@@ -145,6 +145,12 @@ AT_APPLY: list[dict[str, Any]] = [
     {**WEIGHTED, "privacy__secureAggregation": "Everyone"},
     {**WEIGHTED, "privacy__differentialPrivacy": {**NOISE, "unit": "Member"}},
     {**WEIGHTED, "analysis": ANALYSIS},
+    # results by silo
+    {
+        "results__bySilo": True,
+        "privacy__differentialPrivacy": {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1},
+    },
+    {"results__bySilo": True, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
     # the spool
     {**SPOOL, **SINGLE, "strategy__name": "Median"},
     {**SPOOL, "strategy": SCAFFOLD},

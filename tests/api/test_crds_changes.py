@@ -52,6 +52,7 @@ CHANGES: dict[str, tuple[Any, Any]] = {
     "metrics": ([{"name": "accuracy", "better": "Higher"}], [{"name": "accuracy", "max": 2, "better": "Higher"}]),
     "privacy.minCohort": (3, 4),
     "privacy.minExamples": (11, 12),
+    "results.bySilo": (True, False),
     "privacy.allowSmallCohort": (True, False),
     "privacy.allowIndividualRelease": (True, False),
     "limits.maxExamples": (1, 2),

@@ -37,6 +37,7 @@ PRIVACY_TOO_WEAK = "PrivacyTooWeak"
 INVALID_TERMS = "InvalidTerms"
 PEERS_NOT_PINNED = "PeersNotPinned"
 ANALYSIS_NOT_ALLOWED = "AnalysisNotAllowed"
+BY_SILO_NOT_ALLOWED = "ResultsBySiloNotAllowed"
 BUDGET_SPENT = "BudgetSpent"
 STATE_LOST = "StateLost"
 CONTINUING_NOT_ALLOWED = "ContinuingNotAllowed"
@@ -64,6 +65,7 @@ WORDS = {
     INVALID_TERMS: "the agent does not understand the job's terms, or they contradict the rest of its request",
     PEERS_NOT_PINNED: "the job's silos are not those whose keys the silo's policy has pinned",
     ANALYSIS_NOT_ALLOWED: "the silo does not offer all of the analysis's columns, or does not allow its trees or rules",
+    BY_SILO_NOT_ALLOWED: "the silo's policy does not allow results under its name (spec.results.bySilo)",
     BUDGET_SPENT: "the dataset's privacy budget has no room for this job, or its ledger is not open",
     STATE_LOST: "the client's state is lost, and with it the record of what it has sent; start a new job",
     CONTINUING_NOT_ALLOWED: "the earlier job could use data that this job may not see",
@@ -190,6 +192,8 @@ def _terms(client: FederatedClient, site: SiteFile) -> Decision | None:
         return Decision(PRIVACY_TOO_WEAK, f"secureAggregation {level or 'none'}, at least {least.secure_aggregation}")
     if budget is not None and (noise is None or not budget.accepts(noise.unit)):
         return Decision(PRIVACY_TOO_WEAK, f"{client.dataset} needs differentialPrivacy with unit {budget.unit}")
+    if terms is not None and terms.by_silo and not least.allow_results_by_silo:
+        return Decision(BY_SILO_NOT_ALLOWED, "spec.results.bySilo needs policy.privacy.allowResultsBySilo")
     if terms is not None and least.pins is not None and (fault := job_terms.unpinned(client.silo, terms, least.pins)):
         return Decision(PEERS_NOT_PINNED, fault)
     return None

@@ -18,7 +18,7 @@ from umbel.client.transfer import Transfer
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
-from umbel.privacy.terms import ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
+from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 
@@ -67,10 +67,12 @@ class Protection:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
             self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding)
-        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *self.aggregation.features]
+        self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *[BY_SILO] * self.by_silo, *self.aggregation.features]
 
     def disagreement(self, welcome: pb.Welcome) -> str:
         """Returns the first field in which the server's job is not the approved one; empty if there is none."""
+        if (BY_SILO in welcome.features) != self.by_silo:
+            return "spec.results.bySilo"
         differing = (field for field, agrees in _compared(self._terms, self.silo, welcome) if not agrees)
         return next(differing, "")
 
@@ -78,6 +80,11 @@ class Protection:
     def has_budget(self) -> bool:
         """Whether the silo has approved differential privacy, of any unit."""
         return self._terms is not None and self._terms.noise is not None
+
+    @property
+    def by_silo(self) -> bool:
+        """Whether the silo has consented to results under its name. That never holds under differential privacy."""
+        return self._terms is not None and self._terms.by_silo and self._terms.noise is None
 
     @property
     def undebited(self) -> bool:

@@ -1,4 +1,5 @@
-"""The table of settings that are incompatible with secure aggregation, differential privacy or the spool.
+"""The table of settings that are incompatible with secure aggregation, differential privacy, results by silo or the
+spool.
 
 As with `compatibility`, the manifest's refusals and the CRD's rules come from this one table.
 """
@@ -89,6 +90,7 @@ DP_SGD = Setting(
     lambda spec: NOISE.holds(spec) and not MEMBER.holds(spec),
     f"{NOISE.cel} && self.privacy.differentialPrivacy.unit != 'Member'",
 )
+BY_SILO = Setting("results.bySilo", lambda spec: spec.results.by_silo, "self.results.bySilo")
 
 _ENCODED = Setting(
     "an encoded update", lambda spec: spec.compression.updates != "None", "self.compression.updates != 'None'"
@@ -225,6 +227,8 @@ EXCLUSIONS = (
     Exclusion(NOISE, _STOPS, "rounds.stopWhen.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _KEEPS, "model.keep.metric", "which releases no such metric", _RANGE),
     Exclusion(NOISE, _CONTINUED, "continueFrom", "whose budget is planned for one job", "start a new job"),
+    Exclusion(NOISE, BY_SILO, "results.bySilo", "whose budget covers only pooled results", "leave one of the two out"),
+    Exclusion(BY_SILO, POOL, "pool", "since the devices of a pool are never listed", _LIST),
     Exclusion(MASKS, SPOOL, "server.spool", "whose sum is unmasked in memory", "leave one of the two out"),
     Exclusion(
         SPOOL, equals("rounds.mode", "Buffered"), "rounds.mode", "which keeps no earlier models", "use Synchronous"

@@ -25,6 +25,7 @@ SECURE_AGGREGATION, EXAMPLE_PRIVACY = "secure-aggregation", "example-privacy"
 CARRIES = "masks-with-carries"  # comes with SECURE_AGGREGATION, in Hello and in Welcome
 CENSUS = "metric-census"  # in Hello; see `umbel.masking.census`
 ENCRYPTED_SPOOL = "encrypted-spool"  # the feature in Welcome of a server that keeps updates on its disk
+BY_SILO = "results-by-silo"  # in Hello: the silo consents to them; in Welcome: the server publishes them
 OLD_ENCODING = (
     "secure aggregation as in Umbel 0.2, which reveals more than the sum; update that side, or accept this with "
     "`umbel client --allow-old-encoding`, or the site file's policy.privacy.allowOldEncoding, if the model has no "
@@ -97,7 +98,8 @@ class JobTerms:
     ``silos``: each silo's own `config`, by its name. Under secure aggregation every silo is listed; with a program or
     noise, those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
     metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where each silo applies
-    its own. ``spool``: spec.server.spool, if the server may keep updates on its disk.
+    its own. ``spool``: spec.server.spool, if the server may keep updates on its disk. ``by_silo``:
+    spec.results.bySilo, which is the consent to results under the silo's name.
     """
 
     image: str
@@ -123,6 +125,7 @@ class JobTerms:
     program: str = ""
     weights: Mapping[str, int] | None = None
     spool: str | None = None
+    by_silo: bool = False
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -153,6 +156,7 @@ class JobTerms:
             program=spec.app.program or "",
             weights=dict(spec.strategy.weights) if masks and spec.strategy.weights else None,
             spool=spec.server.spool,
+            by_silo=spec.results.by_silo,
         )
 
     @classmethod
@@ -188,10 +192,9 @@ class JobTerms:
 
     @cached_property
     def text(self) -> str:
-        """Has ``weights`` and ``spool`` only if they are set, so that other terms keep their released digests."""
-        fields = {
-            name: value for name, value in asdict(self).items() if name not in ("weights", "spool") or value is not None
-        }
+        """Has the newer fields only if they are set, so that other terms keep their released digests."""
+        unset = {"weights": None, "spool": None, "by_silo": False}
+        fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
     @cached_property
@@ -201,10 +204,9 @@ class JobTerms:
 
 def needs_terms(job: FederatedJob) -> bool:
     """Whether the job's clients need a `PrivacyFile`."""
-    privacy = job.spec.privacy
-    return bool(
-        privacy.secure_aggregation or privacy.differential_privacy or job.spec.app.program or job.spec.server.spool
-    )
+    spec, privacy = job.spec, job.spec.privacy
+    protected = privacy.secure_aggregation or privacy.differential_privacy
+    return bool(protected or spec.app.program or spec.server.spool or spec.results.by_silo)
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:

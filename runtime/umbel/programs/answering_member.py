@@ -14,7 +14,7 @@ from umbel.client.messages import PROTOCOL_VERSIONS, declare
 from umbel.client.protection import Protection
 from umbel.client.session import Member, NotApproved, RefusedError
 from umbel.core.questions.answering import QUESTIONS
-from umbel.privacy.terms import SECURE_AGGREGATION, PrivacyFile
+from umbel.privacy.terms import BY_SILO, SECURE_AGGREGATION, PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.replies import Replies
 from umbel.wire import umbel_pb2 as pb
@@ -42,6 +42,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
         "spec.privacy.minExamples": served.min_examples == terms.min_examples,
         "spec.seed": welcome.seed == terms.seed,
         "spec.privacy.secureAggregation": (SECURE_AGGREGATION in welcome.features) == masked,
+        "spec.results.bySilo": (BY_SILO in welcome.features) == terms.by_silo,
         "spec.app.config": config == terms.config_of(silo),
         "spec.silos": not masked or served.silos == len(terms.silos),
         "spec.privacy.differentialPrivacy": terms.noise is None,

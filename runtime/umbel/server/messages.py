@@ -12,7 +12,7 @@ from umbel.algorithms.qfedavg import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.job import FederatedJob
 from umbel.masking.server_side import aggregation_of
-from umbel.privacy.terms import ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
+from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, noise_of
 from umbel.rounds import actions as do
 from umbel.tensors import codecs
 from umbel.tensors.frozen import patterns
@@ -31,6 +31,11 @@ REFUSALS = {  # reason -> (message, permanent)
     "PROTECTION": (
         "the job has secure aggregation or differential privacy, which this client lacks or has not approved; update "
         "it and its agent, or give `umbel client` the manifest with --privacy",
+        True,
+    ),
+    "BY_SILO": (
+        "the job publishes results by silo, to which this client has not consented; update it and its agent, or give "
+        "`umbel client` the manifest with --privacy",
         True,
     ),
     "CARRIES": (
@@ -64,9 +69,9 @@ def features_needed(job: FederatedJob) -> set[str]:
     return {*aggregation_of(job).required, *[EXAMPLE_PRIVACY] * in_silos}
 
 
-def masking_features(job: FederatedJob) -> list[str]:
-    """Returns what Welcome says about secure aggregation."""
-    return list(aggregation_of(job).announced)
+def privacy_features(job: FederatedJob) -> list[str]:
+    """Returns what Welcome says about secure aggregation and results by silo."""
+    return [*aggregation_of(job).announced, *[BY_SILO] * job.spec.results.by_silo]
 
 
 def ack(code: str, reason: str = "") -> pb.Ack:
@@ -109,7 +114,7 @@ def welcome(
             model_layout=layout(down),
             update_layout=layout(up),
             max_upload_bytes=up.nbytes,
-            features=[*masking_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])],
+            features=[*privacy_features(job), *([ENCRYPTED_SPOOL] if job.spec.server.spool else [])],
             noise_json=noise.text if (noise := noise_of(job)) else "",
             max_abs=job.spec.limits.max_abs,
             update_codec=codecs.agreed(codecs.named(job.spec.compression.updates), features, up),

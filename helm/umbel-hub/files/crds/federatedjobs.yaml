@@ -573,6 +573,14 @@ spec:
               message: continuing a job is incompatible with spec.privacy.differentialPrivacy, whose budget
                 is planned for one job; start a new job
               fieldPath: .continueFrom
+            - rule: '!(has(self.privacy.differentialPrivacy) && (self.results.bySilo))'
+              message: results.bySilo is incompatible with spec.privacy.differentialPrivacy, whose budget
+                covers only pooled results; leave one of the two out
+              fieldPath: .results.bySilo
+            - rule: '!(self.results.bySilo && (has(self.pool)))'
+              message: pool is incompatible with spec.results.bySilo, since the devices of a pool are
+                never listed; list the silos in spec.silos
+              fieldPath: .pool
             - rule: >-
                 !(has(self.privacy.secureAggregation) && (has(self.server.spool) && self.server.spool
                 == 'Encrypted'))
@@ -2837,6 +2845,24 @@ spec:
                 default:
                   minCohort: 3
                   allowSmallCohort: false
+              results:
+                description: What is published besides the pooled results.
+                type: object
+                properties:
+                  bySilo:
+                    description: >-
+                      Also publish each silo's own metrics or estimates, under its name. Only silos that
+                      consent take part, by their site file's policy.privacy.allowResultsBySilo and their
+                      approval. privacy.minExamples holds for each silo. Secure aggregation does not mask
+                      these values.
+                    type: boolean
+                    default: false
+                    x-kubernetes-validations:
+                    - rule: self == oldSelf
+                      message: cannot change once the job exists; apply a new job, which may continue
+                        this one with spec.continueFrom
+                      reason: FieldValueForbidden
+                default: {}
               limits:
                 description: Limits on what one member sends.
                 type: object

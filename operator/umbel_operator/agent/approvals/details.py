@@ -27,6 +27,8 @@ ONE_SILO = (
     "the job may publish this silo's own values: its minCohort is 1, or its strategy picks single updates "
     "(spec.privacy.allowIndividualRelease)"
 )
+BY_NAME = "spec.results.bySilo: this silo's own metrics or estimates are published under its name"
+NOT_MASKED = "; secure aggregation does not mask them"
 FOR_MEMBERS = (
     "spec.privacy.differentialPrivacy.unit: Member protects little among a few silos: the hub's server gets this "
     "silo's update without noise, and the silo cannot check that noise is added; Example protects against the hub too"
@@ -55,7 +57,8 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
         return
     if terms.program:
         yield REVEALING
-    said = {to_camel(name): value for name, value in asdict(terms).items() if value not in (None, "", [], {})}
+    given = asdict(terms) | {"by_silo": terms.by_silo or None}
+    said = {to_camel(name): value for name, value in given.items() if value not in (None, "", [], {})}
     yield from yaml.safe_dump({"terms": said}, sort_keys=False, default_flow_style=None, width=118).splitlines()
 
 
@@ -74,6 +77,7 @@ def _weak_terms(text: str) -> list[str]:
         return []
     trust = [CHECKS_OFF] * (terms.analysis is not None and terms.min_examples == 1)
     trust += [TRUSTS_THE_HUB] * rules_on_sum(terms)
+    trust += [BY_NAME + NOT_MASKED * bool(terms.secure_aggregation)] * terms.by_silo
     if (noise := terms.noise) is None:
         return trust
     return [*trust, *map(str, weak_budget(noise.epsilon, noise.delta)), *[FOR_MEMBERS] * (noise.unit == "Member")]

@@ -33,6 +33,11 @@ class PrivacyMinimum(Part):
         description="Allow analyses with rulesApplyTo: Sum. The silo then contributes even fewer rows than "
         "minExamples, and trusts the hub to apply the thresholds to the sum.",
     )
+    allow_results_by_silo: Flag = Field(
+        default=False,
+        description="Allow jobs with spec.results.bySilo. Whoever can read their results then sees this silo's own "
+        "metrics or estimates under its name, also under secure aggregation.",
+    )
     min_silo_rows: Integer = Field(
         default=0, ge=0, description="Minimum spec.analysis.minSiloRows that an analysis must have."
     )

@@ -54,6 +54,7 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
         "strategy": client.algorithm in ("", terms.strategy),
         "minCohort": terms.min_cohort >= client.privacy["minCohort"],
         "minExamples": terms.min_examples >= client.privacy["minExamples"],
+        "bySilo": not (terms.by_silo and terms.noise),
         "rulesApplyTo": bool(terms.secure_aggregation) or not rules_on_sum(terms),
     }
     if terms.secure_aggregation:

@@ -54,6 +54,9 @@ def in_short(request: ApprovalRequest, terms: JobTerms | None, status: str) -> I
         "explains the words on this page.",
     )
     yield Statement("Protection", f"{_seen(terms)} {_bound(terms)}")
+    if terms is not None and terms.by_silo:
+        masks = " Masks do not hide them." * bool(terms.secure_aggregation)
+        yield Statement("By name", f"This silo's own results are published under its name.{masks}")
     yield Statement("Status", status)
 
 

@@ -50,7 +50,7 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         if terms is not None and masks and terms.min_cohort < terms.threshold:
             fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
             seen += f" If other silos do not report a metric, it can be {fewest}."
-        yield _metrics(terms, f"{noised}{seen}")
+        yield _metrics(terms, "They are not masked." if terms and masks and terms.by_silo else f"{noised}{seen}")
         promise = f"The hub promises to publish only what comes from {floor}."
         if request.individual_release or request.privacy["minCohort"] == 1:
             promise = "That model can be this silo's update alone, unchanged."
@@ -59,6 +59,8 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
             "All silos of the job get the combined model in each round, and so does whoever can read the job at the "
             f"hub. {promise}",
         )
+    if terms is not None and terms.by_silo:
+        yield _by_silo(terms)
     counted = "The hub's server and the other silos learn" if masks else "The hub's server learns"
     yield Statement("Size", f"{counted} how many rows, or persons, this silo has.")
     yield Statement(
@@ -73,6 +75,17 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
     if terms is not None and masks:
         others = ", ".join(name for name in terms.silos if name != site.silo)
         yield Statement("Other silos", "The sums include these silos.", others)
+
+
+def _by_silo(terms: JobTerms) -> Statement:
+    own = "estimates" if terms.program else "metrics"
+    words = (
+        f"As an exception to the minimum number of silos, whoever can read the job's results sees this silo's own "
+        f"{own} under its name, if they come from at least {terms.min_examples} rows."
+    )
+    if terms.secure_aggregation:
+        words += " These values are not masked: the hub's server sees them, and the sums and counts behind them."
+    return Statement("Results by silo", f"{words} A silo that does not consent takes no part in the job.")
 
 
 def _disclosure_rules(terms: JobTerms) -> str:

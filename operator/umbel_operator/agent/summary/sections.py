@@ -140,6 +140,7 @@ def _kept(job: JobAtSilo) -> Iterator[Statement]:
     state = f"The client's state, which can hold the final model and values computed from the data, stays {until}."
     yield Statement("In this silo", f"{state} The audit record, and a ledger of spent privacy, stay for good.")
     results = "sums of all silos until the job ends, and its results" if _asks(job) else "models and metrics"
+    results += ", also those by silo," * (job.terms is not None and job.terms.by_silo)
     yield Statement(
         "At the hub",
         f"The hub keeps {results} for as long as it chooses; this silo cannot have them deleted. Umbel's server holds "

@@ -75,6 +75,8 @@ def resolved_manifest(job: FederatedJob) -> str:
         spec["server"]["expose"].pop(name, None)
     if job.spec.server.transports == ("grpc",):
         del spec["server"]["transports"]
+    if not job.spec.results.by_silo:
+        del spec["results"]
     if not job.spec.preflight:
         del spec["preflight"]
     if job.spec.rounds.mode == "Synchronous":

@@ -195,6 +195,17 @@ class Privacy(Part):
     )
 
 
+class Results(Part):
+    """What a job publishes besides its pooled results."""
+
+    by_silo: Flag = Field(
+        default=False,
+        description="Also publish each silo's own metrics or estimates, under its name. Only silos that consent take "
+        "part, by their site file's policy.privacy.allowResultsBySilo and their approval. privacy.minExamples holds "
+        "for each silo. Secure aggregation does not mask these values.",
+    )
+
+
 class Limits(Part):
     """The limits on what one member sends."""
 

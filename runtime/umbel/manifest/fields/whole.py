@@ -28,7 +28,17 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Data, Metadata, Model
 from umbel.manifest.fields.config import Settings
 from umbel.manifest.fields.kubernetes import SCHEMES, Pool, Server, Silo, SiloSelector
-from umbel.manifest.fields.rounds import DAY, MAX_METRICS, MAX_SILOS, Evaluation, Limits, Metric, Privacy, Rounds
+from umbel.manifest.fields.rounds import (
+    DAY,
+    MAX_METRICS,
+    MAX_SILOS,
+    Evaluation,
+    Limits,
+    Metric,
+    Privacy,
+    Results,
+    Rounds,
+)
 from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
 from umbel.manifest.merging import DATA_KEY
@@ -125,6 +135,7 @@ class Spec(Part):
     privacy: Privacy = Field(
         default_factory=Privacy, description="Privacy thresholds, secure aggregation and differential privacy."
     )
+    results: Results = Field(default_factory=Results, description="What is published besides the pooled results.")
     limits: Limits = Field(default_factory=Limits, description="Limits on what one member sends.")
     compression: Compression = Field(
         default_factory=Compression, description="How updates and models are encoded on the network."

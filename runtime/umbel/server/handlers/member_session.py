@@ -15,6 +15,7 @@ from typing import Protocol
 
 from umbel.common.failure import Failure
 from umbel.job import FederatedJob
+from umbel.privacy.terms import BY_SILO
 from umbel.server import messages
 from umbel.server.handlers.member_check import Members
 from umbel.server.handlers.sessions import Channel, Sessions
@@ -120,9 +121,15 @@ class MemberSession(ABC):
             return reason
         return messages.common_version(first.hello.protocol_versions) or "NO_COMMON_VERSION"
 
-    def _lacks_protection(self, hello: pb.Hello) -> bool:
-        """Whether the client lacks the secure aggregation or the differential privacy that the job needs."""
-        return not messages.features_needed(self._job).issubset(hello.features)
+    def _unapproved(self, hello: pb.Hello) -> str | None:
+        """Returns the reason to refuse a client that has not approved the job's terms, or None.
+
+        A silo that has not consented to results by silo must not be in a pooled value either: subtracting the other
+        silos' results from it would reveal its own.
+        """
+        if not messages.features_needed(self._job).issubset(hello.features):
+            return "PROTECTION"
+        return "BY_SILO" if self._job.spec.results.by_silo and BY_SILO not in hello.features else None
 
     async def _listen(self, channel: Channel, inbound: AsyncIterator[pb.ClientMessage]) -> None:
         """Handles the client's messages. When it leaves or breaks the protocol, the session ends."""

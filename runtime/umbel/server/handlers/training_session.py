@@ -68,8 +68,8 @@ class TrainingSession(MemberSession):
             return "INT4"
         if isinstance(self._driver.strategy, Algorithm) and ALGORITHMS not in hello.features:
             return "ALGORITHM"
-        if self._lacks_protection(hello):
-            return "PROTECTION"
+        if reason := self._unapproved(hello):
+            return reason
         return aggregation_of(self._job).refusal(hello.features, self._driver.coordinator.model)
 
     def _delay(self) -> float | None:

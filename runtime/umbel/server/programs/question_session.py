@@ -37,13 +37,13 @@ class QuestionSession(MemberSession):
     def _missing_feature(self, hello: pb.Hello) -> str | None:
         if QUESTIONS not in hello.features:
             return "QUESTIONS"
-        return "PROTECTION" if self._lacks_protection(hello) else None
+        return self._unapproved(hello)
 
     def _welcome(self, version: int) -> pb.ServerMessage:
         spec, metadata = self._job.spec, self._job.metadata
         welcome = pb.Welcome(
             protocol_version=version,
-            features=[QUESTIONS, *messages.masking_features(self._job)],
+            features=[QUESTIONS, *messages.privacy_features(self._job)],
             job=f"{metadata.namespace}/{metadata.name}",
             job_uid=self._uid,
             epoch=self._driver.epoch,
