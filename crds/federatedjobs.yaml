@@ -78,13 +78,14 @@ spec:
             description: What the job is to do.
             type: object
             x-kubernetes-validations:
-            - rule: has(self.app.client) || has(self.app.script) || has(self.analysis)
+            - rule: has(self.app.client) || has(self.app.script) || has(self.analysis) && !has(self.prepare)
               message: is missing; name your client as module:object, or give spec.analysis
               fieldPath: .app.client
               reason: FieldValueRequired
             - rule: >-
-                has(self.app.image) || has(self.analysis) && (!has(self.app.client) || self.app.client
-                == 'umbel.analytics:app') && (!has(self.app.program) || self.app.program == 'umbel.analytics:program')
+                has(self.app.image) || has(self.analysis) && !has(self.prepare) && (!has(self.app.client)
+                || self.app.client == 'umbel.analytics:app') && (!has(self.app.program) || self.app.program
+                == 'umbel.analytics:program')
               message: is missing; name the image with your code
               fieldPath: .app.image
               reason: FieldValueRequired
@@ -209,10 +210,15 @@ spec:
                 again
               fieldPath: .silos
               reason: FieldValueForbidden
-            - rule: '!has(self.analysis) && !has(self.app.program) || size(self.silos) == size(oldSelf.silos)
-                && size(oldSelf.silos + self.silos) == size(self.silos)'
+            - rule: '!has(self.analysis) && !has(self.app.program) || has(self.prepare) || size(self.silos)
+                == size(oldSelf.silos) && size(oldSelf.silos + self.silos) == size(self.silos)'
               message: cannot change under spec.analysis or spec.app.program; delete the job and apply
                 it again
+              fieldPath: .silos
+              reason: FieldValueForbidden
+            - rule: '!has(self.prepare) || size(self.silos) == size(oldSelf.silos) && size(oldSelf.silos
+                + self.silos) == size(self.silos)'
+              message: cannot change under spec.prepare; delete the job and apply it again
               fieldPath: .silos
               reason: FieldValueForbidden
             - rule: '!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total'
@@ -598,138 +604,190 @@ spec:
               message: 'pool is incompatible with spec.server.spool: Encrypted, which devices cannot approve;
                 list the silos in spec.silos'
               fieldPath: .pool
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.pool)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.pool)))'
               message: pool is incompatible with spec.analysis or spec.app.program, whose sums need every
                 silo; list the silos in spec.silos
               fieldPath: .pool
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.siloSelector)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.siloSelector)))'
               message: siloSelector is incompatible with spec.analysis or spec.app.program, whose sums
                 need every silo; list the silos in spec.silos
               fieldPath: .siloSelector
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.quorum) && self.rounds.quorum
-                < size(self.silos)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.quorum)
+                && self.rounds.quorum < size(self.silos)))'
               message: a number below that of the silos is incompatible with spec.analysis or spec.app.program,
                 whose sums need every silo; leave it out
               fieldPath: .rounds.quorum
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.updates) && self.rounds.updates
-                < size(self.silos)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.updates)
+                && self.rounds.updates < size(self.silos)))'
               message: a number below that of the silos is incompatible with spec.analysis or spec.app.program,
                 whose sums need every silo; leave it out
               fieldPath: .rounds.updates
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.compression.updates) && self.compression.updates
-                != 'None'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.compression.updates)
+                && self.compression.updates != 'None'))
               message: this value is incompatible with spec.analysis or spec.app.program, whose sums are
                 exact; leave it out
               fieldPath: .compression.updates
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.compression.model) && self.compression.model
-                != 'None'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.compression.model)
+                && self.compression.model != 'None'))
               message: this value is incompatible with spec.analysis or spec.app.program, whose sums are
                 exact; leave it out
               fieldPath: .compression.model
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.privacy.differentialPrivacy)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.privacy.differentialPrivacy)))'
               message: privacy.differentialPrivacy is incompatible with spec.analysis or spec.app.program,
                 whose sums get no noise; leave it out
               fieldPath: .privacy.differentialPrivacy
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.strategy.name) && self.strategy.name
-                != 'FedAvg'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.strategy.name)
+                && self.strategy.name != 'FedAvg'))
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .strategy.name
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.strategy.weighting) && self.strategy.weighting
-                != 'Examples'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.strategy.weighting)
+                && self.strategy.weighting != 'Examples'))
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .strategy.weighting
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.strategy.weights)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.strategy.weights)))'
               message: strategy.weights is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .strategy.weights
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (self.strategy.parameters.exists(key,
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (self.strategy.parameters.exists(key,
                 self.strategy.parameters[key] != 1.0)))'
               message: a parameter is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .strategy.parameters
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.total) && self.rounds.total
-                != 50))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.total)
+                && self.rounds.total != 50))'
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .rounds.total
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.mode) && self.rounds.mode
-                == 'Buffered'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.mode)
+                && self.rounds.mode == 'Buffered'))
               message: Buffered is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .rounds.mode
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.partialUpdates) &&
-                self.rounds.partialUpdates != 'Rescale'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.partialUpdates)
+                && self.rounds.partialUpdates != 'Rescale'))
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .rounds.partialUpdates
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (has(self.rounds.selection) && self.rounds.selection
-                != 'Uniform'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.selection)
+                && self.rounds.selection != 'Uniform'))
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .rounds.selection
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.overSelection)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.overSelection)))'
               message: rounds.overSelection is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .rounds.overSelection
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.rounds.stopWhen.metric)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.rounds.stopWhen.metric)))'
               message: rounds.stopWhen.metric is incompatible with spec.analysis or spec.app.program,
                 which has no rounds of training; leave it out
               fieldPath: .rounds.stopWhen.metric
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.evaluation.everyRounds)
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.evaluation.everyRounds)
                 && self.evaluation.everyRounds != 1))'
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .evaluation.everyRounds
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.evaluation.timeoutSeconds)
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.evaluation.timeoutSeconds)
                 && self.evaluation.timeoutSeconds != 120))'
               message: this value is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .evaluation.timeoutSeconds
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (self.metrics.exists(m, m.name != 'loss')))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (self.metrics.exists(m,
+                m.name != 'loss')))
               message: a metric is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .metrics
             - rule: >-
-                !((has(self.analysis) || has(self.app.program)) && (self.model.initial.from == 'Checkpoint'))
+                !((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (self.model.initial.from
+                == 'Checkpoint'))
               message: an initial model is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .model.initial.from
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (size(self.model.localParameters)
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (size(self.model.localParameters)
                 > 0))'
               message: model.localParameters is incompatible with spec.analysis or spec.app.program, which
                 has no rounds of training; leave it out
               fieldPath: .model.localParameters
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.data)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.data)))'
               message: data is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .data
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.model.keep)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.model.keep)))'
               message: model.keep is incompatible with spec.analysis or spec.app.program, which has no
                 rounds of training; leave it out
               fieldPath: .model.keep
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.continueFrom)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.continueFrom)))'
               message: continueFrom is incompatible with spec.analysis or spec.app.program, which has
                 no rounds of training; leave it out
               fieldPath: .continueFrom
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.server.spool)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.server.spool)))'
               message: server.spool is incompatible with spec.analysis or spec.app.program, which has
                 no rounds of training; leave it out
               fieldPath: .server.spool
-            - rule: '!((has(self.analysis) || has(self.app.program)) && (has(self.tracking)))'
+            - rule: '!((has(self.analysis) || has(self.app.program)) && !has(self.prepare) && (has(self.tracking)))'
               message: tracking is incompatible with spec.analysis or spec.app.program, which has no rounds
                 of training; leave it out
               fieldPath: .tracking
-            - rule: '!(has(self.app.script) && (has(self.analysis)))'
+            - rule: '!(has(self.prepare) && (has(self.privacy.differentialPrivacy)))'
+              message: privacy.differentialPrivacy is incompatible with spec.prepare, whose result gets
+                no noise; use public values instead
+              fieldPath: .privacy.differentialPrivacy
+            - rule: '!(has(self.prepare) && (has(self.pool)))'
+              message: pool is incompatible with spec.prepare, whose sums need every silo; list the silos
+                in spec.silos
+              fieldPath: .pool
+            - rule: '!(has(self.prepare) && (has(self.siloSelector)))'
+              message: siloSelector is incompatible with spec.prepare, whose sums need every silo; list
+                the silos in spec.silos
+              fieldPath: .siloSelector
+            - rule: '!(has(self.prepare) && (has(self.app.program)))'
+              message: it is incompatible with spec.prepare, which is for a training; name the program
+                in spec.prepare.program
+              fieldPath: .app.program
+            - rule: '!(has(self.prepare) && (has(self.prepare) && ([self.prepare.scaling || has(self.prepare.classCounts),
+                has(self.prepare.vocabulary), has(self.prepare.program), self.prepare.analysis, self.prepare.fromModel].filter(given,
+                given).size() != 1)))'
+              message: this choice is incompatible with spec.prepare, which runs one preparation; give
+                scaling, classCounts or both, or else one of vocabulary, program, analysis and fromModel
+              fieldPath: .prepare
+            - rule: '!(has(self.prepare) && (has(self.prepare) && (has(self.prepare.program) != has(self.prepare.client))))'
+              message: one without the other is incompatible with spec.prepare, whose program asks the
+                questions of its client; give both program and client, or neither
+              fieldPath: .prepare.client
+            - rule: '!(has(self.prepare) && (has(self.prepare) && self.prepare.analysis != has(self.analysis)))'
+              message: one without the other is incompatible with spec.prepare, which runs spec.analysis
+                only if this is true; give both, or neither
+              fieldPath: .prepare.analysis
+            - rule: '!(has(self.prepare) && (self.prepare.scaling) && ((!has(self.data) || size(self.data.features)
+                == 0)))'
+              message: a job without features is incompatible with spec.prepare.scaling, which scales
+                them; list them
+              fieldPath: .data.features
+            - rule: '!(has(self.prepare) && (has(self.prepare.classCounts)) && ((!has(self.data) || size(self.data.classes)
+                == 0)))'
+              message: a job without classes is incompatible with spec.prepare.classCounts, which counts
+                them; list them
+              fieldPath: .data.classes
+            - rule: >-
+                !(has(self.prepare) && (self.prepare.fromModel) && (self.model.initial.from == 'App' &&
+                !has(self.continueFrom)))
+              message: a new model is incompatible with spec.prepare.fromModel, which reads a finished
+                one; name that model's file
+              fieldPath: .model.initial
+            - rule: '!(has(self.prepare) && (!self.prepare.fromModel) && (has(self.continueFrom)))'
+              message: 'continueFrom is incompatible with spec.prepare, whose new result would not fit
+                the earlier model; set spec.prepare to {fromModel: true}'
+              fieldPath: .continueFrom
+            - rule: '!(has(self.app.script) && (has(self.analysis) && (!has(self.prepare))))'
               message: analysis is incompatible with spec.app.script, which trains a model; keep one of
                 the two
               fieldPath: .analysis
@@ -789,6 +847,11 @@ spec:
                 with spec.continueFrom
               reason: FieldValueForbidden
               fieldPath: .data
+            - rule: 'has(self.prepare) ? has(oldSelf.prepare) && self.prepare == oldSelf.prepare : !has(oldSelf.prepare)'
+              message: cannot change once the job exists; apply a new job, which may continue this one
+                with spec.continueFrom
+              reason: FieldValueForbidden
+              fieldPath: .prepare
             - rule: 'has(self.continueFrom) ? has(oldSelf.continueFrom) && self.continueFrom == oldSelf.continueFrom
                 : !has(oldSelf.continueFrom)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -1635,6 +1698,92 @@ spec:
                       type: string
                       minLength: 1
                       maxLength: 100
+              prepare:
+                description: What the silos compute together before the training. The result, of at most
+                  128 KiB as JSON, is in `ctx.data.prepared`, and is stored with the model.
+                type: object
+                properties:
+                  scaling:
+                    description: The pooled mean and standard deviation of each of spec.data.features.
+                    type: boolean
+                    default: false
+                  classCounts:
+                    description: Name of the column with the labels, to count each of spec.data.classes.
+                    type: string
+                    minLength: 1
+                    maxLength: 100
+                  vocabulary:
+                    description: Chooses the most frequent words of a list.
+                    type: object
+                    required: [candidates]
+                    properties:
+                      candidates:
+                        description: The words to choose from. No other word is counted.
+                        type: array
+                        minItems: 1
+                        maxItems: 10000
+                        x-kubernetes-validations:
+                        - rule: oldSelf.hasValue() || ![0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13,
+                            14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32,
+                            33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51,
+                            52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(i, i < size(self) &&
+                            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20,
+                            21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                            40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58,
+                            59, 60, 61, 62, 63].exists(j, j < i && self[j] == self[i]))
+                          optionalOldSelf: true
+                          messageExpression: >-
+                            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20,
+                            21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39,
+                            40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58,
+                            59, 60, 61, 62, 63].map(i, i < size(self) && [0, 1, 2, 3, 4, 5, 6, 7, 8, 9,
+                            10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28,
+                            29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47,
+                            48, 49, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63].exists(j,
+                            j < i && self[j] == self[i]), "spec.prepare.vocabulary.candidates[%d]: '%s'
+                            is already spec.prepare.vocabulary.candidates[%d]; keep one of them".format([i,
+                            self[i], [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
+                            19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37,
+                            38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56,
+                            57, 58, 59, 60, 61, 62, 63].filter(j, j < i && self[j] == self[i])[0]]))[0]
+                        x-kubernetes-list-type: set
+                        items:
+                          type: string
+                          minLength: 1
+                          maxLength: 100
+                      size:
+                        description: 'At most so many are chosen: those in the most examples, and none
+                          in fewer than spec.privacy.minExamples.'
+                        type: integer
+                        minimum: 1
+                        maximum: 10000
+                        default: 10000
+                        format: int64
+                  file:
+                    description: 'The file with the training examples, for `scaling`, `classCounts` and
+                      `vocabulary`, if a dataset is a folder. Default: the dataset is that file.'
+                    type: string
+                    maxLength: 253
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*(/[A-Za-z0-9_][A-Za-z0-9_.-]*)*/?$
+                  program:
+                    description: A program of your own, as module:function.
+                    type: string
+                    maxLength: 253
+                    pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
+                  client:
+                    description: The object with the questions of `program`, as module:object.
+                    type: string
+                    maxLength: 253
+                    pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
+                  analysis:
+                    description: Run spec.analysis before the training, and not in its place.
+                    type: boolean
+                    default: false
+                  fromModel:
+                    description: Ask nothing, and use the result that is stored with the model of spec.model.initial
+                      or spec.continueFrom.
+                    type: boolean
+                    default: false
               seed:
                 description: Seed of the initial model, of the selection of members and of the clients.
                 type: integer

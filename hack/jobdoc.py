@@ -88,6 +88,7 @@ NOTES = """\
 - Exactly one of `silos`, `siloSelector` and `pool`. The selector needs `rounds.quorum`, and a pool `rounds.updates`.
 - The strategy rules out some settings: see [Algorithms](algorithms.md#compatibility).
 - `analysis` and `app.program` rule out the settings of training: see [Programs](../analyze/programs.md#the-manifest).
+- `prepare` rules out differential privacy, `siloSelector` and `pool`: see [A training study](../train/study.md).
 - `tracking` names `mlflow`, `tensorboard` or both.
 
 `umbel run`, `umbel simulate` and `kubectl apply` refuse a manifest that breaks these rules, all with the same message.

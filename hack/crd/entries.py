@@ -24,6 +24,7 @@ UNIQUE = {
     "spec.silos": ".name",
     "spec.metrics": ".name",
     "spec.data.features": "",
+    "spec.prepare.vocabulary.candidates": "",
     "spec.data.classes": "",
     "spec.model.localParameters": "",
     "spec.server.checkpoint.accessModes": "",

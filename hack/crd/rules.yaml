@@ -6,12 +6,12 @@
 
 spec:
 # A cluster has nothing to run without an image, unless the hub's stock image runs an analysis.
-- rule: has(self.app.client) || has(self.app.script) || has(self.analysis)
+- rule: has(self.app.client) || has(self.app.script) || has(self.analysis) && !has(self.prepare)
   message: is missing; name your client as module:object, or give spec.analysis
   fieldPath: .app.client
   reason: FieldValueRequired
 - rule: >-
-    has(self.app.image) || has(self.analysis)
+    has(self.app.image) || has(self.analysis) && !has(self.prepare)
     && (!has(self.app.client) || self.app.client == 'umbel.analytics:app')
     && (!has(self.app.program) || self.app.program == 'umbel.analytics:program')
   message: is missing; name the image with your code
@@ -150,9 +150,15 @@ spec:
   fieldPath: .silos
   reason: FieldValueForbidden
 - rule: >-
-    !has(self.analysis) && !has(self.app.program)
+    !has(self.analysis) && !has(self.app.program) || has(self.prepare)
     || size(self.silos) == size(oldSelf.silos) && size(oldSelf.silos + self.silos) == size(self.silos)
   message: cannot change under spec.analysis or spec.app.program; delete the job and apply it again
+  fieldPath: .silos
+  reason: FieldValueForbidden
+- rule: >-
+    !has(self.prepare)
+    || size(self.silos) == size(oldSelf.silos) && size(oldSelf.silos + self.silos) == size(self.silos)
+  message: cannot change under spec.prepare; delete the job and apply it again
   fieldPath: .silos
   reason: FieldValueForbidden
 - rule: "!has(self.privacy.differentialPrivacy) || self.rounds.total == oldSelf.rounds.total"

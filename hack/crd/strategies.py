@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.manifest import checks, programs, rules, scripts
+from umbel.manifest import checks, preparation, programs, rules, scripts
 from umbel.manifest.compatibility import CONFLICTS
 from umbel.manifest.fields.scalars import OBJECT
 from umbel.manifest.protection import EXCLUSIONS
@@ -33,7 +33,7 @@ def of_spec() -> Iterator[Rule]:
             "optionalOldSelf": True
         }
     yield _enough_updates()
-    for exclusion in (*EXCLUSIONS, *programs.EXCLUSIONS, *scripts.EXCLUSIONS):
+    for exclusion in (*EXCLUSIONS, *programs.EXCLUSIONS, *preparation.EXCLUSIONS, *scripts.EXCLUSIONS):
         said, valid = exclusion.refusal(), f"!({exclusion.protection.cel} && ({exclusion.setting.cel}))"
         yield _rule(valid, exclusion.field, f"{said.fault}; {said.remedy}")
 

@@ -166,6 +166,19 @@ AT_APPLY: list[dict[str, Any]] = [
     {"server__imagePullSecrets": [{"name": "a"}] * 2},
     {"server__transports": ["http"] * 2},
     {"data": {"classes": ["ash", "beech", "ash"]}},
+    *({"prepare": it} for it in ({}, {"program": "a:b"}, {"analysis": True}, {"scaling": True}, {"classCounts": "y"})),
+    {"prepare": {"fromModel": True}},
+    {"prepare": {"vocabulary": {"candidates": ["a", "a"]}}},
+    *(
+        {"prepare": {"program": "a:b", "client": "a:c"}, **it}
+        for it in (
+            {"privacy__differentialPrivacy": NOISE},
+            {"silos": [], "pool": {"name": "phones"}, "rounds__updates": 100, "privacy__minCohort": 100},
+            {"silos": [], "siloSelector": SELECTOR, "rounds__quorum": 3},
+            {"app__program": "a:c"},
+            {"continueFrom": "before"},
+        )
+    ),
     # analysis
     {"analysis": {**ANALYSIS, "steps": [{}]}},
     {"analysis": {**ANALYSIS, "steps": [{"describe": {}}] * 31 + [{"describe": {}, "glm": {"formula": "a"}}]}},
@@ -205,6 +218,7 @@ BY_OPERATOR: list[dict[str, Any]] = [
     column(levels=[0, 1], missing=[0]),
     column(cuts=[2, 1]),
     column(labels=["low"]),
+    *({"prepare": {"vocabulary": {"candidates": it}}} for it in (["a b"], [f"{n:099}" for n in range(1400)])),
     column(cuts=[1], labels=["low"]),
     column(cuts=[1], labels=[1, "1"]),
     *(column(compute=it) for it in ("a + 1", "b +")),

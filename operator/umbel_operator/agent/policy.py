@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 
 from umbel.analytics.thresholds import rules_on_sum, silo_minimum
 from umbel.common.script_command import ScriptCommand
+from umbel.manifest.preparation import USUAL_APP
 from umbel_operator.agent.allocation import MAX_POD_TASKS, allocation, over_in_all, over_in_pod
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.request import request_of
@@ -120,7 +121,9 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
         return Decision(CLIENT_NOT_ALLOWED, f"{client.algorithm} is not in policy.algorithms")
     if policy.require_digest and not _PINNED.search(client.image):
         return Decision(IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change")
-    refusals = (check(client, site) for check in (_dataset, _earlier_job, _resources, _demands, _terms, _analysis))
+    refusals = (
+        check(client, site) for check in (_dataset, _earlier_job, _resources, _demands, _terms, _preparation, _analysis)
+    )
     return next(filter(None, refusals), None) or _approval(client, site, answers)
 
 
@@ -197,6 +200,16 @@ def _terms(client: FederatedClient, site: SiteFile) -> Decision | None:
     if terms is not None and least.pins is not None and (fault := job_terms.unpinned(client.silo, terms, least.pins)):
         return Decision(PEERS_NOT_PINNED, fault)
     return None
+
+
+def _preparation(client: FederatedClient, site: SiteFile) -> Decision | None:
+    """The object that answers a preparation's questions is a client too. Umbel's usual preparations need no entry."""
+    if not client.terms or not (terms := job_terms.read(client.terms)).preparing_silos:
+        return None
+    asked = terms.of_preparation().client
+    if asked == USUAL_APP["client"] or _matches(asked, site.policy.clients):
+        return None
+    return Decision(CLIENT_NOT_ALLOWED, f"{asked} is none of {', '.join(site.policy.clients) or 'nothing'}")
 
 
 def _analysis(client: FederatedClient, site: SiteFile) -> Decision | None:

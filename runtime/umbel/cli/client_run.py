@@ -33,6 +33,7 @@ from umbel.errors import CliError
 from umbel.privacy.terms import PrivacyFile
 from umbel.programs.answering_code import AnsweringCode
 from umbel.programs.answering_member import AnsweringMember
+from umbel.programs.preparing_member import PreparingMember
 from umbel.sizing.silo import SiloTooSmall
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import Connection
@@ -73,7 +74,7 @@ def run_client(
             if approved is not None and approved.terms.program:
                 work = _answer(replace(setup, workdir=own), connect, credentials, approved, options)
             else:
-                run = _follow if options.place.rank else _take_part
+                run = _follow if options.place.rank else partial(_take_part, approved=approved)
                 work = run(replace(setup, workdir=own, algorithm=algorithm), connect, credentials, options)
             return asyncio.run(_saying_why(work, setup, connect, options))
     except DiskFault as error:
@@ -115,12 +116,15 @@ async def _follow(setup: ClientSetup, connect: Connect, credentials: Credentials
 
 
 async def _take_part(
-    setup: ClientSetup, connect: Connect, credentials: Credentials | None, options: ClientOptions
+    setup: ClientSetup,
+    connect: Connect,
+    credentials: Credentials | None,
+    options: ClientOptions,
+    approved: PrivacyFile | None,
 ) -> int:
     member: TrainingMember | None = None
 
     async def take_part() -> None:
-        nonlocal member
         state = Path(setup.state)
         if options.reports and (job := await already_ended.ended_job(state, connect)):
             return ending.say_ended("Complete", state, job, options.reports)
@@ -133,13 +137,17 @@ async def _take_part(
             notes_rounds=bool(options.reports),
             pod_messages=[path for path in options.reports if path == ending.MESSAGE],
         )
-        member_of = partial(
-            TrainingMember, guard=options.guard, rest=options.rest, protection=protection, weight=options.weight
-        )
+
+        async def work(code: UserCode) -> tuple[str, str]:
+            nonlocal member
+            if ended := await _prepare(setup, connect, credentials, approved, options):
+                return ended
+            member = TrainingMember(code, connect, None, options.guard, options.rest, protection, options.weight)
+            return await member.run(), code.job_uid
+
         if options.place.size == options.local_ranks == 1:
             code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions)
-            member = member_of(code, connect)
-            outcome = await member.run()
+            outcome, job = await work(code)
         else:
             shared = _shared(credentials)
             if options.local_ranks > 1:
@@ -148,9 +156,8 @@ async def _take_part(
                 ranks = leading(setup, options.place, shared, options.rank_host)
             async with ranks as leader:
                 code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions)
-                member = member_of(code, connect)
-                outcome = await leader.guard(member.run())
-        ending.say_ended(outcome, state, code.job_uid, options.reports)
+                outcome, job = await leader.guard(work(code))
+        ending.say_ended(outcome, state, job, options.reports)
 
     async def leave() -> None:
         if member is not None:
@@ -159,6 +166,23 @@ async def _take_part(
     status = await until_stopped(_fenced(take_part(), options.token) if options.token else take_part(), leave)
     ignore_term()
     return status
+
+
+async def _prepare(
+    setup: ClientSetup,
+    connect: Connect,
+    credentials: Credentials | None,
+    approved: PrivacyFile | None,
+    options: ClientOptions,
+) -> tuple[str, str] | None:
+    """Takes part in spec.prepare. Returns the job's outcome and uid if it has ended there."""
+    if approved is None or not approved.terms.preparing_silos:
+        return None
+    file, state = Path(setup.privacy), Path(setup.state)
+    protection = Protection(file, setup.silo, state, credentials, old_encoding=options.old_encoding, preparing=True)
+    member = PreparingMember(setup, approved, connect, options.guard, protection)
+    outcome = await member.until_prepared()
+    return (outcome, member.job_uid) if outcome else None
 
 
 async def _answer(

@@ -41,13 +41,16 @@ def render_plan(
     given = document(path) if text is None else yaml.safe_load(text)
     resolved = job.model_dump(mode="json", by_alias=True)
     lines = [*annotate(resolved, given)]
-    if not job.spec.app.program:  # only a program itself knows what it will ask
+    sized = not job.spec.app.program and not job.spec.prepare  # only a program itself knows what it will ask
+    if job.spec.prepare:
+        lines += ["", *comment(["the model depends on spec.prepare, so it is not made here; try `umbel simulate`"])]
+    if sized:
         lines += ["", *comment(estimate(job, model_size(job, path.resolve().parent), link))]
-    if not job.spec.app.program and (inferred := inferences(job, path.resolve().parent, data or {}, tables, try_train)):
+    if sized and (inferred := inferences(job, path.resolve().parent, data or {}, tables, try_train)):
         lines += ["", *comment(inferred)]
     if noise := list(noise_plan(job, path.resolve().parent, data or {}, tables)):
         lines += ["", *comment(noise)]
-    if try_restart:
+    if try_restart and not job.spec.prepare:
         from umbel.runner.planning import restart_trial  # imports the simulator
 
         lines += ["", *comment([restart_trial.try_restart(job, path.resolve().parent, data or {})])]

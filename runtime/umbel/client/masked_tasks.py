@@ -30,7 +30,7 @@ from umbel.masking.identity import Identity, Objection
 from umbel.masking.journal import UnmaskingJournal
 from umbel.masking.silo import ANSWERS, UPDATES, MaskingSilo, OpenSum, Token, token_of
 from umbel.masking.update_words import UnfitUpdate
-from umbel.privacy.terms import CARRIES, CENSUS, OLD_ENCODING, SECURE_AGGREGATION
+from umbel.privacy.terms import CARRIES, CENSUS, OLD_ENCODING, SECURE_AGGREGATION, JobTerms
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 from umbel.wire.transport import TransportError
@@ -41,20 +41,28 @@ log = logging.getLogger("umbel.client")
 class MaskedTasks:
     """The `SiloAggregation` of a job with secure aggregation. Every result is masked before it leaves the silo.
 
-    ``file``: that of ``--privacy``. ``declared``: this silo's latest numbers of examples. Raises CliError.
+    ``file``: that of ``--privacy``. ``terms``: those of the sums, by default the file's. ``declared``: this silo's
+    latest numbers of examples. Raises CliError.
     """
 
     features: Sequence[str] = (SECURE_AGGREGATION, CARRIES, CENSUS)
     needs_buffer_values = True
 
     def __init__(
-        self, file: Path, silo: str, state: Path, credentials: Credentials | None, *, old_encoding: bool
+        self,
+        file: Path,
+        silo: str,
+        state: Path,
+        credentials: Credentials | None,
+        *,
+        old_encoding: bool,
+        terms: JobTerms | None = None,
     ) -> None:
         if credentials is None:
             raise CliError("secure aggregation needs --tls, since the silo signs with the key of its certificate")
         self.declared: deque[int] = deque(maxlen=4)
         self._file = file
-        self._terms = privacy_file.read(file).terms
+        self._terms = terms or privacy_file.read(file).terms
         self._name = silo
         self._state = state
         self._credentials = credentials

@@ -19,6 +19,7 @@ from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
+from umbel.sdk.data_names import without_result
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
 
@@ -32,7 +33,8 @@ class Protection:
 
     ``file``: that of ``--privacy``. Without one, nothing is protected, and servers of jobs that need it refuse the
     client. ``noise``: set if this silo has to train by DP-SGD. ``features``: for Hello. ``old_encoding``: the silo
-    accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`.
+    accepts secure sums without carries. ``notes_rounds``, ``pod_messages``: see `sent_rounds`. ``preparing``: it is
+    for the questions of spec.prepare.
     """
 
     def __init__(
@@ -45,9 +47,11 @@ class Protection:
         old_encoding: bool = False,
         notes_rounds: bool = False,
         pod_messages: Sequence[Path] = (),
+        preparing: bool = False,
     ) -> None:
         approved = privacy_file.read(file) if file else None
-        self._terms = terms = approved.terms if approved else None
+        terms = approved.terms if approved else None
+        self._terms = terms = terms.of_preparation() if terms and preparing else terms
         self._file, self._approved = file, approved
         self.silo = silo
         self._state = state
@@ -66,7 +70,7 @@ class Protection:
         if file and terms and terms.secure_aggregation:
             from umbel.client.masked_tasks import MaskedTasks  # other clients start faster without its imports
 
-            self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding)
+            self.aggregation = MaskedTasks(file, silo, state, credentials, old_encoding=old_encoding, terms=terms)
         self.features = [*[EXAMPLE_PRIVACY] * bool(self.noise), *[BY_SILO] * self.by_silo, *self.aggregation.features]
 
     def disagreement(self, welcome: pb.Welcome) -> str:
@@ -172,7 +176,8 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
         yield "spec.model.localParameters", messages.private_patterns(welcome) == list(terms.local_parameters)
         yield "spec.strategy", welcome.algorithm.name in ("", terms.strategy) and not (noise and welcome.algorithm.name)
     if terms.noise or terms.secure_aggregation:  # the config can select rows, and their number is declared exactly
-        yield "spec.app.config", json.loads(welcome.config_json or "{}") == terms.config_of(silo)
+        config = json.loads(welcome.config_json or "{}")
+        yield "spec.app.config", (without_result(config) if terms.preparation else config) == terms.config_of(silo)
     if terms.secure_aggregation:
         yield "spec.silos", silo in terms.silos
         yield "spec.limits.maxAbs", welcome.max_abs == terms.max_abs

@@ -10,6 +10,7 @@ from umbel.errors import CliError
 from umbel.images.builder import Builder, last_line
 from umbel.images.probe import LAYOUT, PROGRAM, ProbeResult
 from umbel.job import FederatedJob, resolve
+from umbel.manifest.preparation import USUAL_APP, terms_of
 from umbel.server.storage.tensors import NAMES
 from umbel.sizing import advice
 from umbel.sizing.job import PROCESS_BYTES, job_needs
@@ -29,6 +30,9 @@ def app_of(job: FederatedJob) -> str:
     spec = job.spec
     if spec.app.program is not None:
         return json.dumps([PROGRAM, spec.app.client, spec.app.program])
+    if spec.prepare is not None:  # `initial` may need a result that only the silos can give
+        app = USUAL_APP | (terms_of(spec) or {})
+        return json.dumps([PROGRAM, app["client"], app["program"]])
     return json.dumps(
         [
             f"--client={spec.app.reference}",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -9,6 +10,7 @@ from umbel.manifest.errors import path_of
 from umbel.manifest.fields.rounds import Rounds
 from umbel.manifest.fields.scalars import Part
 from umbel.manifest.fields.whole import FederatedJob, Spec
+from umbel.manifest.merging import DATA_KEY, PREPARED
 
 MUTABLE = frozenset(
     {
@@ -25,6 +27,7 @@ MUTABLE = frozenset(
 )
 _NOISE = "spec.privacy.differentialPrivacy"
 _WEIGHTS = "spec.strategy.weights"
+_PREPARE = "spec.prepare"
 
 
 def _bounds(part: type[Part], field: str) -> tuple[int, int]:
@@ -57,7 +60,7 @@ def mutable_while_running(old: FederatedJob, new: FederatedJob) -> list[str]:
 def _approved(old: FederatedJob, new: FederatedJob) -> Iterator[str]:
     """Yields the fields that usually may change, but on which masks, noise or the sums of a program depend."""
     privacy = old.spec.privacy
-    fixed = privacy.secure_aggregation or old.spec.app.program
+    fixed = privacy.secure_aggregation or old.spec.app.program or old.spec.prepare
     if fixed and {silo.name for silo in old.spec.silos} != {silo.name for silo in new.spec.silos}:
         yield "spec.silos"
     if privacy.differential_privacy and old.spec.rounds.total != new.spec.rounds.total:
@@ -89,6 +92,9 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
         settings[_WEIGHTS] = dict(spec.strategy.weights)
     if spec.data is not None:
         settings["spec.data"] = _given(spec.data)
+    if spec.prepare is not None:  # what matters is its result
+        result = spec.settings().common.get(DATA_KEY, {}).get(PREPARED, "")
+        settings[_PREPARE] = hashlib.sha256(result.encode()).hexdigest()
     if noise is not None:
         settings["spec.rounds.total"] = spec.rounds.total
         settings["spec.evaluation.everyRounds"] = spec.evaluation.every_rounds
@@ -104,7 +110,7 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
     Nor do its weights.
     """
-    present, stored = ({_WEIGHTS: None, **settings} for settings in (state_settings(job), stored))
+    present, stored = ({_WEIGHTS: None, _PREPARE: None, **settings} for settings in (state_settings(job), stored))
     paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS))]
     return [path for path in paths if present[path] != stored[path]]
 

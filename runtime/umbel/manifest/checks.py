@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from umbel.manifest import compatibility, programs, protection, rules, scripts
+from umbel.manifest import compatibility, preparation, programs, protection, rules, scripts
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.rounds import LOSS, MAX_METRICS, Metric
@@ -269,5 +269,6 @@ CHECKS = (
     _tracking,
     protection.refusals,
     programs.refusals,
+    preparation.refusals,
     scripts.refusals,
 )

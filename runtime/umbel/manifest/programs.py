@@ -20,8 +20,8 @@ from umbel.manifest.protection import NOISE, Exclusion
 
 PROGRAM = Setting(
     "analysis or spec.app.program",
-    lambda spec: spec.app.program is not None,
-    "(has(self.analysis) || has(self.app.program))",
+    lambda spec: spec.app.program is not None and spec.prepare is None,
+    "(has(self.analysis) || has(self.app.program)) && !has(self.prepare)",
 )
 EVERY_SILO, EXACT, NO_ROUNDS = "whose sums need every silo", "whose sums are exact", "which has no rounds of training"
 LEAVE_OUT, LIST = "leave it out", "list the silos in spec.silos"

@@ -35,7 +35,7 @@ def _if(field: str, title: str, holds: Callable[[Spec], bool], cel: str) -> tupl
 SCRIPT = _given("app.script")
 _ALONE = "which trains a model", "keep one of the two"
 _TABLE: tuple[tuple[str, Setting, str, str], ...] = (
-    ("analysis", _given("analysis"), *_ALONE),
+    (*_if("analysis", "analysis", lambda s: bool(s.analysis and not s.prepare), "!has(self.prepare)"), *_ALONE),
     (
         *_if("app.program", "it", lambda s: bool(s.app.program and not s.analysis), "!has(self.analysis)"),
         *_ALONE,

@@ -200,6 +200,8 @@ class MaskingSilo:
 
     def _check(self, context: pb.SumContext, now_approved: JobTerms) -> None:
         terms, roster = self.terms, len(self.terms.silos)
+        if now_approved.preparing_silos and terms.program:
+            now_approved = now_approved.of_preparation()
         if now_approved != terms or context.job_uid != self._uid:
             raise Objection("the sum belongs to another job, or to other terms than this process has started with")
         everyone = terms.secure_aggregation == "Everyone" or context.kind == ANSWERS

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from umbel.manifest.merging import merge
+from umbel.manifest.merging import PREPARATION_KEY, merge
 from umbel.privacy import counts
 from umbel.privacy.budget import Allowance, BudgetPlan, epsilon_at, gaussian_epsilon
 
@@ -126,12 +126,15 @@ class JobTerms:
     weights: Mapping[str, int] | None = None
     spool: str | None = None
     by_silo: bool = False
+    preparation: Mapping[str, Any] | None = None  # see `umbel.manifest.preparation.terms_of`
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
         """``job``: resolved."""
+        from umbel.manifest.preparation import terms_of  # imports pydantic, which a client does not need
+
         spec, masks = job.spec, job.spec.privacy.secure_aggregation or ""
-        fixes_config = spec.app.program or spec.privacy.differential_privacy
+        fixes_config = spec.app.program or spec.prepare or spec.privacy.differential_privacy
         return cls(
             image=spec.app.image or "",
             client=spec.app.client,
@@ -157,6 +160,7 @@ class JobTerms:
             weights=dict(spec.strategy.weights) if masks and spec.strategy.weights else None,
             spool=spec.server.spool,
             by_silo=spec.results.by_silo,
+            preparation=terms_of(spec),
         )
 
     @classmethod
@@ -174,6 +178,25 @@ class JobTerms:
         if self.secure_aggregation or self.program or not self.silos:
             return self
         return replace(self, silos={name: config for name, config in self.silos.items() if name == silo})
+
+    @property
+    def preparing_silos(self) -> Sequence[str]:
+        """The silos that answer questions before the training."""
+        return list((self.preparation or {}).get("silos", ()))
+
+    def of_preparation(self) -> JobTerms:
+        """Returns the terms of the program that runs before the training, if there are `preparing_silos`."""
+        own, silos = self.preparation or {}, self.preparing_silos
+        return replace(
+            self,
+            client=own["client"],
+            program=own["program"],
+            config={**self.config, PREPARATION_KEY: own},
+            silos={name: config for name, config in self.silos.items() if name in silos},
+            threshold=len(silos) if self.secure_aggregation else 0,
+            weights=None,
+            preparation=None,
+        )
 
     def config_of(self, silo: str) -> dict[str, Any]:
         return merge(self.config, self.silos.get(silo, {}))
@@ -193,7 +216,7 @@ class JobTerms:
     @cached_property
     def text(self) -> str:
         """Has the newer fields only if they are set, so that other terms keep their released digests."""
-        unset = {"weights": None, "spool": None, "by_silo": False}
+        unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None}
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
@@ -206,7 +229,7 @@ def needs_terms(job: FederatedJob) -> bool:
     """Whether the job's clients need a `PrivacyFile`."""
     spec, privacy = job.spec, job.spec.privacy
     protected = privacy.secure_aggregation or privacy.differential_privacy
-    return bool(protected or spec.app.program or spec.server.spool or spec.results.by_silo)
+    return bool(protected or spec.app.program or spec.server.spool or spec.results.by_silo or spec.prepare)
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:

@@ -19,6 +19,7 @@ STRATEGY_FAILED: Final = "StrategyFailed"
 DEADLINE_EXCEEDED: Final = "DeadlineExceeded"
 PREFLIGHT_FAILED: Final = "PreflightFailed"
 PROGRAM_FAILED: Final = "ProgramFailed"
+PREPARATION_FAILED: Final = "PreparationFailed"
 SILO_REFUSED: Final = "SiloRefused"
 
 # Why an attempt was abandoned, with the model unchanged.
@@ -39,6 +40,7 @@ WAITING_FOR_MEMBER_LIST: Final = "WaitingForMemberList"
 WAITING_FOR_MEMBERS: Final = "WaitingForMembers"  # during gatherSeconds
 QUORUM_NOT_CONNECTED: Final = "QuorumNotConnected"  # after gatherSeconds
 QUORUM_NOT_ELIGIBLE: Final = "QuorumNotEligible"  # enough are connected, but some are not eligible
+PREPARING: Final = "Preparing"
 PREFLIGHT: Final = "Preflight"
 WAITING_FOR_LEDGERS: Final = "WaitingForLedgers"  # the hub then lets the agents debit the job
 ROUND_OPEN: Final = "RoundOpen"

@@ -5,10 +5,12 @@ from __future__ import annotations
 from umbel.common import files
 from umbel.errors import CliError
 from umbel.job import FederatedJob, resolve
+from umbel.manifest.preparation import with_result
 from umbel.manifest.read import with_rounds
 from umbel.rounds.saved_state import SavedState
 from umbel.runner.directory import RunDirectory
 from umbel.sdk.data_names import file_metadata
+from umbel.server.programs.preparation import kept_result
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
 from umbel.server.storage.compatibility import check_compatible
 from umbel.server.storage.lock import StateLock, StateLocked
@@ -18,6 +20,8 @@ def extend(run: RunDirectory, total: int) -> None:
     """Let the run go on until round ``total``. It can be repeated after a crash. Raises CliError or JobError."""
     job, text = with_rounds(run.job, total)
     job = resolve(job)
+    if (result := kept_result(run.server_state)) is not None:
+        job = with_result(job, result)
     if job.spec.privacy.differential_privacy is not None:
         fault = "spec.privacy.differentialPrivacy has divided its budget among the rounds that the run began with"
         raise CliError(f"--rounds {total}: {fault}; start a new run, which spends a budget of its own")

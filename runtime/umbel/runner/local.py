@@ -124,7 +124,8 @@ def _write_privacy_files(run: RunDirectory, job: FederatedJob) -> None:
     """Writes each silo's approval of the job. A local run needs no other, since one user owns all its silos."""
     terms = JobTerms.of(job)
     for silo in job.spec.silos:
-        approved = PrivacyFile(terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if terms.program else {})
+        asked = terms.program or terms.preparing_silos
+        approved = PrivacyFile(terms, table=tables.of_dataset(run.facts.tables, silo.dataset) if asked else {})
         run.silo(silo.name).mkdir(parents=True, exist_ok=True, mode=0o700)
         files.replace(run.silo_privacy(silo.name), approved.text.encode())
 

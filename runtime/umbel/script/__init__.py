@@ -6,7 +6,8 @@ gets the global ones in place. Its optimizer, its schedulers and its variables s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
@@ -21,12 +22,16 @@ _run: ScriptRun | None = None  # set by the process that a silo starts for the s
 _declared: DataNames | None = None  # and so is this
 
 
-def data(*, features: Sequence[str] = (), classes: Sequence[str] = ()) -> DataNames:
-    """Returns the names of ``spec.data``, which put this silo's columns and labels into the job's order.
+def data(
+    *, features: Sequence[str] = (), classes: Sequence[str] = (), prepared: Mapping[str, Any] | None = None
+) -> DataNames:
+    """Returns the names of ``spec.data``, which put this silo's columns and labels into the job's order, and the result
+    of ``spec.prepare``.
 
     Args:
         features: The features to use outside a job, or if it declares none.
         classes: The classes to use outside a job, or if it declares none.
+        prepared: The result to use outside a job, or if it has no preparation, as JSON values.
 
     Example:
         >>> umbel.script.data(classes=["ash", "beech"]).class_numbers(["beech"]).tolist()
@@ -35,7 +40,8 @@ def data(*, features: Sequence[str] = (), classes: Sequence[str] = ()) -> DataNa
     from umbel.sdk.data_names import NO_NAMES, DataNames  # imports NumPy
 
     declared = _declared or NO_NAMES
-    return DataNames(declared.features or tuple(features), declared.classes or tuple(classes))
+    result = declared.prepared_json or ("" if prepared is None else json.dumps(dict(prepared)))
+    return DataNames(declared.features or tuple(features), declared.classes or tuple(classes), result)
 
 
 def rounds(

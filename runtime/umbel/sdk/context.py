@@ -81,7 +81,8 @@ class Context:
         silo: The silo's name. It is empty in `Client.initial`, which runs at the server.
         dataset: The `Dataset` to train on. Its name is empty at the server.
         config: A copy of ``spec.app.config``, with this silo's own ``config`` merged into it.
-        data: The `DataNames` of ``spec.data``, which put columns and classes into the job's order.
+        data: The `DataNames` of ``spec.data``, which put columns and classes into the job's order. It also has the
+            result of ``spec.prepare``.
         seed: The job's seed. It is public, so never draw the noise of differential privacy from it.
         round: The current round, from 1. It is 0 outside a round.
         rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.

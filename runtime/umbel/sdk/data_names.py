@@ -4,7 +4,7 @@ A model knows its inputs and outputs only by position. If silos order their colu
 their models are averaged all the same, and the result is wrong. So the job declares both once.
 
 The names travel to the user's code within the job's settings, under `KEY`. So they reach every process that has a
-context, and they are among the terms that a silo approves.
+context, and they are among the terms that a silo approves. The result of ``spec.prepare`` travels with them.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from umbel.common.failure import DATA
 from umbel.errors import UmbelError
-from umbel.manifest.merging import DATA_KEY
+from umbel.manifest.merging import DATA_KEY, PREPARED
 
 KEY: Final = DATA_KEY
 MOST_LISTED: Final = 10
@@ -34,11 +34,12 @@ class DataMismatch(UmbelError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class DataNames:
-    """The features and classes that a job declares in ``spec.data``. `umbel.read_names` returns them.
+    """The features and classes of ``spec.data``, and the result of ``spec.prepare``. `umbel.read_names` returns them.
 
     Attributes:
         features: The names of the model's input columns, in their order. It is empty if the job declares none.
         classes: The names of the classes. A class's number is its position. It is empty if the job declares none.
+        prepared_json: `prepared` as JSON text. It is empty if the job has no preparation.
 
     Example:
         >>> umbel.DataNames(classes=("ash", "beech")).class_numbers(["beech", "beech"]).tolist()
@@ -47,6 +48,37 @@ class DataNames:
 
     features: tuple[str, ...] = ()
     classes: tuple[str, ...] = ()
+    prepared_json: str = field(default="", repr=False)
+
+    @property
+    def prepared(self) -> dict[str, Any]:
+        """A new copy of the result of ``spec.prepare``. It raises UmbelError if there is none."""
+        if not self.prepared_json:
+            raise UmbelError("prepared: the job has no preparation; add spec.prepare")
+        return dict(json.loads(self.prepared_json))
+
+    def scale(self, table: Any) -> Any:
+        """Returns the features minus their pooled means, divided by their pooled standard deviations.
+
+        A missing value stays missing, and a constant feature is only centered. A DataFrame of pandas stays one, and any
+        other table becomes an array.
+
+        Args:
+            table: A DataFrame, or an array with the features in the declared order along its last axis.
+
+        Raises:
+            UmbelError: The job has no ``spec.prepare.scaling``, or the table lacks a feature.
+        """
+        prepared = self.prepared if self.prepared_json else {}
+        if not prepared.keys() >= {"means", "deviations"}:
+            raise UmbelError("scale: the job has no means and deviations; set spec.prepare.scaling: true")
+        values = self.select_features(table) if is_frame(table) else table
+        values = values.astype(float) if hasattr(values, "iloc") and is_frame(values) else np.asarray(values, float)
+        means, deviations = np.array(prepared["means"]), np.array(prepared["deviations"])
+        if values.shape[-1:] != means.shape:
+            raise DataMismatch(f"scale: the shape {values.shape} does not end with the {len(means)} features")
+        is_constant = deviations <= np.abs(means) * np.finfo(float).eps
+        return (values - means) / np.where(is_constant, 1.0, deviations)
 
     def select_features(self, table: Any) -> Any:
         """Returns the declared columns of a DataFrame in the declared order, and leaves out all others.
@@ -100,25 +132,38 @@ NO_NAMES: Final = DataNames()
 def names_in(settings: Mapping[str, Any]) -> DataNames:
     """Returns the names that are among a job's settings."""
     declared = settings.get(KEY)
-    return DataNames(tuple(declared.get("features", ())), tuple(declared.get("classes", ()))) if declared else NO_NAMES
+    if not declared:
+        return NO_NAMES
+    return DataNames(
+        tuple(declared.get("features", ())), tuple(declared.get("classes", ())), declared.get(PREPARED, "")
+    )
+
+
+def without_result(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a job's settings as they were before its preparation."""
+    declared = {kind: names for kind, names in settings.get(KEY, {}).items() if kind != PREPARED}
+    return {key: value for key, value in settings.items() if key != KEY} | ({KEY: declared} if declared else {})
 
 
 def file_metadata(settings: Mapping[str, Any]) -> dict[str, str]:
-    """Returns what the file of a model with these settings says about its features and classes."""
-    return {kind: json.dumps(names) for kind, names in settings.get(KEY, {}).items()}
+    """Returns what the file of a model with these settings says about its features, classes and preparation."""
+    return {kind: value if kind == PREPARED else json.dumps(value) for kind, value in settings.get(KEY, {}).items()}
 
 
 def names_of_file(metadata: Mapping[str, str]) -> DataNames:
     """Reads what `file_metadata` has made. Another program may have used these keys for something else."""
 
-    def read(kind: str) -> tuple[str, ...]:
+    def value(kind: str) -> Any:
         try:
-            names = json.loads(metadata.get(kind, "[]"))
-        except ValueError:
-            return ()
+            return json.loads(metadata.get(kind, "null"))
+        except (ValueError, RecursionError):
+            return None
+
+    def read(kind: str) -> tuple[str, ...]:
+        names = value(kind)
         return tuple(names) if isinstance(names, list) and all(isinstance(name, str) for name in names) else ()
 
-    return DataNames(read("features"), read("classes"))
+    return DataNames(read("features"), read("classes"), metadata[PREPARED] if isinstance(value(PREPARED), dict) else "")
 
 
 def is_frame(value: Any) -> bool:

@@ -21,7 +21,7 @@ class ModelFileError(UmbelError, ValueError):
 
 
 def read_names(path: str | os.PathLike[str]) -> DataNames:
-    """Returns the features and classes that the job of a model has declared. It reads no tensor.
+    """Returns the features and classes of the job that made a model, and its preparation. It reads no tensor.
 
     Args:
         path: The ``model.safetensors`` that a job has written.

@@ -15,15 +15,18 @@ import errno
 import logging
 import signal
 import sys
+from dataclasses import replace
 
 from umbel import job as manifest
 from umbel.aggregation.strategy import StrategyError
 from umbel.common import exit_codes
 from umbel.job import JobError
+from umbel.manifest import preparation
 from umbel.server import hardening
 from umbel.server.initial_model import InitialModelError
 from umbel.server.job_server import JobServer
 from umbel.server.options import Options
+from umbel.server.programs.preparation import PreparationServer, keep_result, kept_result, result_of_model
 from umbel.server.programs.process import ProgramUnloadable
 from umbel.server.programs.server import ProgramServer
 from umbel.server.storage.checkpoint import FULL, CheckpointError
@@ -86,12 +89,7 @@ async def _run(options: Options) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):  # until `JobServer.serve` handles them
         loop.add_signal_handler(number, task.cancel)
     try:
-        server = (
-            ProgramServer(options, job, lock.epoch)
-            if job.spec.app.program
-            else await JobServer.start(options, job, lock.epoch)
-        )
-        outcome = await server.serve()
+        outcome = await _serve(options, job, lock)
         if outcome is None:
             return exit_codes.STOPPED
         return exit_codes.DONE if outcome == "Complete" else exit_codes.FAILED
@@ -99,3 +97,20 @@ async def _run(options: Options) -> int:
         return exit_codes.STOPPED
     finally:
         lock.release()
+
+
+async def _serve(options: Options, job: manifest.FederatedJob, lock: StateLock) -> str | None:
+    """Returns the job's outcome, or None if a signal has stopped the server."""
+    if job.spec.app.program:
+        return await ProgramServer(options, job, lock.epoch).serve()
+    if job.spec.prepare is not None:
+        if kept_result(options.state) is None and not preparation.asks(job.spec):
+            keep_result(options.state, result_of_model(job, options.folders))
+        elif kept_result(options.state) is None:
+            server = PreparationServer(options, job, lock.epoch)
+            if (outcome := await server.serve()) != "Complete":
+                return outcome
+            options = replace(options, listen=server.listening)
+            lock.advance()
+        job = preparation.with_result(job, str(kept_result(options.state)))
+    return await (await JobServer.start(options, job, lock.epoch)).serve()

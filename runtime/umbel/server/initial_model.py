@@ -28,6 +28,7 @@ from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
+from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.server.storage import model_uri, shards
 from umbel.server.storage.tensors import CODES, read_arrays
 from umbel.tensors.frozen import digest
@@ -69,6 +70,7 @@ class LoadedModel:
     in_file_precision: LoadedModel | None = None
     files: tuple[Path, ...] = ()
     specs: Mapping[str, tuple[str, Sequence[int]]] = field(default_factory=dict)
+    names: DataNames = NO_NAMES  # that the file has stored
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -97,6 +99,7 @@ async def initial_model(
         assert made is not None, "it is not optional"
         return made
     with opened(str(initial.uri), folders, temporary) as found:
+        check_names(found, job)
         if not (check or needs_app(found, job)):  # its framework may not fit into the server's memory
             return found
         try:
@@ -107,6 +110,18 @@ async def initial_model(
             print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
             return found
         return fitted(found, app)
+
+
+def check_names(found: LoadedModel, job: FederatedJob) -> None:
+    """Raises InitialModelError unless the job gives the file's weights the meaning that they were trained with."""
+    stored, own = found.names, names_in(job.spec.settings().common)
+    for kind in ("features", "classes"):
+        if (names := getattr(stored, kind)) and names != getattr(own, kind):
+            fault = f"the model of spec.model.initial has the {kind} {listed(names)}"
+            raise InitialModelError(f"spec.data.{kind}: {fault}; declare these, in this order (see umbel.read_names)")
+    if stored.prepared_json not in ("", own.prepared_json):
+        fault = "the model of spec.model.initial was trained with the result of its own preparation"
+        raise InitialModelError(f"spec.prepare: {fault}; set it to {{fromModel: true}}")
 
 
 def needs_app(found: LoadedModel, job: FederatedJob) -> bool:
@@ -312,7 +327,8 @@ def read_safetensors(path: Path) -> LoadedModel:
     frozen, aliases, specs = (json.loads(metadata.get(key, "{}")) for key in ("frozen", "aliases", "umbel.specs"))
     buffers = _buffers(metadata.get("buffers", "[]"), [*arrays, *specs])
     files = [path.parent / file for file in shards.read_index(path).shards] if shards.is_index(path.name) else [path]
-    return LoadedModel(arrays, buffers, frozen, "buffers" in metadata, aliases, files=tuple(files), specs=specs)
+    marked, names = "buffers" in metadata, names_of_file(metadata)
+    return LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
 
 
 def _read_file(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:

@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
-from pathlib import Path
 from typing import Any
 
 from umbel.algorithms import with_forces
@@ -159,9 +158,7 @@ class JobServer:
         store = CheckpointStore(
             options.state / "checkpoints", options.uid, epoch, about=file_metadata(job.spec.settings().common)
         )
-        # `umbel run` passes a copy of the manifest, and the folder of the original as a path.
-        folders = [*map(Path, options.paths), options.job.parent]
-        start = await starting_state(job, store, list(options.paths), folders)
+        start = await starting_state(job, store, list(options.paths), options.folders)
         if start.info is not None:
             log("resumed", round=start.round, skipped_checkpoints=len(start.skipped))
         allocator.keep_freed()

@@ -31,5 +31,11 @@ class Options:
     starting: Path | None = None
 
     @property
+    def folders(self) -> list[Path]:
+        """Where a relative path to a model is looked up. `umbel run` passes a copy of the manifest, and the folder of
+        the original as a path."""
+        return [*map(Path, self.paths), self.job.parent]
+
+    @property
     def credentials(self) -> Credentials:
         return Credentials(self.tls / "tls.crt", self.tls / "tls.key", self.tls / "ca.crt")

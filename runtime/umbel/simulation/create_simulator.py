@@ -147,6 +147,7 @@ def _from_checkpoint(
     """Returns the file's model as a server reads it, and the app's own arrays if they are needed."""
     model = plan.job.spec.model
     with initial_model.opened(str(model.initial.uri)) as found:
+        initial_model.check_names(found, plan.job)
         try:
             made = _made(app, plan)
         except ClientError as error:

@@ -55,7 +55,7 @@ def details(request: ApprovalRequest, known: Iterable[ApprovalRequest] = ()) -> 
     except ValueError:
         yield f"Its terms are not understood: {json.dumps(request.terms)}"
         return
-    if terms.program:
+    if terms.program or terms.preparation:
         yield REVEALING
     given = asdict(terms) | {"by_silo": terms.by_silo or None}
     said = {to_camel(name): value for name, value in given.items() if value not in (None, "", [], {})}

@@ -107,6 +107,8 @@ def obstacle(request: ApprovalRequest, site: SiteFile) -> str:
             "an analysis or a program gets no series, because two results can differ by one person's values; approve "
             "each job by itself"
         )
+    if terms is not None and terms.preparing_silos:
+        return "a preparation gets no series, because two results can differ by one person's values; approve each job"
     dataset = site.datasets.get(request.dataset)
     if terms is not None and terms.noise is not None and (dataset is None or dataset.budget is None):
         return (

@@ -9,13 +9,14 @@ from pydantic import TypeAdapter, ValidationError
 
 from umbel.analytics.thresholds import rules_on_sum
 from umbel.manifest.fields.analysis import Analysis
+from umbel.manifest.preparation import settings_in
 from umbel.manifest.rules import LEAST_THRESHOLD
 from umbel.privacy.terms import JobTerms, NoiseTerms
 from umbel_operator.agent.federatedclient import FederatedClient
 from umbel_operator.agent.privacy.settings import DatasetBudget
 
 LEVELS = ("", "Quorum", "Everyone")  # of secure aggregation, the weakest first
-_TYPED = TypeAdapter(JobTerms)
+_TYPED, _NAMES = TypeAdapter(JobTerms), TypeAdapter(list[str])
 
 
 @functools.lru_cache(maxsize=64)
@@ -28,6 +29,8 @@ def read(text: str) -> JobTerms:
             DatasetBudget.model_validate({"unit": noise.unit, "epsilon": noise.epsilon, "delta": noise.delta})
         if terms.analysis is not None:
             Analysis.model_validate(terms.analysis)
+        if terms.preparation is not None:
+            _check_preparation(terms)
     except ValidationError as error:
         first = error.errors()[0]
         raise ValueError(f"{'.'.join(map(str, first['loc']))}: {first['msg']}") from None
@@ -36,6 +39,16 @@ def read(text: str) -> JobTerms:
     if terms.spool not in (None, "Encrypted"):
         raise ValueError("this kind of spool is not known")
     return terms
+
+
+def _check_preparation(terms: JobTerms) -> None:
+    """Raises ValueError."""
+    settings = settings_in(terms.preparation or {})
+    _NAMES.validate_python((terms.preparation or {}).get("silos", []), strict=True)
+    if terms.noise is not None or terms.program:
+        raise ValueError("a preparation does not go with differential privacy or a program")
+    if terms.preparing_silos and not (settings.client and settings.program):
+        raise ValueError("the preparation does not name its code")
 
 
 def noise_in(text: str) -> NoiseTerms | None:

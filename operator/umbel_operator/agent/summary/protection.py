@@ -33,6 +33,10 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
     if terms is not None and masks:
         seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
     floor = f"at least {request.privacy['minCohort']} silos and {request.privacy['minExamples']} rows"
+    if terms is not None and terms.preparing_silos:
+        masked = f"They are masked in a sum over {len(terms.preparing_silos)} silos." if masks else seen
+        words = f"Counts and sums over this silo's rows, before the training. {masked} Their result goes to every silo"
+        yield Statement("Preparation", f"{words}, and is stored with the model. Sums can reveal single rows.")
     if terms is not None and terms.program:
         yield Statement("Sums", f"Counts and sums over this silo's rows, as answers to the job's questions. {seen}")
         promise = f"Umbel's analyses publish only values of {floor}; this silo cannot check what the hub publishes."

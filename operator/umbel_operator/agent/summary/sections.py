@@ -53,8 +53,13 @@ def _job(job: JobAtSilo) -> Iterator[Statement]:
         yield Statement("Submitted by", "The hub says so; this silo cannot check it.", request.submitter)
     elif job.exists:
         yield Statement("Submitted by", "Unknown. The hub does not say who has submitted it.")
-    if terms is not None and terms.analysis is not None:
-        steps = "\n".join(json.dumps(step, ensure_ascii=False) for step in terms.analysis["steps"])
+    steps = "\n".join(
+        json.dumps(step, ensure_ascii=False) for step in ((terms and terms.analysis) or {}).get("steps", ())
+    )
+    if terms is not None and terms.preparing_silos:
+        words = "It first computes this from sums over several silos, and then trains a model together with them."
+        yield Statement("Method", words, f"{json.dumps(terms.preparation, ensure_ascii=False)}\n{steps}".strip())
+    elif steps:
         yield Statement("Method", "It computes statistics over the tables of several silos, in these steps:", steps)
     elif terms is not None and terms.program:
         yield Statement("Method", "It computes results from sums over several silos, by this program:", terms.program)
@@ -194,7 +199,7 @@ def _asks(job: JobAtSilo) -> bool:
 
 
 def _is_analysis(job: JobAtSilo) -> bool:
-    return job.terms is not None and job.terms.analysis is not None
+    return job.terms is not None and job.terms.analysis is not None and job.terms.preparation is None
 
 
 def _duration(seconds: int) -> str:

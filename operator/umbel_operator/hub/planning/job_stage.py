@@ -128,7 +128,7 @@ def _longest_standstill(job: FederatedJob, status: Object) -> float | None:
     if status["phase"] == "Releasing" and status.get("copying", spec.tracking is not None or spec.model.output.uri):
         return None
     # A program's question and the computing after it have a timeout each.
-    steps = 2 if spec.analysis is not None or spec.app.program is not None else 1
+    steps = 2 if spec.app.program is not None else 1
     longest = {"Training": steps * spec.rounds.timeout_seconds, "Evaluating": spec.evaluation.timeout_seconds}
     return {**longest, "Closing": 0, "Releasing": 0}.get(status["phase"])
 

@@ -146,7 +146,7 @@ def _with_image(parsed: FederatedJob, running: Object | None, settings: HubSetti
     """Gives an analysis the stock image. One that runs keeps its image, which its silos have approved. Raises
     JobError."""
     spec = parsed.spec
-    if spec.analysis is None or spec.app.image is not None:
+    if spec.analysis is None or spec.prepare is not None or spec.app.image is not None:
         return parsed
     if not (image := (running or {}).get("app", {}).get("image") or settings.analysis_image):
         raise JobError([Fault("spec.app.image", "is missing, and the hub has no analysisImage", "name an image")])

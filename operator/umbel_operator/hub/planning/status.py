@@ -10,7 +10,7 @@ from umbel.common.silo_rows import NONE
 from umbel.job import FederatedJob, Pool
 from umbel.manifest.risks import CONDITION as SETTINGS_AT_RISK
 from umbel.manifest.risks import risks
-from umbel.rounds.reasons import PREFLIGHT, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
+from umbel.rounds.reasons import PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS, WAITING_FOR_MEMBER_LIST
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, merge, timestamp
 from umbel_operator.hub import reasons
@@ -191,7 +191,7 @@ def _progressing(stage: JobStage, server: ServerAnswer, pod: PodState, waiting: 
     if answer["reason"] == WAITING_FOR_MEMBER_LIST:
         return Condition(type_, "True", reasons.STARTING, "the silos are starting their clients")
     if not is_training(server):
-        unconnected = answer["reason"] not in (PREFLIGHT, WAITING_FOR_LEDGERS)
+        unconnected = answer["reason"] not in (PREFLIGHT, PREPARING, WAITING_FOR_LEDGERS)
         return Condition(type_, "True", reasons.WAITING_FOR_SILOS, answer["message"] + (hint if unconnected else ""))
     return Condition(type_, "True", reasons.TRAINING, "")
 

@@ -28,6 +28,7 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.manifest.fields.app import MAX_NAME, STOCK_APP, App, Data, Metadata, Model
 from umbel.manifest.fields.config import Settings
 from umbel.manifest.fields.kubernetes import SCHEMES, Pool, Server, Silo, SiloSelector
+from umbel.manifest.fields.prepare import Prepare
 from umbel.manifest.fields.rounds import (
     DAY,
     MAX_METRICS,
@@ -41,7 +42,7 @@ from umbel.manifest.fields.rounds import (
 )
 from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
-from umbel.manifest.merging import DATA_KEY
+from umbel.manifest.merging import DATA_KEY, merge
 
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
@@ -100,6 +101,11 @@ class Spec(Part):
     )
     data: Data | None = Field(
         default=None, description="The features and classes by name, so that they mean the same in every silo."
+    )
+    prepare: Prepare | None = Field(
+        default=None,
+        description="What the silos compute together before the training. The result, of at most 128 KiB as JSON, "
+        "is in `ctx.data.prepared`, and is stored with the model.",
     )
     # The generators of numpy, scikit-learn and torch all accept 32 bits.
     seed: Integer = Field(
@@ -186,7 +192,7 @@ class Spec(Part):
         """Gives an analysis its app. Any other job without an app is told that it lacks a client, as by the CRD."""
         if not isinstance(data, dict) or not isinstance(data.get("app"), dict | None):
             return data
-        stock = {} if data.get("analysis") is None else STOCK_APP
+        stock = {} if data.get("analysis") is None or data.get("prepare") is not None else STOCK_APP
         given = {key: value for key, value in (data.get("app") or {}).items() if value is not None}
         if "script" in given:
             stock = stock | {"client": STAND_IN}
@@ -199,7 +205,7 @@ class Spec(Part):
     def settings(self) -> Settings:
         """Returns the settings for the user's code in each silo."""
         declared = self.data.model_dump(mode="json", exclude_defaults=True) if self.data else {}
-        common = {**self.app.config, DATA_KEY: declared} if declared else self.app.config
+        common = merge(self.app.config, {DATA_KEY: declared}) if declared else self.app.config
         return Settings(common, {silo.name: silo.config for silo in self.silos if silo.config})
 
 

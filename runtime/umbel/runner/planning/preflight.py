@@ -26,7 +26,7 @@ def for_rounds(job: FederatedJob, path: Path, rounds: int | None) -> tuple[Feder
     ``path``. Raises CliError or JobError."""
     if rounds is None:
         return job, None
-    if job.spec.app.program or job.spec.analysis:
+    if job.spec.app.program:
         raise CliError(f"--rounds: {path} is an analysis or a program, which has no rounds; omit the option")
     return with_rounds(path, rounds)
 

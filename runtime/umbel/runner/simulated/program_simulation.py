@@ -52,7 +52,7 @@ def simulate_program(run: RunDirectory, job: FederatedJob, *, quiet: bool) -> No
     except KeyboardInterrupt:
         facts.outcome = "Stopped"
     except ProgramError as error:
-        _explain(error.__cause__, presenter.note)
+        explain(error.__cause__, presenter.note)
         facts.outcome, facts.reason = "Failed", f"{reason_of(error)}: {error}"
     else:
         for name, content in outcome.files.items():
@@ -63,7 +63,7 @@ def simulate_program(run: RunDirectory, job: FederatedJob, *, quiet: bool) -> No
     write_report(run)
 
 
-def _explain(cause: BaseException | None, note: Callable[[str], None]) -> None:
+def explain(cause: BaseException | None, note: Callable[[str], None]) -> None:
     """Shows what a real job has in the log of its server or of a silo."""
     if isinstance(cause, Refusal):
         if cause.text:

@@ -28,6 +28,7 @@ from umbel.runner.measuring import measuring
 from umbel.runner.progress import Presenter
 from umbel.runner.reporting import write_report
 from umbel.runner.simulated.personal_models import PersonalModels
+from umbel.runner.simulated.preparation import prepared
 from umbel.runner.simulated.simulation_checkpoints import Checkpoints, rewound_without_checkpoint
 from umbel.runner.simulated.simulation_checks import check_memory
 from umbel.runner.simulated.tracked import tracked
@@ -107,6 +108,7 @@ def simulate(
     log, source = run.path / "clients.log", run.facts.source
     try:
         with _logged(log), imports_from(source):
+            plan = prepared(plan, run.server_state, source, presenter.note)
             return _train(run, plan, presenter, replace(machines, source=source, log=str(log)), faults)
     except (ClientError, LoadError, InitialModelError, ModelUriError, LayoutError) as error:
         raise CliError(f"{error} (see {log})") from error

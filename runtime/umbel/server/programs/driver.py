@@ -94,9 +94,13 @@ class QuestionDriver:
         self.engine.joined(channel.silo)
         if (secure := self._open_sum()) is not None:
             secure.repeat(channel.silo)
+        self.tell_end(channel)
+        self._advance()
+
+    def tell_end(self, channel: Channel) -> None:
+        """Repeats `announce` for a silo that has connected after it."""
         if self._farewell is not None:
             self._sessions.finish_one(channel, self._farewell)
-        self._advance()
 
     def leave(self, channel: Channel) -> None:
         if self._channels.get(channel.silo) is channel:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import hashlib
 import time
+from collections.abc import Callable
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from umbel.server.ports import Ports
 from umbel.server.programs.driver import QuestionDriver
 from umbel.server.programs.folder import ProgramFolder, result_files
 from umbel.server.programs.process import ProgramProcess
+from umbel.server.programs.question_session import QuestionSession
 from umbel.server.programs.service import QuestionService
 from umbel.server.storage import model_uri
 from umbel.server.storage.checkpoint import CheckpointInfo
@@ -56,8 +58,11 @@ class ProgramPublication(Publication):
 class ProgramServer:
     """The server of a job with a program."""
 
-    def __init__(self, options: Options, job: FederatedJob, epoch: int) -> None:
-        """Raises one of `umbel.server.app.USER_ERRORS`."""
+    def __init__(self, options: Options, job: FederatedJob, epoch: int, listed: FederatedJob | None = None) -> None:
+        """``listed``: the job whose silos the status shows, if it is another one. Raises one of
+        `umbel.server.app.USER_ERRORS`."""
+        self._new_driver: Callable[..., QuestionDriver] = QuestionDriver
+        self._new_session: Callable[..., QuestionSession] = QuestionSession
         self._options, self._job, self._epoch, self._log = options, job, epoch, Log()
         name, namespace = job.metadata.name, job.metadata.namespace
         self._log("starting", job=name, namespace=namespace, epoch=epoch, version=version("umbel"))
@@ -65,7 +70,7 @@ class ProgramServer:
         self._saved = self._folder.load()
         self._ended_before = bool(self._saved.outcome)
         self._program = ProgramProcess(job.spec, options.paths, self._folder)
-        silos = self._folder.silos = SiloTable(job, self._folder.saved_silos)
+        silos = self._folder.silos = SiloTable(listed or job, self._folder.saved_silos)
         silos.restore_final(options.state, ended=self._ended_before)
         self._traffic, self._sessions = Traffic(), Sessions(silos)
         self._publication = ProgramPublication(
@@ -90,7 +95,7 @@ class ProgramServer:
             listed, masked = not self._options.operator, aggregation_of(self._job).needs_unmasking
             engine = QuestionEngine(self._job.spec, self._saved, time.monotonic(), listed=listed, masked=masked)
             opened = self._publication.training_opened
-            driver = QuestionDriver(engine, self._epoch, self._sessions, self._traffic, opened, self._options.uid)
+            driver = self._new_driver(engine, self._epoch, self._sessions, self._traffic, opened, self._options.uid)
             ports = await self._listen(driver)
             stack.push_async_callback(ports.close)
             stack.callback(self._sessions.end_all)
@@ -103,7 +108,7 @@ class ProgramServer:
 
     async def _listen(self, driver: QuestionDriver) -> Ports:
         options, job, settings = self._options, self._job, self._job.spec.settings()
-        service = QuestionService(job, options.uid, settings, driver, self._sessions, self._traffic)
+        service = QuestionService(job, options.uid, settings, driver, self._sessions, self._traffic, self._new_session)
         control = OperatorControl(driver, self._publication, settings, self._log)
 
         def exposition(expires: float | None) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -46,10 +46,11 @@ class QuestionService:
         driver: QuestionDriver,
         sessions: Sessions,
         traffic: Traffic,
+        new_session: Callable[..., QuestionSession] = QuestionSession,
     ) -> None:
         self._job, self._driver, self._sessions, self._traffic = job, driver, sessions, traffic
         self._new_session = partial(
-            QuestionSession, job=job, uid=uid, settings=settings, driver=driver, sessions=sessions, traffic=traffic
+            new_session, job=job, uid=uid, settings=settings, driver=driver, sessions=sessions, traffic=traffic
         )
         self._members = MemberCheck(driver.engine, uid, traffic)
         self._uploads: dict[str, _Upload] = {}  # only the newest one of each silo is held, also after it broke off

@@ -35,7 +35,8 @@ class StateLock:
         self._file = os.open(directory / "lock", os.O_RDWR | os.O_CREAT, 0o600)
         try:
             self._take(directory)
-            self.epoch = _advance(directory / "epoch")
+            self._epoch_file = directory / "epoch"
+            self.epoch = _advance(self._epoch_file)
         except BaseException:
             self.release()
             raise
@@ -45,6 +46,10 @@ class StateLock:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise StateInUse(f"{directory} is in use by another server; stop that one first") from None
+
+    def advance(self) -> None:
+        """Raises the epoch for another server in this process, which silos and operator then take for a restart."""
+        self.epoch = _advance(self._epoch_file)
 
     def release(self) -> None:
         os.close(self._file)

@@ -20,6 +20,7 @@ MAX_CHARACTERS = 500  # per value
 
 EVENTS: dict[str, Mapping[str, type]] = {
     "starting": {"job": str, "namespace": str, "epoch": int, "version": str},
+    "prepared": {},
     "resumed": {"round": int, "skipped_checkpoints": int},
     "initial_model": {"tensors": int, "bytes": int},
     "may_not_fit": {"message": str},

@@ -1,0 +1,141 @@
+"""The usual preparations of a training, which need no code: scaling, class counts, and the choice of a vocabulary.
+
+`program` runs at the server and `app` in each silo, as for any program. A silo takes what it reads from the
+``spec.prepare`` and ``spec.data`` that it has approved, and never from a question.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from umbel.manifest.fields.prepare import Prepare
+from umbel.manifest.merging import PREPARATION_KEY
+from umbel.manifest.preparation import settings_in
+from umbel.sdk.data_names import names_in
+from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, Refusal, Silos, question
+
+LABEL = "label"
+
+
+class Questions:
+    """The sums over one silo's training examples."""
+
+    @question
+    def moments(self, ctx: QuestionContext, *, centers: list[float]) -> dict[str, Any]:
+        """Counts each feature's values, and sums their distances from ``centers`` and the squares of these."""
+        features = names_in(ctx.config).features
+        counts, sums, squares = np.zeros(len(features), np.int64), np.zeros(len(features)), np.zeros(len(features))
+        for batch in _batches(ctx, [f"feature{number}" for number in range(len(features))]):
+            distances = batch - np.asarray(centers)
+            counts += np.isfinite(distances).sum(axis=0)
+            sums += np.nansum(distances, axis=0)
+            squares += np.nansum(distances**2, axis=0)
+        for name, count in zip(features, counts, strict=True):
+            if 0 < count < ctx.min_examples:
+                raise Refusal("TooFewRows", f"{name} has fewer values than spec.privacy.minExamples")
+        return {"counts": counts, "sums": sums, "squares": squares, "silos": counts > 0}
+
+    @question
+    def classes(self, ctx: QuestionContext) -> dict[str, Any]:
+        counts = np.zeros(len(names_in(ctx.config).classes), np.int64)
+        for batch in _batches(ctx, [LABEL]):
+            counts += np.bincount(batch[np.isfinite(batch)].astype(np.int64), minlength=len(counts))
+        _require_enough(ctx, int(counts.sum()))
+        return {"counts": counts}
+
+    @question
+    def words(self, ctx: QuestionContext) -> dict[str, Any]:
+        """Counts the lines in which each candidate occurs, so that a threshold counts examples."""
+        vocabulary, path = _settings(ctx.config).vocabulary, _path(ctx)
+        places = {word: place for place, word in enumerate(vocabulary.candidates if vocabulary else ())}
+        counts, lines = np.zeros(len(places), np.int64), 0
+        try:
+            with path.open(encoding="utf-8-sig") as file:
+                for words in filter(None, map(str.split, file)):
+                    lines += 1
+                    counts[[places[word] for word in places.keys() & words]] += 1
+        except (OSError, UnicodeError) as error:
+            why = getattr(error, "strerror", "it is not UTF-8")
+            raise Refusal("TextUnreadable", text=f"{path}: {why}; a vocabulary needs a text file") from None
+        _require_enough(ctx, lines)
+        return {"counts": counts}
+
+
+app = Questions()
+
+
+def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
+    settings = _settings(ctx.config)
+    result = _scaling(silos, ctx) if settings.scaling else {}
+    if settings.class_counts:
+        result |= _class_counts(silos, ctx)
+    if settings.vocabulary:
+        counts = dict(zip(settings.vocabulary.candidates, silos.sum("words")["counts"].tolist(), strict=True))
+        ranked = sorted((w for w in counts if counts[w] >= ctx.min_examples), key=lambda w: (-counts[w], w))
+        if not ranked:
+            raise ProgramError(f"no candidate is in spec.privacy.minExamples ({ctx.min_examples}) lines; list others")
+        result["vocabulary"] = ranked[: settings.vocabulary.size]
+    return result
+
+
+def _scaling(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
+    """Asks twice, because squares around zero would lose the digits of a small deviation from a large mean."""
+    features = names_in(ctx.config).features
+    first = silos.sum("moments", centers=[0.0] * len(features))
+    for name, having in zip(features, first["silos"], strict=True):
+        if having < ctx.min_cohort:
+            fault = f"fewer than spec.privacy.minCohort ({ctx.min_cohort}) silos have values of {name!r}"
+            raise ProgramError(f"{fault}; remove it from spec.data.features")
+    centers = first["sums"] / first["counts"]
+    second = silos.sum("moments", centers=centers.tolist())
+    shifts = second["sums"] / second["counts"]
+    variances = np.maximum(second["squares"] / second["counts"] - shifts**2, 0.0)
+    return {"means": centers + shifts, "deviations": np.sqrt(variances)}
+
+
+def _class_counts(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
+    counts = silos.sum("classes")["counts"]
+    for name, count in zip(names_in(ctx.config).classes, counts, strict=True):
+        if count < ctx.min_examples:
+            fault = f"the class {name!r} has fewer examples than spec.privacy.minExamples ({ctx.min_examples})"
+            raise ProgramError(f"{fault}; merge it with another one, or add silos")
+    return {"classCounts": counts, "classWeights": counts.sum() / (len(counts) * counts)}
+
+
+def _settings(config: Mapping[str, Any]) -> Prepare:
+    return settings_in(config[PREPARATION_KEY])
+
+
+def _path(ctx: QuestionContext) -> Path:
+    if ctx.dataset.path is None:
+        remedy = f"give it with --data {ctx.dataset.name}=PATH, or in the site file"
+        raise Refusal("DatasetMissing", f"the dataset {ctx.dataset.name} has no path; {remedy}")
+    return ctx.dataset.path / (_settings(ctx.config).file or "")
+
+
+def _require_enough(ctx: QuestionContext, examples: int) -> None:
+    if examples < ctx.min_examples:
+        raise Refusal("TooFewRows", "fewer than spec.privacy.minExamples")
+
+
+def _batches(ctx: QuestionContext, columns: list[str]) -> Iterator[NDArray[np.float64]]:
+    """Yields parts of the silo's table, which is read once. A missing value is NaN, and a class is its number."""
+    try:
+        from umbel.tables.table import Table
+    except ImportError as error:
+        raise Refusal("ReaderMissing", f"install {error.name}, or umbel with the extra `tables`") from None
+    if Table not in ctx.cache:
+        settings, names = _settings(ctx.config), names_in(ctx.config)
+        features = names.features if settings.scaling else ()
+        declared: dict[str, Any] = {f"feature{number}": {"from": name} for number, name in enumerate(features)}
+        if settings.class_counts:
+            declared[LABEL] = {"from": settings.class_counts, "levels": list(names.classes)}
+        ctx.cache[Table] = Table.open(_path(ctx), declared, ctx.table)
+    _require_enough(ctx, ctx.cache[Table].rows)
+    for batch in ctx.cache[Table].batches(columns):
+        yield np.column_stack([batch[name] for name in columns])

@@ -1,0 +1,62 @@
+"""Runs the ``spec.prepare`` of a simulated job in this process, with the encoding and the sums of a real one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from umbel.client.loader import load_app
+from umbel.core.questions.in_process import run_in_process
+from umbel.errors import CliError
+from umbel.manifest import preparation
+from umbel.manifest.fields.rounds import MAX_SILOS
+from umbel.programs.loading import load_program
+from umbel.runner import tables
+from umbel.runner.simulated.program_simulation import explain
+from umbel.sdk.context import copied
+from umbel.sdk.questions import ProgramError, QuestionContext
+from umbel.server.programs.preparation import keep_result, kept_result, result_of_model
+from umbel.simulation.settings import SimulationPlan
+
+
+def prepared(plan: SimulationPlan, state: Path, source: str, note: Callable[[str], None]) -> SimulationPlan:
+    """Returns the plan with the preparation's result. A simulation that is resumed finds it in ``state``.
+
+    Raises CliError, LoadError, InitialModelError or ModelUriError.
+    """
+    if plan.job.spec.prepare is None:
+        return plan
+    if (result := kept_result(state)) is None:
+        asks = preparation.asks(plan.job.spec)
+        result = keep_result(state, _ask(plan, source, note) if asks else result_of_model(plan.job, [Path(source)]))
+    return replace(plan, job=preparation.with_result(plan.job, result))
+
+
+def _ask(plan: SimulationPlan, source: str, note: Callable[[str], None]) -> str:
+    if plan.population > MAX_SILOS:
+        raise CliError(f"spec.prepare: its sums need every client, and at most {MAX_SILOS}; simulate fewer")
+    spec = preparation.program_job(plan.job).spec
+    names = [silo.name for silo in spec.silos] if plan.silos else map(plan.name, range(plan.population))
+    silos = [
+        QuestionContext(
+            name,
+            dataset := plan.dataset_for(name),
+            copied(spec.settings().of(name)),
+            spec.seed,
+            spec.analysis_json(),
+            tables.of_dataset({name: dict(dataset.table or {})}, name),
+            spec.privacy.min_examples,
+            spec.privacy.min_cohort,
+        )
+        for name in names
+    ]
+    app, program = load_app(spec.app.client, [source]), load_program(str(spec.app.program), [source], spec.seed)
+    try:
+        outcome = run_in_process(program, app, silos, config=copied(spec.app.config))
+    except ProgramError as error:
+        explain(error.__cause__, note)
+        raise CliError(f"spec.prepare: {error}") from None
+    if fault := preparation.result_fault(outcome.text, outcome.warning):
+        raise CliError(f"spec.prepare: {fault}")
+    return outcome.text

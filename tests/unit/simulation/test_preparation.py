@@ -1,0 +1,205 @@
+"""spec.prepare: its results equal scikit-learn's for the pooled rows, reach the code, and stay with the model."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+from safetensors.numpy import load_file
+from sklearn.feature_extraction.text import CountVectorizer
+from sklearn.preprocessing import StandardScaler
+from sklearn.utils.class_weight import compute_class_weight
+
+import umbel
+from umbel.errors import UmbelError
+from umbel.job import JobError, load, resolve
+from umbel.manifest.preparation import program_job
+from umbel.privacy.terms import JobTerms
+
+SILOS = ["north", "south", "west"]
+DATA = {"features": ["age", "time"], "classes": ["well", "ill"]}
+USUAL = {"scaling": True, "classCounts": "outcome"}
+CLIENT = """
+import json
+import numpy as np
+import umbel
+
+class Sized(umbel.Client):
+    "The model has a weight for each character of the result, and each silo adds that number to all of them."
+    def initial(self, ctx):
+        return {"w": np.zeros(len(json.dumps(ctx.data.prepared)))}
+    def num_examples(self, ctx):
+        return 20
+    def fit(self, parameters, ctx):
+        assert not ctx.config
+        return umbel.Update({"w": parameters["w"] + len(json.dumps(ctx.data.prepared))})
+
+class Lines:
+    @umbel.question
+    def lines(self, ctx):
+        return {"lines": len(ctx.dataset.path.read_text().splitlines())}
+
+def count(silos, ctx):
+    return silos.sum("lines")
+
+def large(silos, ctx):
+    return {"zeros": np.zeros(40_000)}
+
+app, questions = Sized(), Lines()
+"""
+SCRIPT = """
+import numpy as np
+from umbel import script
+
+model = {"w": np.zeros(script.data().prepared["lines"])}
+for _ in script.rounds(range(2), model, examples=20):
+    model["w"] += script.data().prepared["lines"]
+    script.exchange()
+"""
+
+
+def tables(folder: Path) -> pd.DataFrame:
+    """Writes the silos' tables, and returns all rows. `time` has a tiny spread for its mean, and west no `ill`."""
+    draw, parts = np.random.default_rng(0), []
+    for number, silo in enumerate(SILOS):
+        rows = 30 + 10 * number
+        table = pd.DataFrame({"age": draw.normal(50 + 9 * number, 8, rows), "time": draw.normal(2e9, 1, rows)})
+        table["outcome"] = np.where((np.arange(rows) < 9) & (silo != "west"), "ill", "well")
+        table.loc[:3, "age"] = np.nan
+        table[list(table)[:: -1 if silo == "west" else 1]].to_csv(folder / f"{silo}.csv", index=False)
+        parts.append(table)
+    return pd.concat(parts)
+
+
+def manifest(folder: Path, prepare: dict[str, Any] | None, **more: Any) -> Path:
+    (folder / "sized.py").write_text(CLIENT)
+    spec = {"app": {"client": "sized:app"}, "data": DATA, "prepare": prepare, "rounds": {"total": 2}}
+    spec |= {"evaluation": {"everyRounds": 0}, "silos": [{"name": name, "dataset": name} for name in SILOS], **more}
+    body = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
+    (folder / "job.yaml").write_text(json.dumps(body))
+    return folder / "job.yaml"
+
+
+def paths(folder: Path) -> dict[str, Any]:
+    return {silo: folder / f"{silo}.csv" for silo in SILOS}
+
+
+def simulated(folder: Path, prepare: dict[str, Any] | None, out: str = "out", **more: Any) -> Path:
+    run = umbel.simulate(manifest(folder, prepare, **more), data=paths(folder), out=folder / out, quiet=True)
+    assert run.outcome == "Complete"
+    return run.path / "model.safetensors"
+
+
+def result_in(model: Path) -> dict[str, Any]:
+    """Also checks that the server and all silos had this result."""
+    result = umbel.read_names(model).prepared
+    size = len(json.dumps(result))
+    assert load_file(model)["w"].tolist() == [2 * size] * size
+    return result
+
+
+def test_scaling_and_class_weights_are_those_of_the_pooled_rows(tmp_path: Path) -> None:
+    pooled, model = tables(tmp_path), simulated(tmp_path, USUAL)
+    result, scaler = result_in(model), StandardScaler().fit(pooled[DATA["features"]])
+    assert result["means"] == pytest.approx(scaler.mean_, rel=1e-14)
+    assert result["deviations"] == pytest.approx(scaler.scale_, rel=1e-6)
+    assert result["classCounts"] == [102, 18]
+    weights = compute_class_weight("balanced", classes=np.array([0, 1]), y=(pooled.outcome == "ill").astype(int))
+    assert result["classWeights"] == pytest.approx(weights)
+    names, right = umbel.read_names(model), scaler.transform(pooled[DATA["features"]])
+    np.testing.assert_allclose(names.scale(pooled[["outcome", "time", "age"]]), right, atol=1e-5)
+    np.testing.assert_allclose(names.scale(pooled[DATA["features"]].to_numpy()), right, atol=1e-5)
+    with pytest.raises(UmbelError, match="does not end with the 2 features"):
+        names.scale(np.zeros((5, 1)))
+
+
+def test_a_vocabulary_has_the_candidates_of_most_lines(tmp_path: Path) -> None:
+    draw, lines = np.random.default_rng(1), []
+    for silo in SILOS:
+        own = [" ".join(draw.choice(["la", "né", "so", "to"], 3, p=[0.1, 0.3, 0.2, 0.4])) for _ in range(30)]
+        (tmp_path / silo).mkdir()
+        (tmp_path / silo / "train.txt").write_text("\n".join([*own, "rare " * 50]), "utf-8")
+        (tmp_path / f"{silo}.csv").symlink_to(tmp_path / silo)
+        lines += own
+    candidates = ["rare", "la", "so", "né"]
+    counts = CountVectorizer(vocabulary=candidates, binary=True).transform(lines).toarray().sum(axis=0)
+    ranked = [candidates[place] for place in np.argsort(-counts)]
+    for size, right in ((2, ranked[:2]), (4, ranked[:3])):
+        prepare = {"vocabulary": {"candidates": candidates, "size": size}, "file": "train.txt"}
+        assert result_in(simulated(tmp_path, prepare, f"out-{size}")) == {"vocabulary": right}
+
+
+def test_an_analysis_prepares_a_training(tmp_path: Path) -> None:
+    tables(tmp_path)
+    analysis = {"columns": {"outcome": {"levels": ["well", "ill"], "other": True}, "time": {}}}
+    analysis["steps"] = [{"describe": {"columns": ["time"]}}]  # type: ignore[assignment]
+    assert "120" in json.dumps(result_in(simulated(tmp_path, {"analysis": True}, analysis=analysis))["steps"])
+
+
+def test_a_script_takes_its_shape_from_a_program(tmp_path: Path) -> None:
+    tables(tmp_path)
+    (tmp_path / "train.py").write_text(SCRIPT)
+    model = simulated(tmp_path, {"program": "sized:count", "client": "sized:questions"}, app={"script": "train.py"})
+    assert load_file(model)["w"].tolist() == [246] * 123
+
+
+@pytest.mark.parametrize(
+    ("prepare", "more", "said"),
+    [
+        (USUAL, {"privacy": {"minExamples": 19}}, "the class 'ill' has fewer examples than spec.privacy.minExamples"),
+        (USUAL, {"privacy": {"minExamples": 27}}, r"north refused moments: TooFewRows \(age has fewer"),
+        (USUAL, {"data": DATA | {"features": ["age", "weight"]}}, r"ColumnMissing \(weight\)"),
+        (USUAL, {"data": DATA | {"classes": ["well", "dead"]}}, "north, south refused moments: UnknownLevel"),
+        ({"vocabulary": {"candidates": ["a"]}}, {}, "no candidate is in"),
+        ({"program": "sized:large", "client": "sized:questions"}, {}, "160,011 bytes as JSON; return at most 131,072"),
+    ],
+)
+def test_a_failed_preparation_is_one_message_before_any_training(
+    tmp_path: Path, prepare: dict[str, Any], more: dict[str, Any], said: str
+) -> None:
+    tables(tmp_path)
+    with pytest.raises(UmbelError, match=rf"^spec\.prepare: .*{said}"):
+        simulated(tmp_path, prepare, **more)
+    assert not list((tmp_path / "out").rglob("*.safetensors"))
+
+
+def test_a_feature_of_too_few_silos_is_not_released(tmp_path: Path) -> None:
+    tables(tmp_path)
+    pd.read_csv(tmp_path / "west.csv").assign(age=np.nan).to_csv(tmp_path / "west.csv", index=False)
+    with pytest.raises(UmbelError, match=r"fewer than spec.privacy.minCohort \(3\) silos have values of 'age'"):
+        simulated(tmp_path, USUAL)
+
+
+def test_a_job_that_starts_from_a_model_keeps_its_names_and_its_preparation(tmp_path: Path) -> None:
+    tables(tmp_path)
+    first = simulated(tmp_path, USUAL)
+    model = {"initial": {"from": "Checkpoint", "uri": str(first)}}
+    assert umbel.read_names(simulated(tmp_path, {"fromModel": True}, "again", model=model)) == umbel.read_names(first)
+    cases: list[tuple[Any, Any, str]] = [
+        ({"fromModel": True}, DATA | {"features": ["time", "age"]}, "has the features 'age', 'time'; declare these"),
+        ({"fromModel": True}, {"features": DATA["features"]}, "has the classes 'well', 'ill'"),
+        (None, DATA, "set it to {fromModel: true}"),
+        ({"scaling": True}, DATA, "set it to {fromModel: true}"),
+    ]
+    for number, (prepare, data, said) in enumerate(cases):
+        with pytest.raises(UmbelError, match=said):
+            simulated(tmp_path, prepare, f"refused-{number}", model=model, data=data)
+
+
+def test_differential_privacy_refuses_it(tmp_path: Path) -> None:
+    noise = {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1}
+    with pytest.raises(JobError, match=r"incompatible with spec\.prepare, whose result gets no noise"):
+        resolve(load(manifest(tmp_path, USUAL, privacy={"differentialPrivacy": noise})))
+
+
+def test_one_approval_covers_the_preparation_that_the_server_runs(tmp_path: Path) -> None:
+    jobs = [resolve(load(manifest(tmp_path, it))) for it in (None, USUAL, {"scaling": True})]
+    plain, terms, other = map(JobTerms.of, jobs)
+    assert "preparation" not in plain.text
+    assert terms.digest != other.digest
+    approved, served = JobTerms.from_text(terms.text).of_preparation(), JobTerms.of(program_job(jobs[1]))
+    assert (approved.client, approved.program, approved.config) == (served.client, served.program, served.config)
