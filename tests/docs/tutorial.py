@@ -33,4 +33,4 @@ def steps(text: str) -> list[str]:
 
 def trained_classifier(model: Path) -> Pipeline:
     pipeline = make_pipeline(StandardScaler(), SGDClassifier(loss="log_loss"))
-    return umbel.sklearn.load(pipeline, model, features=3, classes=[0, 1, 2])
+    return umbel.sklearn.load(pipeline, model, classes=[0, 1, 2])

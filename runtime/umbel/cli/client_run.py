@@ -147,7 +147,7 @@ async def _take_part(
 
         if options.place.size == options.local_ranks == 1:
             code = UserCode(Process(setup), state, shares_exceptions=setup.shares_exceptions)
-            outcome, job = await work(code)
+            outcome, uid = await work(code)
         else:
             shared = _shared(credentials)
             if options.local_ranks > 1:
@@ -156,8 +156,8 @@ async def _take_part(
                 ranks = leading(setup, options.place, shared, options.rank_host)
             async with ranks as leader:
                 code = UserCode(leader, state, shares_exceptions=setup.shares_exceptions)
-                outcome, job = await leader.guard(work(code))
-        ending.say_ended(outcome, state, job, options.reports)
+                outcome, uid = await leader.guard(work(code))
+        ending.say_ended(outcome, state, uid, options.reports)
 
     async def leave() -> None:
         if member is not None:

@@ -15,7 +15,7 @@ from rich.text import Text
 from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
 from umbel.common import exit_codes
 from umbel.manifest.stored import warn_of_changes
-from umbel.report.comparison import caveats, failures, table
+from umbel.report.comparison import caveats, failures, site_table, table
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
@@ -65,6 +65,10 @@ def _finish(comparing: ComparisonRunner, complete: bool) -> int:
     ended, failed = sum(len(variant.runs) for variant in variants), failures(variants)
     if ended:
         _print_table(*table(variants, comparing.target))
+        titles, rows = site_table(variants)
+        if rows:
+            click.echo()
+            _print_table(titles, rows)
         click.echo(f"report  {short(comparing.folder / PAGE)}")
     for line in (*failed, *caveats(variants)):
         click.echo(line, err=True)

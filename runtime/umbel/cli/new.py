@@ -62,5 +62,6 @@ def _files(template: str, name: str) -> dict[str, str]:
     """Returns the text of each file: the manifest, and what is in the template's folder, which may replace it."""
     templates = resources.files("umbel.cli") / "templates"
     sources = [templates / "job.yaml.template", *(templates / template).iterdir()]
-    values = {"name": name, "rate": LEARNING_RATES[template]}
+    features = "" if template == "transformers" else "    features: [age, pressure, weight, pulse]\n"  # texts have none
+    values = {"name": name, "rate": LEARNING_RATES[template], "features": features}
     return {s.name.removesuffix(".template"): Template(s.read_text("utf-8")).substitute(values) for s in sources}

@@ -53,11 +53,11 @@ def settings_in(terms: Mapping[str, Any]) -> Prepare:
 def program_job(job: FederatedJob) -> FederatedJob:
     """Returns the preparation as a job with a program. ``job``: resolved, and one that `asks`."""
     spec, terms = job.spec, terms_of(job.spec) or {}
-    config = {**spec.app.config, PREPARATION_KEY: terms}
+    config = {**spec.settings().common, PREPARATION_KEY: terms}
     app = App(image=spec.app.image, client=terms["client"], program=terms["program"])
     silos = preparing_silos(spec)
     update = {
-        "app": app.model_copy(update={"config": config | spec.settings().common}),
+        "app": app.model_copy(update={"config": config}),
         "silos": silos,
         "rounds": spec.rounds.model_copy(update={"updates": len(silos), "quorum": len(silos)}),
         "model": Model(),

@@ -6,7 +6,7 @@ import asyncio
 import json
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, ClassVar
 
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.link import Link
@@ -65,7 +65,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
 class AnsweringMember(Member):
     """A silo's part in a job with a program. While the ``guard`` objects, the silo stays away and the job waits."""
 
-    features = (QUESTIONS,)
+    features: ClassVar[tuple[str, ...]] = (QUESTIONS,)
 
     def __init__(
         self,

@@ -26,6 +26,8 @@ class _Prepared(Exception):
 class PreparingMember(AnsweringMember):
     """A silo's part in a preparation. ``protection`` is the preparation's. A silo that is in no sum only waits."""
 
+    features = (QUESTIONS, *TRAINING_FEATURES)  # either server may be the one that answers
+
     def __init__(
         self,
         setup: ClientSetup,
@@ -38,8 +40,6 @@ class PreparingMember(AnsweringMember):
         code = AnsweringCode(replace(setup, client=terms.client))
         super().__init__(code, replace(approved, terms=terms), connect, guard, protection)
         self._answers = setup.silo in approved.terms.preparing_silos
-
-    features = (QUESTIONS, *TRAINING_FEATURES)  # either server may be the one that answers
 
     async def until_prepared(self) -> str | None:
         """Returns the outcome if the job has ended without a training. Raises as `run`."""

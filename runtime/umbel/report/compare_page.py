@@ -18,6 +18,7 @@ from umbel.report.comparison import (
     curve,
     failures,
     metric_names,
+    site_table,
     spent,
     table,
 )
@@ -34,7 +35,7 @@ def render(variants: Sequence[Variant], target: Target | None, wanted: int) -> s
     state, kind = ("Complete", "good") if ended == wanted else (f"{ended} of {wanted} runs", "open")
     if failed:
         state, kind = f"{len(failed)} of {ended} runs Failed", "bad"
-    sections = [_result(variants, target), *_curves(variants), _runs(variants)]
+    sections = [_result(variants, target), *_sites(variants), *_curves(variants), _runs(variants)]
     return page(TITLE, header(TITLE, state, kind, "; ".join(failed)), sections)
 
 
@@ -45,6 +46,13 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
         " ".join([note, *caveats(variants)]),
         [f'<figure class="wide">{html_table(*table(variants, target))}</figure>'],
     )
+
+
+def _sites(variants: Sequence[Variant]) -> Iterator[str]:
+    titles, rows = site_table(variants)
+    if rows:
+        note = "Each final model on each silo's held-out data."
+        yield section("Models at each site", note, [f'<figure class="wide">{html_table(titles, rows)}</figure>'])
 
 
 def _curves(variants: Sequence[Variant]) -> Iterator[str]:

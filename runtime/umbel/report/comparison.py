@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import statistics
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import accumulate
@@ -38,7 +38,7 @@ class Target:
 @dataclass(frozen=True, slots=True)
 class ComparedRun:
     """A simulation that has ended by itself. ``report``: its path, relative to the comparison's folder. ``energy``: the
-    assumptions for its CO2e. ``baseline``: see `Plan`; it has no server."""
+    assumptions for its CO2e. ``baseline``: see `Plan`; it has no server. ``sites``: see `SiteMetrics`."""
 
     seed: int
     records: Sequence[Record]
@@ -46,6 +46,7 @@ class ComparedRun:
     failure: str = ""
     energy: Energy = field(default_factory=Energy)
     baseline: str = ""
+    sites: Mapping[str, Mapping[str, Mapping[str, float]]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,30 @@ def table(variants: Sequence[Variant], target: Target | None) -> tuple[list[str]
             for row, own in zip(rows, values, strict=True):
                 row.append(ratio(own, values[0]))
     return titles, rows
+
+
+def site_table(variants: Sequence[Variant]) -> tuple[list[str], list[list[str]]]:
+    """Returns the titles, and a row for each metric and final model with its value at each site. The last column is
+    the unweighted mean over the sites."""
+    models: dict[str, list[Mapping[str, Mapping[str, float]]]] = defaultdict(list)
+    for variant in variants:
+        for run in variant.runs:
+            for owner, measured in run.sites.items():
+                models[f"{variant.name} {owner}".strip()].append(measured)
+    sites = list(dict.fromkeys(site for runs in models.values() for measured in runs for site in measured))
+    rows = []
+    for metric in metric_names(variants):
+        for model, runs in models.items():
+            values = [[measured.get(site, {}).get(metric) for site in sites] for measured in runs]
+            if any(value is not None for run in values for value in run):
+                columns = zip(*([*run, _mean_of_all(run)] for run in values), strict=True)
+                rows.append([model, metric, *(summary(column, number) for column in columns)])
+    return ["model", "metric", *sites, "mean"], rows
+
+
+def _mean_of_all(values: Sequence[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return statistics.fmean(known) if len(known) == len(values) else None
 
 
 def metric_names(variants: Sequence[Variant]) -> list[str]:

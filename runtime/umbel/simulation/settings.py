@@ -52,6 +52,7 @@ class SimulationPlan:
         baseline: One of `BASELINES`, which is trained instead of the federation, or empty.
         trace: The devices in the file that ``device`` names.
         folder: The folder that holds each client's ``ctx.state_dir``. None if they have none.
+        by_site: Whether the final models are evaluated at each silo.
     """
 
     job: FederatedJob
@@ -65,6 +66,7 @@ class SimulationPlan:
     baseline: str = ""
     trace: Trace | None = None
     folder: Path | None = None
+    by_site: bool = False
 
     @cached_property
     def typical_seconds(self) -> float:

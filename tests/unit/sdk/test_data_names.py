@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import runpy
 from pathlib import Path
 from types import SimpleNamespace
@@ -26,8 +25,49 @@ from umbel_operator.hub.manifests.common import resolved_manifest
 
 NAMES = umbel.DataNames(("age", "pressure"), ("ash", "beech", "cedar"))
 TABLE = pd.DataFrame({"id": [7, 8], "pressure": [80, 90], "age": [50, 60]})
-PAGE = (Path(__file__).parents[3] / "docs/train/study.md").read_text("utf-8")
-MANIFEST, CLIENT = (re.findall(rf"```{kind}\n(.*?)```", PAGE, re.DOTALL)[0] for kind in ("yaml", "python"))
+MANIFEST = """
+apiVersion: umbel.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: study}
+spec:
+  app: {client: "study:app"}
+  data:
+    features: [age, pressure]
+    classes: [healthy, ill]
+  rounds: {total: 3}
+  metrics: [{name: accuracy}]
+  silos: [{name: north, dataset: north}, {name: south, dataset: south}, {name: west, dataset: west}]
+"""
+CLIENT = """
+import pandas as pd
+import umbel
+from sklearn.linear_model import SGDClassifier
+
+
+def patients(ctx):
+    age, pressure = ctx.generator.normal(size=(2, 300))
+    table = pd.DataFrame({"age": age, "pressure": pressure, "outcome": "healthy"})
+    table.loc[age > pressure, "outcome"] = "ill"
+    return table[["outcome", "pressure", "age"]] if ctx.silo == "west" else table
+
+
+def examples(ctx):
+    table = patients(ctx)
+    x, y = ctx.data.select_features(table), ctx.data.class_numbers(table["outcome"])
+    return (x[:200], y[:200]), (x[200:], y[200:])
+
+
+def train(model, data):
+    model.partial_fit(*data, classes=[0, 1])
+
+
+def evaluate(model, data):
+    return {"accuracy": model.score(*data)}
+
+
+classifier = SGDClassifier(loss="log_loss", learning_rate="constant", eta0=0.05)
+app = umbel.sklearn.federate(classifier, train, evaluate, examples, classes=[0, 1])
+"""
 SELECTED = "ctx.data.select_features(table)"
 UNORDERED = CLIENT.replace(SELECTED, 'table.drop(columns="outcome")')
 SCRIPT = """

@@ -53,6 +53,21 @@ def test_a_comparison_keeps_the_local_models_and_shows_the_kept_one(tmp_path: Pa
     }
 
 
+def test_a_comparison_shows_each_model_at_each_site(tmp_path: Path) -> None:
+    """The loss is the distance from the site's mean. The last models are 5.25, and 1.75, 3.5 and 10.5 alone."""
+    manifest = job(tmp_path)
+    (tmp_path / "halfway.py").write_text(CLIENT.replace("item() - 3", "item() - MEANS[ctx.silo]"))
+    said = command("compare", manifest, "--baselines", "local", "-o", tmp_path / "out", "--quiet")
+    titles, *rows = (line.split() for line in said.split("\n\n")[1].splitlines()[:5])
+    assert titles == ["model", "metric", "north", "south", "west", "mean"]
+    models = {"job": 5.25, "job-local north": 1.75, "job-local south": 3.5, "job-local west": 10.5}
+    for row, (name, weight) in zip(rows, models.items(), strict=True):
+        right = [abs(weight - mean) for mean in (2, 4, 12)]
+        assert " ".join(row[:-4]) == f"{name} loss"
+        assert list(map(float, row[-4:])) == pytest.approx([*right, sum(right) / 3], rel=0.01)
+    assert "job-local west" in (tmp_path / "out/comparison.html").read_text()
+
+
 def test_a_withheld_metric_is_explained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run = umbel.simulate(job(tmp_path, metrics=["rare"]), out=tmp_path / "run")
     assert "".join(capsys.readouterr()).count("not shown unless at least 3 silos") == 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -17,6 +18,7 @@ from umbel.runner.simulated.compare_jobs import PreparedJob, evaluators_of
 from umbel.runner.simulated.simulation import STOPPED, SimulationResult
 from umbel.runner.simulated.simulation_checks import check_plan
 from umbel.simulation.settings import SimulationPlan
+from umbel.simulation.sites import MOST_SILOS
 
 PAGE = "comparison.html"
 LONGEST_NAME = 100  # characters of a folder's name
@@ -38,6 +40,7 @@ class ComparisonRunner:
         for prepared in jobs.values():
             check_plan(prepared.plans[0], local=local)
         self._jobs = jobs
+        self._has_baseline = any(prepared.plans[0].baseline for prepared in jobs.values())
         self.target = target
         self.folder = _folder(out)
         self.variants = [
@@ -66,13 +69,20 @@ class ComparisonRunner:
         if prepared.point:  # a value may have any characters
             name = re.sub(r"[^\w=.-]+", "_", f"{number + 1}-{name}", flags=re.ASCII)[:LONGEST_NAME]
         run = RunDirectory.create(self.folder / name / f"seed-{seed}", prepared.path, {}, text=prepared.text)
+        spec = plan.job.spec
+        repeatable = not spec.app.script and not spec.privacy.differential_privacy  # their evaluations are not
+        plan = dataclasses.replace(
+            plan, by_site=self._has_baseline and repeatable and 0 < len(plan.silos) <= MOST_SILOS
+        )
         ended = simulate(run, plan, f"{variant.name}, seed {seed}")
         if ended.outcome == STOPPED:
             return False
         failure = ended.reason if ended.outcome == "Failed" else ""
         report = run.report.relative_to(self.folder).as_posix()
         found = records.read(run.history)
-        variant.runs.append(ComparedRun(seed, found, report, failure, energy.read(run.energy), plan.baseline))
+        variant.runs.append(
+            ComparedRun(seed, found, report, failure, energy.read(run.energy), plan.baseline, ended.sites)
+        )
         replace(self.folder / PAGE, compare_page.render(self.variants, self.target, self.wanted).encode())
         return True
 

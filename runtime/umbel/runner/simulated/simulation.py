@@ -8,7 +8,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +46,7 @@ from umbel.simulation.executors.machines import ALONE, Machines
 from umbel.simulation.settings import SimulationPlan
 from umbel.simulation.settings import write as write_settings
 from umbel.simulation.simulator import Simulator
+from umbel.simulation.sites import SiteMetrics, at_sites
 from umbel.tensors.layout import LayoutError
 
 SHOW_SECONDS = 0.2  # between two updates of the progress
@@ -65,6 +66,7 @@ class SimulationResult:
         seconds: The real time that it took.
         simulated: The virtual time, in seconds.
         best: The round and the metric of the best model. It is empty if none was kept.
+        sites: The metrics of the final models at each silo, if the plan asks for them.
     """
 
     outcome: str
@@ -75,6 +77,7 @@ class SimulationResult:
     simulated: float
     best: str = ""
     resumed: int = 0  # rounds that came from a checkpoint
+    sites: SiteMetrics = field(default_factory=dict)
 
 
 def simulate(
@@ -131,6 +134,8 @@ def _train(
         try:
             with measuring(run), run.history.open("a", buffering=1, encoding="utf-8") as file:
                 ended = tracked(run, plan, presenter, file, progress.run)
+            if plan.by_site and ended.outcome == "Complete":
+                ended = replace(ended, sites=at_sites(simulator, faults))
         except Exception:  # its text may quote a client's data, which a report never does
             _conclude(run, "Failed", "an exception ended the simulation")
             raise

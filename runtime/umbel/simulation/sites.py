@@ -1,0 +1,44 @@
+"""Evaluates a simulation's final models at each of the manifest's silos, for the table of `umbel compare`.
+
+A model that does well at home can fail elsewhere, and a mean over the silos hides that. Only a simulation can show it
+for local and pooled training too, since only it has all models and all data in one place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from umbel.aggregation.release import Floors, Releaser
+from umbel.core.task_batch import TaskBatch
+from umbel.simulation.baselines import Baseline, LocalBaseline
+from umbel.simulation.simulator import Simulator
+
+MOST_SILOS = 20  # the local models need the square of this many evaluations
+
+SiteMetrics = dict[str, dict[str, dict[str, float]]]  # by the silo that has trained alone, or ""; by site; by name
+
+
+def at_sites(simulator: Simulator | Baseline, complain: Callable[[str], None]) -> SiteMetrics:
+    """A site with fewer held-out examples than ``minExamples`` gets no metrics, as in a real job."""
+    spec = simulator.clients.plan.job.spec
+    ranges, floors = {metric.name: metric.range for metric in spec.metrics}, Floors(1, spec.privacy.min_examples)
+    found: SiteMetrics = {}
+    for owner in simulator.trainers() if isinstance(simulator, LocalBaseline) else [""]:
+        sites = found[owner] = {}
+        for work, (answer,) in simulator.clients.evaluate_each(_evaluations(simulator, owner)):
+            if isinstance(answer, str):
+                complain(f"{work.silos[0]}: {answer}")
+                continue
+            releaser = Releaser(ranges, floors)
+            (sums := releaser.reducer()).add(answer.examples, answer.metrics)
+            sites[work.silos[0]] = dict(releaser.release("evaluate", 0, sums).values)
+    return found
+
+
+def _evaluations(simulator: Simulator | Baseline, owner: str) -> Iterator[TaskBatch]:
+    for site in simulator.clients.plan.names:
+        if isinstance(simulator, Simulator):
+            yield simulator.newest_for(site)
+        else:
+            model, version = simulator.start_of([owner]), simulator.version
+            yield TaskBatch(model, version, version, [site], states=simulator.states([owner or site]))

@@ -1,0 +1,49 @@
+"""The training study runs as it stands on its page, and its figures equal scikit-learn's for the same models."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+from commands import umbel as command
+from safetensors.numpy import load_file
+from sklearn.metrics import roc_auc_score
+from sklearn.preprocessing import StandardScaler
+
+from .text import ROOT, blocks
+
+PAGE = ROOT / "docs/train/study.md"
+FEATURES = ["age", "bmi", "depth", "bleeding", "treated"]
+TRAINING = ["ky", "mn", "ms"]
+SITES = [*TRAINING]
+
+
+def on_page(language: str) -> list[str]:
+    return [block.text for block in blocks(language) if block.page == PAGE]
+
+
+def auc_of(model: Path, site: str) -> float:
+    scaler = StandardScaler().fit(pd.read_csv("pooled/train.csv")[FEATURES])
+    rows = pd.read_csv(f"{site}/test.csv")
+    scores = np.nan_to_num(scaler.transform(rows[FEATURES])) @ load_file(model)["coef_"][0]
+    return float(roc_auc_score(rows["pockets"] == "deep", scores))
+
+
+def test_the_study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    files = ("clinics.py", "study.py", "job.yaml", "simulation.yaml")
+    for name, text in zip(files, (*on_page("python")[:2], *on_page("yaml")[:2]), strict=True):
+        Path(name).write_text(text)
+    runpy.run_path("clinics.py")
+    typed, titles, *shown = on_page("console")[1].splitlines()
+    said = [line.split() for line in command(*typed.split()[2:], "--quiet").splitlines()]
+    start = said.index(titles.split()) + 1
+    models = [next(Path("comparison", name).glob("*/model.safetensors")) for name in ("gums", "gums-central")]
+    models += [next(Path("comparison/gums-local").glob(f"*/silos/{name}/state/model.safetensors")) for name in TRAINING]
+    for model, printed, line in zip(models, said[start : start + len(shown)], shown, strict=True):
+        right = [auc_of(model, site) for site in SITES]
+        for row in (printed, line.split()):
+            assert list(map(float, row[-len(SITES) - 1 :])) == pytest.approx([*right, np.mean(right)], abs=0.002)
