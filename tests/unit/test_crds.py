@@ -113,7 +113,8 @@ def test_a_field_is_the_same_in_both(path: str) -> None:
         expected = {**expected, "required": []}
     if path.endswith("[]"):
         expected.pop("default", None)
-    if EXPECTED[path].get("type") == "array" and path != "spec.analysis.steps" and path not in ABSENT_LISTS:
+    required = ("spec.analysis.steps", "spec.prepare.vocabulary.candidates")
+    if EXPECTED[path].get("type") == "array" and path not in required and path not in ABSENT_LISTS:
         expected.setdefault("default", [])
     assert in_words(SPEC[path]) == expected
 
@@ -124,7 +125,7 @@ def test_absent_mappings_get_the_defaults_of_their_fields() -> None:
     optional.remove("spec.siloSelector.matchLabels")
     optional.discard("spec.siloSelector.resources")  # a default would be an unknown field to an earlier operator
     optional.remove("spec.tracking")  # stays absent, since the server in an older image does not know it
-    optional -= {"spec.strategy.weights", "spec.data"}  # likewise
+    optional -= {"spec.strategy.weights", "spec.data", "spec.prepare"}  # likewise
     optional = {path for path in optional if not path.startswith("spec.analysis")} | {"spec.app"}
     there = {
         path: SPEC[path]["default"] for path in SPEC if SPEC[path].get("type") == "object" and "default" in SPEC[path]

@@ -22,7 +22,7 @@ from umbel.sdk.questions import ProgramContext, ProgramError, QuestionContext, R
 LABEL = "label"
 
 
-class Questions:
+class PreparationQuestions:
     """The sums over one silo's training examples."""
 
     @question
@@ -66,7 +66,7 @@ class Questions:
         return {"counts": counts}
 
 
-app = Questions()
+app = PreparationQuestions()
 
 
 def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:

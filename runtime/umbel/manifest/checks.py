@@ -97,6 +97,8 @@ def _settings(spec: Spec) -> Iterator[Fault]:
 def _data(spec: Spec) -> Iterator[Fault]:
     for kind, names in spec.data or ():
         yield from _twice(f"spec.data.{kind}", names)
+    if spec.prepare and spec.prepare.vocabulary:
+        yield from _twice("spec.prepare.vocabulary.candidates", spec.prepare.vocabulary.candidates)
 
 
 def _cohort(spec: Spec) -> Iterator[Fault]:

@@ -8,7 +8,6 @@ the CRD's rules come too.
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -194,8 +193,6 @@ def refusals(spec: Spec) -> Iterator[Fault]:
         return
     yield from (it.refusal() for it in EXCLUSIONS if it.protection.holds(spec) and it.setting.holds(spec))
     words, path = spec.prepare.vocabulary.candidates if spec.prepare.vocabulary else (), "spec.prepare.vocabulary"
-    if twice := [word for word, count in Counter(words).items() if count > 1]:
-        yield Fault(f"{path}.candidates", f"has {shown(twice[0])} twice", "name each once")
     if spaced := [word for word in words if word.split() != [word]]:
         yield Fault(f"{path}.candidates", f"{shown(spaced[0])} has a space, so no word equals it", "list single words")
     if (size := len(json.dumps(words, separators=(",", ":")))) > MAX_BYTES:
