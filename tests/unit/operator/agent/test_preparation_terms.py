@@ -1,0 +1,47 @@
+"""A silo approves a job's preparation together with its training."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from unit.operator.agent.silo import client, site_file
+from unit.operator.agent.test_privacy import PLAIN, policy
+
+from umbel.manifest.preparation import USUAL_APP
+from umbel.privacy.terms import NoiseTerms
+from umbel_operator.agent.approvals.details import details
+from umbel_operator.agent.approvals.request import request_of
+from umbel_operator.agent.approvals.series import obstacle
+from umbel_operator.agent.policy import decide
+from umbel_operator.agent.summary.protection import leaving
+
+USUAL = {**USUAL_APP, "scaling": True, "silos": ["a", "b", "c"]}
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"preparation": USUAL}, "PolicyAllows"),
+        ({"preparation": {"fromModel": True}}, "PolicyAllows"),
+        ({"preparation": USUAL | {"client": "other:questions"}}, "ClientNotAllowed"),
+        ({"preparation": USUAL | {"unknown": 1}}, "InvalidTerms"),
+        ({"preparation": USUAL | {"silos": 3}}, "InvalidTerms"),
+        ({"preparation": {"silos": ["a"]}}, "InvalidTerms"),
+        ({"preparation": USUAL, "noise": NoiseTerms("Example", 1.0, 1e-6, 1.0, 3, 3)}, "InvalidTerms"),
+    ],
+)
+def test_the_policy_checks_it(changes: dict[str, Any], reason: str) -> None:
+    site = site_file(policy=policy() | {"clients": [PLAIN.client]})
+    assert decide(client(terms=replace(PLAIN, **changes).text), site, {}).reason == reason
+
+
+def test_the_approval_shows_it_and_no_series_covers_it() -> None:
+    terms = replace(PLAIN, preparation=USUAL)
+    request = request_of(client(terms=terms.text))
+    assert "scaling: true" in " ".join(details(request))
+    said = str(list(leaving(terms, site_file(), request)))
+    assert "before the training" in said
+    assert "Model updates" in said
+    assert "no series" in obstacle(request, site_file())
