@@ -160,28 +160,36 @@ spec:
             - rule: '!has(self.strategy.weights) || !has(self.siloSelector) && !has(self.pool)'
               message: needs the names of all members; list the silos in spec.silos, or leave it out
               fieldPath: .strategy.weights
-            - rule: '!has(self.strategy.weights) || self.silos.all(s, s.name in self.strategy.weights)'
+            - rule: >-
+                !has(self.strategy.weights) || self.silos.all(s, s.name in self.strategy.weights || has(s.role)
+                && s.role == 'Evaluate')
               messageExpression: >-
                 'has no weight for silo %s; give one to every silo of spec.silos'.format([self.silos.filter(s,
-                !(s.name in self.strategy.weights))[0].name])
+                !(s.name in self.strategy.weights || has(s.role) && s.role == 'Evaluate'))[0].name])
               fieldPath: .strategy.weights
-            - rule: '!has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum'
+            - rule: >-
+                !has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum || self.results.bySilo
+                && size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role == 'Evaluate')
               messageExpression: >-
                 (self.rounds.quorum < 3 ? '%d is more than spec.rounds.quorum (%d); raise spec.rounds.quorum,
                 or use %d with spec.privacy.allowSmallCohort: true' : '%d is more than spec.rounds.quorum
                 (%d); use at most %d, or raise spec.rounds.quorum').format([self.privacy.minCohort, self.rounds.quorum,
                 self.rounds.quorum])
               fieldPath: .privacy.minCohort
-            - rule: has(self.rounds.quorum) || !has(self.rounds.updates) || self.privacy.minCohort <=
-                self.rounds.updates
+            - rule: >-
+                has(self.rounds.quorum) || !has(self.rounds.updates) || self.privacy.minCohort <= self.rounds.updates
+                || self.results.bySilo && size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role
+                == 'Evaluate')
               messageExpression: >-
                 (self.rounds.updates < 3 ? '%d is more than spec.rounds.updates (%d); raise spec.rounds.updates,
                 or use %d with spec.privacy.allowSmallCohort: true' : '%d is more than spec.rounds.updates
                 (%d); use at most %d, or raise spec.rounds.updates').format([self.privacy.minCohort, self.rounds.updates,
                 self.rounds.updates])
               fieldPath: .privacy.minCohort
-            - rule: has(self.rounds.quorum) || has(self.rounds.updates) || size(self.silos) == 0 || self.privacy.minCohort
-                <= size(self.silos)
+            - rule: >-
+                has(self.rounds.quorum) || has(self.rounds.updates) || size(self.silos) == 0 || self.privacy.minCohort
+                <= size(self.silos) || self.results.bySilo && size(self.silos) > 0 && self.silos.all(s,
+                has(s.role) && s.role == 'Evaluate')
               messageExpression: >-
                 (size(self.silos) < 3 ? '%d is more than the number of spec.silos (%d); list more silos,
                 or use %d with spec.privacy.allowSmallCohort: true' : '%d is more than the number of spec.silos
@@ -419,17 +427,23 @@ spec:
             - rule: >-
                 !(self.strategy.name in ['Krum', 'MultiKrum']) || !has(self.strategy.parameters.faulty)
                 || (has(self.rounds.quorum) ? self.rounds.quorum : has(self.rounds.updates) ? self.rounds.updates
-                : size(self.silos)) == 0 || int(has(self.strategy.parameters.kept) && self.strategy.parameters.kept
+                : (size(self.silos) - ((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role)
+                && s.role == 'Evaluate')) == size(self.silos)) ? 0 : size(self.silos.filter(s, has(s.role)
+                && s.role == 'Evaluate'))))) == 0 || int(has(self.strategy.parameters.kept) && self.strategy.parameters.kept
                 > 2.0 * self.strategy.parameters.faulty + 3.0 ? self.strategy.parameters.kept : 2.0 *
                 self.strategy.parameters.faulty + 3.0) <= (has(self.rounds.quorum) ? self.rounds.quorum
-                : has(self.rounds.updates) ? self.rounds.updates : size(self.silos))
+                : has(self.rounds.updates) ? self.rounds.updates : (size(self.silos) - ((size(self.silos)
+                > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) == size(self.silos))
+                ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')))))
               messageExpression: >-
                 '%s needs %d updates in each round with these, more than %s (%d); lower them, or raise
                 it'.format([self.strategy.name, int(has(self.strategy.parameters.kept) && self.strategy.parameters.kept
                 > 2.0 * self.strategy.parameters.faulty + 3.0 ? self.strategy.parameters.kept : 2.0 *
                 self.strategy.parameters.faulty + 3.0), (has(self.rounds.quorum) ? 'spec.rounds.quorum'
                 : has(self.rounds.updates) ? 'spec.rounds.updates' : 'the number of spec.silos'), (has(self.rounds.quorum)
-                ? self.rounds.quorum : has(self.rounds.updates) ? self.rounds.updates : size(self.silos))])
+                ? self.rounds.quorum : has(self.rounds.updates) ? self.rounds.updates : (size(self.silos)
+                - ((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')))))])
               fieldPath: .strategy.parameters
             - rule: >-
                 !(has(self.privacy.secureAggregation) && (has(self.rounds.mode) && self.rounds.mode ==
@@ -463,30 +477,43 @@ spec:
               message: pool is incompatible with spec.privacy.secureAggregation, since the devices of
                 a pool have one key; list the silos in spec.silos
               fieldPath: .pool
-            - rule: '!(has(self.privacy.secureAggregation) && (size(self.silos) > 0 && size(self.silos)
-                < 3 || size(self.silos) > 128))'
+            - rule: >-
+                !(has(self.privacy.secureAggregation) && (size(self.silos) > 0 && (size(self.silos) -
+                ((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))))
+                < 3 || size(self.silos) > 128))
               message: this number of silos is incompatible with spec.privacy.secureAggregation, in which
                 each silo agrees on a mask with every other one; list 3 to 128
               fieldPath: .silos
-            - rule: '!(has(self.privacy.secureAggregation) && (has(self.rounds.quorum) && (self.rounds.quorum
-                < 3 || 2 * self.rounds.quorum <= size(self.silos))))'
+            - rule: >-
+                !(has(self.privacy.secureAggregation) && (has(self.rounds.quorum) && (self.rounds.quorum
+                < 3 || 2 * self.rounds.quorum <= (size(self.silos) - ((size(self.silos) > 0 && size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')) == size(self.silos)) ? 0 : size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')))))))
               message: this number is incompatible with spec.privacy.secureAggregation, which needs at
                 least 3 updates, from more than half of the silos; raise it, or leave it out
               fieldPath: .rounds.quorum
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
-                && (has(self.rounds.quorum) && (self.rounds.quorum < size(self.silos))))
+                && (has(self.rounds.quorum) && (self.rounds.quorum < (size(self.silos) - ((size(self.silos)
+                > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) == size(self.silos))
+                ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')))))))
               message: 'a number below that of the silos is incompatible with spec.privacy.secureAggregation:
                 Everyone, which needs every silo; leave it out, or use Quorum'
               fieldPath: .rounds.quorum
-            - rule: '!(has(self.privacy.secureAggregation) && (has(self.rounds.updates) && (self.rounds.updates
-                < 3 || 2 * self.rounds.updates <= size(self.silos))))'
+            - rule: >-
+                !(has(self.privacy.secureAggregation) && (has(self.rounds.updates) && (self.rounds.updates
+                < 3 || 2 * self.rounds.updates <= (size(self.silos) - ((size(self.silos) > 0 && size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')) == size(self.silos)) ? 0 : size(self.silos.filter(s,
+                has(s.role) && s.role == 'Evaluate')))))))
               message: this number is incompatible with spec.privacy.secureAggregation, which needs at
                 least 3 updates, from more than half of the silos; raise it, or leave it out
               fieldPath: .rounds.updates
             - rule: >-
                 !(has(self.privacy.secureAggregation) && self.privacy.secureAggregation == 'Everyone'
-                && (has(self.rounds.updates) && (self.rounds.updates < size(self.silos))))
+                && (has(self.rounds.updates) && (self.rounds.updates < (size(self.silos) - ((size(self.silos)
+                > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) == size(self.silos))
+                ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')))))))
               message: 'a number below that of the silos is incompatible with spec.privacy.secureAggregation:
                 Everyone, which needs every silo; leave it out, or use Quorum'
               fieldPath: .rounds.updates
@@ -812,13 +839,18 @@ spec:
               message: Buffered is incompatible with spec.app.script, which has to train in every round;
                 use Synchronous, or make a client with `federate`, and name it in spec.app.client
               fieldPath: .rounds.mode
-            - rule: '!(has(self.app.script) && (has(self.rounds.updates) && (self.rounds.updates < size(self.silos))))'
+            - rule: >-
+                !(has(self.app.script) && (has(self.rounds.updates) && (self.rounds.updates < (size(self.silos)
+                - ((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) ? 0 : size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')))))))
               message: less than the number of silos is incompatible with spec.app.script, which has to
                 train in every round; leave it out, and set spec.rounds.quorum
               fieldPath: .rounds.updates
-            - rule: '!(has(self.app.script) && (has(self.rounds.total) && (self.rounds.total == 0)))'
-              message: 0 is incompatible with spec.app.script, which trains; make a client with `federate`,
-                and name it in spec.app.client
+            - rule: >-
+                !(has(self.app.script) && (has(self.rounds.total) && (self.rounds.total == 0 && !((size(self.silos)
+                > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) == size(self.silos))))))
+              message: 0 is incompatible with spec.app.script, which trains; give every silo the role
+                Evaluate, or make a client with `federate`, and name it in spec.app.client
               fieldPath: .rounds.total
             - rule: '!(has(self.app.script) && (has(self.evaluation.everyRounds) && (self.evaluation.everyRounds
                 > 1)))'
@@ -836,6 +868,59 @@ spec:
               message: continueFrom is incompatible with spec.app.script, which runs once; start from
                 that job's model with spec.model.initial
               fieldPath: .continueFrom
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && ((has(self.analysis)
+                || has(self.app.program)) && !has(self.prepare)))
+              message: 'analysis or spec.app.program is incompatible with spec.silos[].role: Evaluate,
+                which evaluates a trained model; leave the roles out'
+              fieldPath: .silos
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (has(self.privacy.differentialPrivacy)))
+              message: 'privacy.differentialPrivacy is incompatible with spec.silos[].role: Evaluate,
+                whose metrics are outside the budget; leave one of the two out'
+              fieldPath: .privacy.differentialPrivacy
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (self.evaluation.everyRounds
+                == 0))
+              message: '0 is incompatible with spec.silos[].role: Evaluate, which would have nothing to
+                do; use 1 or more'
+              fieldPath: .evaluation.everyRounds
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (size(self.model.localParameters)
+                > 0))
+              message: 'model.localParameters is incompatible with spec.silos[].role: Evaluate, which
+                would evaluate them untrained; leave one of the two out'
+              fieldPath: .model.localParameters
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (!self.results.bySilo
+                && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) < self.privacy.minCohort))
+              message: 'false is incompatible with spec.silos[].role: Evaluate, as fewer such silos than
+                minCohort have no pooled result; set it to true, to which every silo has to consent'
+              fieldPath: .results.bySilo
+            - rule: >-
+                !(size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate')) > 0 && (!self.results.bySilo
+                && has(self.privacy.secureAggregation)))
+              message: 'false with secure aggregation is incompatible with spec.silos[].role: Evaluate,
+                whose metrics are not masked; set it to true, to which every silo has to consent'
+              fieldPath: .results.bySilo
+            - rule: >-
+                !((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) && (self.rounds.total > 0))
+              message: 'a number above 0 is incompatible with spec.silos[].role: Evaluate in every silo,
+                as no silo trains; use 0 to evaluate spec.model.initial'
+              fieldPath: .rounds.total
+            - rule: >-
+                !((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) && (has(self.prepare) && !(has(self.prepare.fromModel) && self.prepare.fromModel)))
+              message: 'a new preparation is incompatible with spec.silos[].role: Evaluate in every silo,
+                whose data must not shape the model; use fromModel: true'
+              fieldPath: .prepare
+            - rule: >-
+                !((size(self.silos) > 0 && size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))
+                == size(self.silos)) && (has(self.privacy.secureAggregation)))
+              message: 'privacy.secureAggregation is incompatible with spec.silos[].role: Evaluate in
+                every silo, as nothing would be masked; leave it out'
+              fieldPath: .privacy.secureAggregation
             - rule: 'has(self.analysis) ? has(oldSelf.analysis) && self.analysis == oldSelf.analysis :
                 !has(oldSelf.analysis)'
               message: cannot change once the job exists; apply a new job, which may continue this one
@@ -3141,6 +3226,14 @@ spec:
                       type: string
                       maxLength: 63
                       pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
+                    role:
+                      description: 'Evaluate makes it a test silo: it evaluates the models, needs no training
+                        data, and counts toward no quorum of a round. Its metrics are kept apart, and
+                        never choose the best model or stop the job. It needs privacy.minExamples held-out
+                        examples. With fewer than privacy.minCohort test silos, or with secure aggregation,
+                        set results.bySilo. Test silos cannot change while the job runs. Default: Train.'
+                      type: string
+                      enum: [Train, Evaluate]
                     config:
                       description: Settings of this silo, merged into spec.app.config.
                       type: object

@@ -97,8 +97,9 @@ NOTES = """\
 
 - It uses its own messages for errors in a single field: its type, range, pattern or allowed values, an unknown field,
   and a duplicate in a list of more than 64 entries or under `--server-side`.
-- It cannot check formulas, filters, a column's `levels`, duplicates among more than 16 columns of a step, or the size
-  of settings. The operator does that before any pod starts: the job is Failed with `InvalidSpec` and the same message.
+- It cannot check formulas, filters, a column's `levels`, duplicates among more than 16 columns of a step, the size
+  of settings, or whether enough silos train beside the test silos.
+  The operator does that before any pod starts: the job is Failed with `InvalidSpec` and the same message.
 
 ## Your own settings
 

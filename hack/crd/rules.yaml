@@ -90,13 +90,19 @@ spec:
 - rule: "!has(self.strategy.weights) || !has(self.siloSelector) && !has(self.pool)"
   message: needs the names of all members; list the silos in spec.silos, or leave it out
   fieldPath: .strategy.weights
-- rule: "!has(self.strategy.weights) || self.silos.all(s, s.name in self.strategy.weights)"
+- rule: >-
+    !has(self.strategy.weights)
+    || self.silos.all(s, s.name in self.strategy.weights || has(s.role) && s.role == 'Evaluate')
   messageExpression: >-
     'has no weight for silo %s; give one to every silo of
-    spec.silos'.format([self.silos.filter(s, !(s.name in self.strategy.weights))[0].name])
+    spec.silos'.format([self.silos.filter(s, !(s.name in self.strategy.weights
+    || has(s.role) && s.role == 'Evaluate'))[0].name])
   fieldPath: .strategy.weights
-# minCohort ≤ quorum ≤ updates ≤ silos, where absent ones are passed over.
-- rule: "!has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum"
+# minCohort ≤ quorum ≤ updates ≤ silos, where absent ones are passed over. Test silos alone need no minCohort for
+# results by silo. That test silos do not count beside others is left to the operator.
+- rule: >-
+    !has(self.rounds.quorum) || self.privacy.minCohort <= self.rounds.quorum
+    || self.results.bySilo && size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role == 'Evaluate')
   messageExpression: >-
     (self.rounds.quorum < 3
     ? '%d is more than spec.rounds.quorum (%d); raise spec.rounds.quorum, or use %d with
@@ -107,6 +113,7 @@ spec:
 - rule: >-
     has(self.rounds.quorum) || !has(self.rounds.updates)
     || self.privacy.minCohort <= self.rounds.updates
+    || self.results.bySilo && size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role == 'Evaluate')
   messageExpression: >-
     (self.rounds.updates < 3
     ? '%d is more than spec.rounds.updates (%d); raise spec.rounds.updates, or use %d with
@@ -117,6 +124,7 @@ spec:
 - rule: >-
     has(self.rounds.quorum) || has(self.rounds.updates) || size(self.silos) == 0
     || self.privacy.minCohort <= size(self.silos)
+    || self.results.bySilo && size(self.silos) > 0 && self.silos.all(s, has(s.role) && s.role == 'Evaluate')
   messageExpression: >-
     (size(self.silos) < 3
     ? '%d is more than the number of spec.silos (%d); list more silos, or use %d with

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from umbel.manifest import checks, preparation, programs, rules, scripts
-from umbel.manifest.compatibility import CONFLICTS
+from umbel.manifest import checks, preparation, programs, roles, rules, scripts
+from umbel.manifest.compatibility import CONFLICTS, QUORUM_SILOS
 from umbel.manifest.fields.scalars import OBJECT
 from umbel.manifest.protection import EXCLUSIONS
 from umbel.manifest.traits import Trait
@@ -33,7 +33,13 @@ def of_spec() -> Iterator[Rule]:
             "optionalOldSelf": True
         }
     yield _enough_updates()
-    for exclusion in (*EXCLUSIONS, *programs.EXCLUSIONS, *preparation.EXCLUSIONS, *scripts.EXCLUSIONS):
+    for exclusion in (
+        *EXCLUSIONS,
+        *programs.EXCLUSIONS,
+        *preparation.EXCLUSIONS,
+        *scripts.EXCLUSIONS,
+        *roles.EXCLUSIONS,
+    ):
         said, valid = exclusion.refusal(), f"!({exclusion.protection.cel} && ({exclusion.setting.cel}))"
         yield _rule(valid, exclusion.field, f"{said.fault}; {said.remedy}")
 
@@ -44,7 +50,7 @@ def _enough_updates() -> Rule:
     least = f"2.0 * {given}.faulty + 3.0"
     needed = f"int(has({given}.kept) && {given}.kept > {least} ? {given}.kept : {least})"
     first = "(has(self.rounds.quorum) ? {} : has(self.rounds.updates) ? {} : {})".format
-    limit = first("self.rounds.quorum", "self.rounds.updates", "size(self.silos)")
+    limit = first("self.rounds.quorum", "self.rounds.updates", QUORUM_SILOS)
     path = first("'spec.rounds.quorum'", "'spec.rounds.updates'", repr(checks.SILOS))
     others = f"!({name} in {list(rules.having(Trait.NEIGHBOURS))})"
     valid = f"{others} || !has({given}.faulty) || {limit} == 0 || {needed} <= {limit}"

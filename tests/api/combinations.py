@@ -19,6 +19,8 @@ RULE = {"strategy__name": "FedAvgM"}
 SINGLE = {"privacy__allowIndividualRelease": True}
 WEIGHTED = {"silos": silo_entries("abc", "d"), "strategy__weights": {"a": 1, "b": 2, "c": 3}}
 SCRIPT = {"image": "a", "script": "train.py"}
+TEST_SILOS = [{"name": name, "dataset": "d", "role": "Evaluate"} for name in "xyz"]
+TESTED = {"silos": [*silo_entries("abc", "d"), TEST_SILOS[0]], "results__bySilo": True}
 SPOOL = {"server__spool": "Encrypted"}
 SCAFFOLD = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 1}}
 
@@ -151,6 +153,16 @@ AT_APPLY: list[dict[str, Any]] = [
         "privacy__differentialPrivacy": {"unit": "Example", "epsilon": 1, "delta": 1e-6, "clip": 1},
     },
     {"results__bySilo": True, "silos": [], "pool": {"name": "p"}, "rounds__updates": 100, "privacy__minCohort": 100},
+    # test silos
+    {**TESTED, "results__bySilo": False},
+    {**TESTED, "analysis": ANALYSIS},
+    {**TESTED, "privacy__differentialPrivacy": NOISE},
+    {**TESTED, "evaluation__everyRounds": 0},
+    {**TESTED, "model__localParameters": ["head.*"]},
+    {"silos": [*silo_entries("abc", "d"), *TEST_SILOS], "privacy__secureAggregation": "Quorum"},
+    {"silos": TEST_SILOS},
+    {"silos": TEST_SILOS, "rounds__total": 0, "prepare": {"program": "a:b"}},
+    {"silos": TEST_SILOS, "rounds__total": 0, "results__bySilo": True, "privacy__secureAggregation": "Quorum"},
     # the spool
     {**SPOOL, **SINGLE, "strategy__name": "Median"},
     {**SPOOL, "strategy": SCAFFOLD},
@@ -203,6 +215,7 @@ AT_APPLY: list[dict[str, Any]] = [
 
 # The CRD leaves these out. Most depend on a formula, a filter, the levels of a column, or the size of settings as JSON.
 BY_OPERATOR: list[dict[str, Any]] = [
+    {**TESTED, "silos": [*silo_entries("ab", "d"), TEST_SILOS[0]]},
     rounded("trees", target="y"),
     rounded("glm", formula="y ~ age", covariance=True),
     rounded("describe", weights="sex"),

@@ -69,7 +69,7 @@ def test_a_trial_with_ranks_and_masks_leaves_nothing_behind(tmp_path: Path) -> N
     assert (tmp_path / "trace").read_text().split() == ["16"] * 6 + ["40"] * 6
     assert model["w"].tolist() == pytest.approx([1, 0.5118216247, 0, 0, 1])  # NumPy's first draw for the seed 1
     assert not list(tmp_path.rglob("umbel-preflight"))
-    own = json.loads((tmp_path / "run/silos/silo-1/state/own-metrics.jsonl").read_text())
+    own, _pooled = map(json.loads, (tmp_path / "run/silos/silo-1/state/own-metrics.jsonl").read_text().splitlines())
     assert (own["round"], own["examples"], own["metrics"]) == (1, 20, {"loss": 1})
 
 

@@ -16,6 +16,8 @@ from umbel.common import exit_codes
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load
 from umbel.manifest.stored import warn_of_changes
+from umbel.report import records
+from umbel.report.by_silo import by_silo_lines
 from umbel.report.units import in_rounds, short
 from umbel.rounds.reasons import BUDGET_SPENT, STOP_CONDITION_MET
 from umbel.runner import final_rows, tables
@@ -218,6 +220,8 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
             click.echo(f"ended before round {result.status.total}, because {result.status.message}")
     else:
         click.echo(f"Failed: {result.reason}", err=True)
+    for line in by_silo_lines(records.read(run.history)) if job.spec.results.by_silo or job.spec.test_silos else ():
+        click.echo(line)
     if written.model:
         click.echo(f"model   {short(run.model)}")
     if written.best:

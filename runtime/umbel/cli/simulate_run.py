@@ -19,6 +19,8 @@ from umbel.errors import CliError
 from umbel.job import load, resolve
 from umbel.manifest.risks import ineffective
 from umbel.manifest.stored import warn_of_changes
+from umbel.report import records
+from umbel.report.by_silo import by_silo_lines
 from umbel.report.units import in_rounds, in_seconds, short
 from umbel.runner import tables
 from umbel.runner.directory import RunDirectory, fresh_path
@@ -137,6 +139,8 @@ def _print_result(run: RunDirectory, ended: SimulationResult) -> None:
         click.echo(f"Failed: {ended.reason}", err=True)
     else:
         click.echo(f"{ended.outcome}: {measured(ended.rounds, ended.recent)}")
+    if any(record.by_silo or record.external for record in ended.recent):
+        click.echo("\n".join(by_silo_lines(records.read(run.history))))
     rounds = ended.rounds - ended.resumed
     speed = f"{rounds / ended.seconds:.3g} rounds a second" if rounds else "no round"
     click.echo(f"time    {in_seconds(ended.seconds)}, {speed}; {in_seconds(ended.simulated)} simulated")

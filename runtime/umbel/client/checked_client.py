@@ -28,6 +28,7 @@ from umbel.core.participant import Participant
 from umbel.core.silo_state import State
 from umbel.core.task_batch import JoinedJob, Measurement, TaskBatch
 from umbel.errors import UmbelError
+from umbel.manifest.merging import ROLE_KEY
 from umbel.privacy import silo as silo_privacy
 from umbel.sdk import reported_metrics, seeding
 from umbel.sdk.api import Client, Done, ReturnError, ScriptFailed, Unsupported
@@ -129,6 +130,8 @@ class CheckedClient(UserCodeCaller):
         self._task = NO_TASK
         seeding.seed_globals(self.job.seed, 0, self._info.silo)
         number = _or_app_error("num_examples", lambda: self._app.num_examples(self.context("", {})))
+        if number == 0 and ROLE_KEY in self.job.config:
+            raise AppError("`num_examples` returned 0; in a test silo, it has to count the held-out examples", DATA)
         if number == 0:
             raise AppError(
                 "`num_examples` returned 0; correct this silo's dataset, or take the silo out of the job", DATA

@@ -35,3 +35,10 @@ def refused(reason: int, max_abs: float) -> str:
         limit = f"spec.limits.maxAbs {max_abs:g}" if max_abs else "spec.limits.maxAbs"
         remedy = f"it has values beyond {limit}; lower the learning rate of the client's code, or raise that limit"
     return f"{name}: {remedy}" if remedy else name
+
+
+def too_few_for_results(least: int) -> str:
+    return (
+        f"its evaluation is left out, since results by silo need at least {least} held-out examples "
+        "(spec.privacy.minExamples); hold more out"
+    )

@@ -205,7 +205,8 @@ class MaskedTasks:
     async def settled(self, running: RunningTask) -> None:
         """Returns when the server needs nothing more for the sums that have this task's result."""
         kinds = (UPDATES, pb.SumContext.TRAINING_METRICS) if running.masked else (pb.SumContext.EVALUATION_METRICS,)
-        for kind in kinds if isinstance(running.reply, pb.UpdateHeader | pb.Evaluation) else ():
+        summed = pb.UpdateHeader if self._terms.by_silo else pb.UpdateHeader | pb.Evaluation
+        for kind in kinds if isinstance(running.reply, summed) else ():
             if not (await self.until(kind, token_of(running.task), lambda open_sum: open_sum.revealed)).revealed:
                 return
 

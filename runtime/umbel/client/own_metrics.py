@@ -1,5 +1,5 @@
-"""Keeps a silo's own metrics in its state directory. Only pooled ones are published, and those can hide that the model
-is bad in one silo, or that its labels are wrong."""
+"""Keeps a silo's own metrics in its state directory, with the pooled ones to compare them with. The pooled ones alone
+can hide that the model is bad in one silo, or that its labels are wrong."""
 
 from __future__ import annotations
 
@@ -17,21 +17,31 @@ FILE = "own-metrics.jsonl"
 
 
 class OwnEvaluation(NamedTuple):
-    """How the model of a round did on this silo's held-out examples."""
+    """How the model of a round did on this silo's held-out examples. ``pooled``: on those of all training silos."""
 
     round: int
     examples: int
     metrics: Mapping[str, float]
+    pooled: Mapping[str, float] = {}
 
 
 def note(state: Path, job_uid: str, found: OwnEvaluation) -> None:
     """Appends a line. The job goes on if that fails."""
     finite = {name: float(value) for name, value in found.metrics.items() if math.isfinite(value)}
+    _append(state, {"job": job_uid, "round": found.round, "examples": found.examples, "metrics": finite})
+
+
+def note_pooled(state: Path, job_uid: str, round: int, metrics: Mapping[str, float]) -> None:
+    """Appends the job's published metrics of a round, which the server tells with a later message."""
+    _append(state, {"job": job_uid, "round": round, "pooled": dict(sorted(metrics.items()))})
+
+
+def _append(state: Path, line: Mapping[str, object]) -> None:
     try:
         with (state / FILE).open("a", encoding="utf-8") as file:
-            file.write(json.dumps({"job": job_uid, **found._asdict(), "metrics": finite}) + "\n")
+            file.write(json.dumps(line) + "\n")
     except OSError as error:
-        log.warning("%s cannot be written, so it lacks round %d: %s", state / FILE, found.round, error.strerror)
+        log.warning("%s cannot be written, so it lacks round %s: %s", state / FILE, line["round"], error.strerror)
 
 
 def parse(content: bytes) -> list[OwnEvaluation]:
@@ -42,9 +52,18 @@ def parse(content: bytes) -> list[OwnEvaluation]:
     for line in content.splitlines():
         with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
             given = json.loads(line)
-            metrics = {name: float(value) for name, value in given["metrics"].items()}
+            if "pooled" in given:
+                if given["job"] == job:
+                    own = rounds[int(given["round"])]
+                    rounds[own.round] = own._replace(pooled=_numbers(given["pooled"]))
+                continue
+            metrics = _numbers(given["metrics"])
             found = OwnEvaluation(int(given["round"]), int(given["examples"]), metrics)
             if given["job"] != job:
                 job, rounds = given["job"], {}
             rounds[found.round] = found
     return [rounds[number] for number in sorted(rounds)]
+
+
+def _numbers(given: Mapping[str, float]) -> dict[str, float]:
+    return {name: float(value) for name, value in given.items()}

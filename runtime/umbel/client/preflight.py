@@ -21,6 +21,7 @@ from umbel.client.usercode.process import CodeFault
 from umbel.client.usercode.remote import UserCode
 from umbel.client.usercode.requests import TRIAL, DeclinedReply, Result, TaskRequest, TrainingReply
 from umbel.common.failure import Failure
+from umbel.manifest.merging import ROLE_KEY
 from umbel.sdk.steps import TRIAL_STEPS
 from umbel.wire import umbel_pb2 as pb
 
@@ -40,7 +41,7 @@ async def run(code: UserCode, welcome: pb.Welcome, fetch: Callable[[], Awaitable
     try:
         await code.join(welcome)
         await fetch()
-        await _train_and_evaluate(code, welcome.preflight)
+        await _train_and_evaluate(code, welcome.preflight, trains=ROLE_KEY not in messages.job(welcome).config)
     except asyncio.CancelledError:  # the client ends, and must not wait for the call
         code.kill()
         raise
@@ -57,11 +58,11 @@ def remove_files(code: UserCode) -> None:
         shutil.rmtree(folder / TRIAL, ignore_errors=True)
 
 
-async def _train_and_evaluate(code: UserCode, asked: pb.Preflight) -> None:
+async def _train_and_evaluate(code: UserCode, asked: pb.Preflight, *, trains: bool) -> None:
     task = messages.task_request(asked.task, buffer_values=False)
     task = replace(task, accepts_partial=True, receipt=0)
     trained: Result | None = None
-    if task.rounds:
+    if task.rounds and trains:
         trained = await _attempt(code, replace(task, steps=TRIAL_STEPS))
         if _failure(trained):  # some code fails only because it is stopped early, as on an epoch without batches
             log.info("preflight: training again without an early stop, in a new process")

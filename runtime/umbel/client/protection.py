@@ -10,18 +10,23 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from umbel.aggregation.release import Reducer
 from umbel.client import messages, notices, privacy_file, sent_rounds
 from umbel.client.aggregation import PlainAggregation, SiloAggregation
+from umbel.client.explanations import too_few_for_results
 from umbel.client.link import Link
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.transfer import Transfer
+from umbel.common.failure import DATA, Failure
 from umbel.errors import UmbelError
 from umbel.privacy.attempts import StoredBudget
 from umbel.privacy.noise import Noise
 from umbel.privacy.terms import BY_SILO, ENCRYPTED_SPOOL, EXAMPLE_PRIVACY, SECURE_AGGREGATION, JobTerms
 from umbel.sdk.data_names import without_result
+from umbel.wire import failures
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
+from umbel.wire.evaluations import metrics_of
 
 log = logging.getLogger("umbel.client")
 
@@ -126,6 +131,10 @@ class Protection:
     async def admits(self, running: RunningTask) -> bool:
         """Whether this task may begin. If not, it is declined."""
         await self.until_debited()
+        if running.task.phase == pb.TRAIN and self._terms is not None and self._terms.only_evaluates(self.silo):
+            log.error("round %d: declined, as this silo has approved only to evaluate", running.task.round)
+            running.reply = running.declined(pb.DECLINE_ERROR)
+            return False
         await self.aggregation.prepare(running)
         if running.reply is None and self._budget is not None:
             running.reply = self._charge(running, self._budget)
@@ -148,11 +157,32 @@ class Protection:
 
     async def seal(self, running: RunningTask, reply: Reply, transfer: Transfer) -> Reply:
         """Returns what may be sent of a result."""
+        if isinstance(reply, pb.Evaluation) and self.by_silo:
+            return self._by_name(running, reply)
         if not isinstance(reply, pb.Decline):
             reply = await self.aggregation.seal(running, reply, transfer)
         if self._sent is not None and not isinstance(reply, pb.Decline) and running.task.phase == pb.TRAIN:
             self._sent.add(running.task.round)
         return reply
+
+    def _by_name(self, running: RunningTask, report: pb.Evaluation) -> Reply:
+        """Results by silo are not masked. So the silo applies the threshold itself, before anything leaves."""
+        assert self._terms is not None, "the consent is in them"
+        least, own = self._terms.min_examples, Reducer(self._terms.ranges)
+        if report.num_examples < least:
+            text = too_few_for_results(least)
+            log.warning("round %d: %s", running.task.round, text)
+            notices.Notices(self._state).tell(notices.ROUND, text)
+            decline = running.declined(pb.DECLINE_ERROR)
+            decline.failure.CopyFrom(failures.to_message(Failure(DATA)))
+            return decline
+        own.add(report.num_examples, metrics_of(report, self._terms.metrics))
+        for name in {*report.metrics, *report.pooled}:
+            if name not in own.sums or 0 < own.sums[name].examples < least:
+                report.metrics.pop(name, None)
+                if name in report.pooled:
+                    del report.pooled[name]
+        return report
 
 
 def _kind(running: RunningTask) -> str:
@@ -179,6 +209,6 @@ def _compared(terms: JobTerms | None, silo: str, welcome: pb.Welcome) -> Iterato
         config = json.loads(welcome.config_json or "{}")
         yield "spec.app.config", (without_result(config) if terms.preparation else config) == terms.config_of(silo)
     if terms.secure_aggregation:
-        yield "spec.silos", silo in terms.silos
+        yield "spec.silos", silo in terms.silos or terms.only_evaluates(silo)
         yield "spec.limits.maxAbs", welcome.max_abs == terms.max_abs
         yield "spec.compression.updates", not welcome.update_codec

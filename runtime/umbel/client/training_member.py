@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from umbel.aggregation.query import BUFFER_VALUES
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
-from umbel.client import preflight
+from umbel.client import own_metrics, preflight
 from umbel.client.eligibility.guard import EligibilityGuard
 from umbel.client.eligibility.rest import Rest
 from umbel.client.link import Link
@@ -49,6 +49,7 @@ class TrainingMember(Member):
         super().__init__(connect, timing, rest, protection)
         self._code = code
         self._weight = weight
+        self._pooled_round = -1  # the last one that was noted
         self._guard = guard
         self._debiting: asyncio.Task[None] | None = None
         self._tasks = TaskRunner(code, self._link, self._timing.backoff, guard, self._break_off, self._protection)
@@ -79,11 +80,17 @@ class TrainingMember(Member):
     async def _handle(self, link: Link, message: pb.ServerMessage) -> None:
         match message.WhichOneof("kind"):
             case "task":
+                self._note_pooled(message.task.committed)
                 self._tasks.begin(message.task)
             case "wrap_up":
                 self._tasks.wrap_up(message.wrap_up)
             case "cancel":
                 self._tasks.cancel(message.cancel)
+
+    def _note_pooled(self, told: pb.Committed) -> None:
+        if told.pooled and told.pooled_round != self._pooled_round:
+            self._pooled_round = told.pooled_round
+            own_metrics.note_pooled(self._code.folders[0], self._code.job_uid, told.pooled_round, told.pooled)
 
     def _check_terms(self, welcome: pb.Welcome) -> None:
         if field := self._protection.disagreement(welcome):
@@ -169,6 +176,7 @@ class TrainingMember(Member):
 
     async def _finish(self, link: Link, finished: pb.Finished, messages: AsyncIterator[pb.ServerMessage]) -> None:
         """Stores the final model."""
+        self._note_pooled(finished.committed)
         self._tasks.drop()
         try:
             async with asyncio.timeout(self._timing.patience):

@@ -54,7 +54,7 @@ class SiloRow:
     """What is known about one listed silo. An empty field means none, or unknown.
 
     ``failure`` is one of `umbel.common.failure.REASONS`. ``rounds`` says in how many of the committed rounds the silo
-    was, and is set only once the job has ended.
+    was, or for a test silo in how many evaluations. It is set only once the job has ended.
     """
 
     name: str

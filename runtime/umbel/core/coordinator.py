@@ -165,7 +165,9 @@ class Coordinator:
 
     def take_evaluation(self, event: ev.EvaluationArrived) -> do.Reject | None:
         """Returns None if the evaluation counts."""
-        if not 1 <= event.examples <= self._job.spec.limits.max_examples:
+        spec = self._job.spec
+        least = spec.privacy.min_examples if spec.results.by_silo else 1  # see `EvaluationSums`
+        if not least <= event.examples <= spec.limits.max_examples:
             self.handle(ev.Declined(event.silo, event.round, event.attempt, True, "BAD_EXAMPLES"))
             return do.Reject(event.silo, "REJECTED", "BAD_EXAMPLES")
         refusal = None
@@ -289,6 +291,7 @@ class Coordinator:
         self.recorder.unreleased = None
         await self._publish(record, engine)
         self.recorder.best = record.best or self.recorder.best
+        self.recorder.note_released(record.round, record.evaluate)
 
     async def _publish(self, record: RoundRecord, engine: Snapshot) -> None:
         if self.model.noise is not None:

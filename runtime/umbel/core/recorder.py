@@ -11,6 +11,7 @@ from umbel.aggregation.round import RoundResult
 from umbel.core.best import better
 from umbel.core.global_model import Arrival
 from umbel.core.round_record import RoundRecord
+from umbel.core.silo_results import EvaluationSums
 from umbel.job import FederatedJob
 from umbel.privacy.noise import Noise
 from umbel.privacy.server import floors_of, releaser_of
@@ -46,12 +47,15 @@ class Recorder:
         self._scalars = scalars
         self._releaser = releaser_of(job, noise)
         self._noised = noise is not None
+        self.pooled: tuple[int, Mapping[str, float]] = (0, {})  # for the silos: the newest released evaluation
         for record in board.get("rounds", ()):
+            self.note_released(record["round"], record["evaluate"])
             for phase in ("train", "evaluate"):
                 self._releaser.remember(phase, record["round"], record[phase])
         self._open = RoundRecord(0, 0, 0.0)  # the latest attempt
         self._unsent = 0  # its tasks
-        self._training = self._evaluation = self._releaser.reducer()
+        self._training = self._releaser.reducer()
+        self._evaluation = EvaluationSums(job, self._releaser.reducer)
         self._rounding = Rounding()
         self.evaluating = False
         self._rescale_capped = self._site_weighted = 0  # updates of the latest attempt
@@ -65,6 +69,10 @@ class Recorder:
         if best := (self.unreleased.best if self.unreleased else None) or self.best:
             return int(best["round"])
         return 0 if self.evaluating and self._job.spec.model.keep else None
+
+    def note_released(self, round: int, evaluation: Mapping[str, float]) -> None:
+        if evaluation and self._job.spec.pool is None:
+            self.pooled = (round, evaluation)
 
     # ---- training
 
@@ -140,7 +148,7 @@ class Recorder:
             sums = self.new_reducer()
             sums.dropped[NOT_UNMASKED] += 1
         if evaluation:
-            self._evaluation = sums
+            self._evaluation.training = sums
         elif not self._noised:
             self._training.sums, self._training.dropped = sums.sums, sums.dropped
 
@@ -148,10 +156,10 @@ class Recorder:
 
     def open_evaluation(self) -> None:
         self.evaluating = True
-        self._evaluation = self._releaser.reducer()
+        self._evaluation = EvaluationSums(self._job, self._releaser.reducer)
 
     def evaluation_counts(self, event: ev.EvaluationArrived) -> None:
-        self._evaluation.add(event.examples, event.metrics)
+        self._evaluation.add(event.silo, event.examples, event.metrics)
 
     def record_of(self, round: int, now: float, date: float) -> RoundRecord:
         """Returns the record of the committed round, or a new one if only its model is evaluated."""
@@ -161,7 +169,8 @@ class Recorder:
 
     def close_evaluation(self, record: RoundRecord, action: do.CloseEvaluation) -> ReleasedMetrics:
         self.evaluating = False
-        released = self._releaser.release("evaluate", record.round, self._evaluation)
+        released = self._releaser.release("evaluate", record.round, self._evaluation.training)
+        record.by_silo, record.external = self._evaluation.by_silo(), self._evaluation.external()
         record.take("evaluate", released)
         if self._job.spec.app.script:
             self.published = {**self.published, **released.values}

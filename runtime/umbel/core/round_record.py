@@ -26,6 +26,7 @@ class RoundRecord:
     changed in the updates that count, as a part of their norm; None if nothing, or unless it may be released.
     ``evaluation``: the numbers of ``silos`` and ``examples`` behind ``evaluate``, and of silos that are ``missing``.
     ``departures``: counts by the kinds in `umbel.aggregation.departures`; empty unless they may be released.
+    ``by_silo``, ``external``: see `EvaluationSums`.
     """
 
     round: int
@@ -52,6 +53,8 @@ class RoundRecord:
     noise: dict[str, float] = field(default_factory=dict)  # see `ReleasedMetrics`
     epsilon: float | None = None  # what the job had spent of its privacy budget at the release
     departures: dict[str, int] = field(default_factory=dict)
+    by_silo: dict[str, dict[str, Any]] = field(default_factory=dict)
+    external: dict[str, Any] = field(default_factory=dict)
     mark: float = 0.0  # when the current phase began
     training_seconds: float = 0.0  # the sum for ``client_seconds`` while the round is open; not saved
     broadcast: float = 0.0  # seconds of ``train`` until all tasks were sent; not saved
@@ -69,6 +72,7 @@ class RoundRecord:
         self.train, self.evaluate, self.examples, self.update_norm = {}, {}, None, None
         self.clipped, self.best, self.client_seconds, self.update_error = {}, {}, None, None
         self.pooled, self.noise, self.departures = {}, {}, {}
+        self.by_silo, self.external = {}, {}
         self.evaluation.pop("examples", None)
 
     def withhold(self, reasons: Mapping[str, int]) -> None:
@@ -109,6 +113,8 @@ class RoundRecord:
             "evaluate": dict(self.evaluate),
             "evaluation": dict(self.evaluation),
             **({"pooled": dict(self.pooled)} if self.pooled else {}),
+            **({"bySilo": dict(self.by_silo)} if self.by_silo else {}),
+            **({"external": dict(self.external)} if self.external else {}),
             **({"noise": dict(self.noise)} if self.noise else {}),
             **({"epsilon": self.epsilon} if self.epsilon is not None else {}),
             **({"departures": dict(self.departures)} if self.departures else {}),

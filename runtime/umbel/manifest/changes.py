@@ -28,6 +28,7 @@ MUTABLE = frozenset(
 _NOISE = "spec.privacy.differentialPrivacy"
 _WEIGHTS = "spec.strategy.weights"
 _PREPARE = "spec.prepare"
+_TEST_SILOS = "spec.silos[].role"
 
 
 def _bounds(part: type[Part], field: str) -> tuple[int, int]:
@@ -61,7 +62,8 @@ def _approved(old: FederatedJob, new: FederatedJob) -> Iterator[str]:
     """Yields the fields that usually may change, but on which masks, noise or the sums of a program depend."""
     privacy = old.spec.privacy
     fixed = privacy.secure_aggregation or old.spec.app.program or old.spec.prepare
-    if fixed and {silo.name for silo in old.spec.silos} != {silo.name for silo in new.spec.silos}:
+    others = {silo.name for silo in old.spec.silos} != {silo.name for silo in new.spec.silos}
+    if (fixed and others) or old.spec.test_silos != new.spec.test_silos:
         yield "spec.silos"
     if privacy.differential_privacy and old.spec.rounds.total != new.spec.rounds.total:
         yield "spec.rounds.total"
@@ -90,6 +92,8 @@ def state_settings(job: FederatedJob) -> dict[str, Any]:
     }
     if spec.strategy.weights is not None:  # a repeated sum with other weights could be solved for single updates
         settings[_WEIGHTS] = dict(spec.strategy.weights)
+    if spec.test_silos:  # a silo that has trained the model is no external validation of it
+        settings[_TEST_SILOS] = sorted(spec.test_silos)
     if spec.data is not None:
         settings["spec.data"] = _given(spec.data)
     if spec.prepare is not None:  # what matters is its result
@@ -108,10 +112,12 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     """Returns the paths of the `state_settings` in which ``job`` differs from the ``stored`` ones.
 
     ``continued``: the state is that of another job. Its privacy budget has ended with it, and does not bind this one.
-    Nor do its weights.
+    Nor do its weights and its test silos.
     """
-    present, stored = ({_WEIGHTS: None, _PREPARE: None, **settings} for settings in (state_settings(job), stored))
-    paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS))]
+    present, stored = (
+        {_WEIGHTS: None, _PREPARE: None, _TEST_SILOS: None, **settings} for settings in (state_settings(job), stored)
+    )
+    paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS, _TEST_SILOS))]
     return [path for path in paths if present[path] != stored[path]]
 
 

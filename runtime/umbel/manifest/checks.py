@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from umbel.manifest import compatibility, preparation, programs, protection, rules, scripts
+from umbel.manifest import compatibility, preparation, programs, protection, roles, rules, scripts
 from umbel.manifest.errors import Fault, shown
 from umbel.manifest.fields import config
 from umbel.manifest.fields.rounds import LOSS, MAX_METRICS, Metric
@@ -73,7 +73,7 @@ def _weights(spec: Spec) -> Iterator[Fault]:
         yield Fault(field, "is given as well as spec.strategy.weighting: Uniform", "keep one of the two")
     if spec.silo_selector or spec.pool:
         yield Fault(field, "needs the names of all members", "list the silos in spec.silos, or leave it out")
-    if missing := [silo.name for silo in spec.silos if silo.name not in weights]:
+    if missing := [silo.name for silo in spec.silos if silo.name not in weights and silo.role != "Evaluate"]:
         yield Fault(field, f"has no weight for silo {missing[0]}", "give one to every silo of spec.silos")
 
 
@@ -107,15 +107,17 @@ def _cohort(spec: Spec) -> Iterator[Fault]:
         fault = f"{spec.privacy.min_cohort} is less than 3"
         yield Fault("spec.privacy.minCohort", fault, "use at least 3, or set spec.privacy.allowSmallCohort: true")
     chain = [
-        ("spec.privacy.minCohort", spec.privacy.min_cohort),
+        ("spec.privacy.minCohort", spec.least_cohort),
         ("spec.rounds.quorum", spec.rounds.quorum),
         ("spec.rounds.updates", spec.rounds.updates),
-        (SILOS, len(spec.silos) or None),
+        (SILOS, len(spec.quorum_silos) or None),
     ]
     there = [(name, value) for name, value in chain if value is not None]
     for (name, value), (above, limit) in pairwise(there):
         if value > limit:
             more = "list more silos" if above == SILOS else f"raise {above}"
+            if above == SILOS and limit < len(spec.silos):
+                above += " that train"
             remedy = f"use at most {limit}, or {more}"
             if name == "spec.privacy.minCohort" and limit < 3:
                 remedy = f"{more}, or use {limit} with spec.privacy.allowSmallCohort: true"
@@ -148,7 +150,7 @@ def enough_updates(spec: Spec) -> Iterator[Fault]:
     most = (
         ("spec.rounds.quorum", rounds.quorum),
         ("spec.rounds.updates", rounds.updates),
-        (SILOS, len(spec.silos) or None),
+        (SILOS, len(spec.quorum_silos) or None),
     )
     path, limit = next(((path, value) for path, value in most if value is not None), (SILOS, None))
     if limit is not None and limit < needed:
@@ -273,4 +275,5 @@ CHECKS = (
     programs.refusals,
     preparation.refusals,
     scripts.refusals,
+    roles.refusals,
 )

@@ -19,6 +19,11 @@ from umbel.manifest.fields.rounds import MAX_SILOS
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.traits import Trait
 
+# `Spec.test_silos`, `only_evaluates` and `quorum_silos` in CEL: the first and the last as their numbers.
+TEST_SILOS = "size(self.silos.filter(s, has(s.role) && s.role == 'Evaluate'))"
+ONLY_EVALUATES = f"(size(self.silos) > 0 && {TEST_SILOS} == size(self.silos))"
+QUORUM_SILOS = f"(size(self.silos) - ({ONLY_EVALUATES} ? 0 : {TEST_SILOS}))"
+
 
 @dataclass(frozen=True, slots=True)
 class Setting:

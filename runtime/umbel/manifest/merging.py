@@ -8,6 +8,7 @@ from typing import Any
 DATA_KEY = "umbel.dev/data"  # under which spec.data is among the settings
 PREPARED = "prepared"  # below DATA_KEY: the result of spec.prepare, as JSON text
 PREPARATION_KEY = "umbel.dev/prepare"  # under which the program of a preparation finds its terms
+ROLE_KEY = "umbel.dev/role"  # among the settings of a test silo
 
 
 def merge(common: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:

@@ -25,7 +25,8 @@ USUAL_APP = {"client": "umbel.analytics.preparation:app", "program": "umbel.anal
 
 
 def preparing_silos(spec: Spec) -> tuple[Silo, ...]:
-    return spec.silos
+    """A test silo's data must not shape the model, not even through its scaling."""
+    return spec.quorum_silos
 
 
 def asks(spec: Spec) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from umbel.manifest import rules
-from umbel.manifest.compatibility import POOL, SPOOL, WEIGHTS, Setting, equals
+from umbel.manifest.compatibility import POOL, QUORUM_SILOS, SPOOL, WEIGHTS, Setting, equals
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.rules import LEAST_THRESHOLD
@@ -58,9 +58,9 @@ def _number(field: str, title: str, holds: Callable[[int, int], bool], cel: str)
 
     def given(spec: Spec) -> bool:
         value = getattr(spec.rounds, field)
-        return value is not None and holds(value, len(spec.silos))
+        return value is not None and holds(value, len(spec.quorum_silos))
 
-    test = cel.format(f"self.rounds.{field}", "size(self.silos)")
+    test = cel.format(f"self.rounds.{field}", QUORUM_SILOS)
     return Setting(title, given, f"has(self.rounds.{field}) && ({test})")
 
 
@@ -99,8 +99,8 @@ _SELECTOR = Setting("siloSelector", lambda spec: spec.silo_selector is not None,
 _CONTINUED = Setting("continuing a job", lambda spec: spec.continue_from is not None, "has(self.continueFrom)")
 _ROSTER = Setting(
     "this number of silos",
-    lambda spec: 0 < len(spec.silos) < LEAST_THRESHOLD or len(spec.silos) > MOST_MASKED,
-    f"size(self.silos) > 0 && size(self.silos) < {LEAST_THRESHOLD} || size(self.silos) > {MOST_MASKED}",
+    lambda spec: 0 < len(spec.quorum_silos) < LEAST_THRESHOLD or len(spec.silos) > MOST_MASKED,
+    f"size(self.silos) > 0 && {QUORUM_SILOS} < {LEAST_THRESHOLD} || size(self.silos) > {MOST_MASKED}",
 )
 _OPTIONAL_AS_IS = [name for name, profile in rules.STRATEGIES.items() if "rounds.partialUpdates" not in profile.forces]
 _PARTIAL = Setting(

@@ -48,15 +48,16 @@ def usual_updates(spec: Spec, silos: int) -> int:
 def least_quorum(spec: Spec) -> int:
     """Returns the fewest updates from which a model may be made, for privacy and for the strategy."""
     needed = rules.updates_needed(spec.strategy.name, spec.strategy.parameters)
-    masks = {None: 1, "Quorum": max(LEAST_THRESHOLD, len(spec.silos) // 2 + 1), "Everyone": len(spec.silos)}
+    silos = len(spec.quorum_silos)
+    masks = {None: 1, "Quorum": max(LEAST_THRESHOLD, silos // 2 + 1), "Everyone": silos}
     if spec.app.program:
-        needed = len(spec.silos)
-    return max(spec.privacy.min_cohort, needed, masks[spec.privacy.secure_aggregation])
+        needed = silos
+    return max(spec.least_cohort, needed, masks[spec.privacy.secure_aggregation])
 
 
 def _rounds(spec: Spec) -> Rounds:
     rounds = spec.rounds
-    updates = rounds.updates or usual_updates(spec, len(spec.silos)) or None
+    updates = rounds.updates or usual_updates(spec, len(spec.quorum_silos)) or None
     quorum = rounds.quorum
     if quorum is None and updates is not None:
         quorum = usual_quorum(updates, least_quorum(spec))
@@ -77,7 +78,7 @@ def _rounds(spec: Spec) -> Rounds:
 
 def _everybody(spec: Spec) -> float | None:
     """Returns how many members train for each wanted update if all of them always do, as under FedAsync."""
-    return float(len(spec.silos)) or None if rules.has(spec.strategy.name, Trait.EVERY_UPDATE) else None
+    return float(len(spec.quorum_silos)) or None if rules.has(spec.strategy.name, Trait.EVERY_UPDATE) else None
 
 
 def _partial_updates(spec: Spec) -> str | None:

@@ -85,7 +85,7 @@ def _strategy(spec: Spec) -> Iterator[Risk]:
 
 
 def _selection(spec: Spec) -> Iterator[Risk]:
-    everybody = len(spec.silos) == spec.rounds.updates
+    everybody = len(spec.quorum_silos) == spec.rounds.updates
     if spec.rounds.selection == "ByExamples" and spec.strategy.weighting != "Uniform" and not everybody:
         fault = "ByExamples with spec.strategy.weighting: Examples counts a silo's size twice, which favors large silos"
         remedy = "make one of the two Uniform"
@@ -122,8 +122,8 @@ def _keep(spec: Spec) -> Iterator[Risk]:
 
 
 def _rounds(spec: Spec) -> Iterator[Risk]:
-    rounds, silos = spec.rounds, len(spec.silos)
-    if silos and rounds.quorum == silos:
+    rounds, silos = spec.rounds, len(spec.quorum_silos)
+    if silos and rounds.quorum == silos and not spec.only_evaluates:
         yield Risk(
             "spec.rounds.quorum",
             f"{silos} is the number of all silos: while one is unreachable, no round can be committed",

@@ -12,7 +12,7 @@ from pydantic.alias_generators import to_snake
 
 from umbel.common.script_command import DATA, STAND_IN
 from umbel.manifest import rules
-from umbel.manifest.compatibility import Setting, equals
+from umbel.manifest.compatibility import ONLY_EVALUATES, QUORUM_SILOS, Setting, equals
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.whole import Spec
 from umbel.manifest.protection import Exclusion
@@ -48,13 +48,22 @@ _TABLE: tuple[tuple[str, Setting, str, str], ...] = (
         *_if(
             "rounds.updates",
             "less than the number of silos",
-            lambda spec: spec.rounds.updates is not None and spec.rounds.updates < len(spec.silos),
-            "self.rounds.updates < size(self.silos)",
+            lambda spec: spec.rounds.updates is not None and spec.rounds.updates < len(spec.quorum_silos),
+            f"self.rounds.updates < {QUORUM_SILOS}",
         ),
         IN_STEP,
         "leave it out, and set spec.rounds.quorum",
     ),
-    (*_if("rounds.total", "0", lambda spec: not spec.rounds.total, "self.rounds.total == 0"), "which trains", FEDERATE),
+    (
+        *_if(
+            "rounds.total",
+            "0",
+            lambda spec: not spec.rounds.total and not spec.only_evaluates,
+            f"self.rounds.total == 0 && !({ONLY_EVALUATES})",
+        ),
+        "which trains",
+        f"give every silo the role Evaluate, or {FEDERATE}",
+    ),
     (
         *_if(
             "evaluation.everyRounds",

@@ -99,7 +99,8 @@ class JobTerms:
     noise, those that have a `config`. ``threshold``: the minimum number of silos behind a secure sum. ``metrics``: each
     metric's min and max, or None. ``weights``: spec.strategy.weights under secure aggregation, where each silo applies
     its own. ``spool``: spec.server.spool, if the server may keep updates on its disk. ``by_silo``:
-    spec.results.bySilo, which is the consent to results under the silo's name.
+    spec.results.bySilo, which is the consent to results under the silo's name. ``test_silos``: the settings of
+    each silo that only evaluates, by its name; these are not in ``silos``.
     """
 
     image: str
@@ -127,6 +128,7 @@ class JobTerms:
     spool: str | None = None
     by_silo: bool = False
     preparation: Mapping[str, Any] | None = None  # see `umbel.manifest.preparation.terms_of`
+    test_silos: Mapping[str, Mapping[str, Any]] | None = None
 
     @classmethod
     def of(cls, job: FederatedJob) -> JobTerms:
@@ -135,12 +137,13 @@ class JobTerms:
 
         spec, masks = job.spec, job.spec.privacy.secure_aggregation or ""
         fixes_config = spec.app.program or spec.prepare or spec.privacy.differential_privacy
+        training, own = [silo for silo in spec.silos if silo.role != "Evaluate"], spec.settings().own
         return cls(
             image=spec.app.image or "",
             client=spec.app.client,
             seed=spec.seed,
             config=dict(spec.settings().common),
-            silos={silo.name: dict(silo.config) for silo in spec.silos if masks or (fixes_config and silo.config)},
+            silos={silo.name: dict(silo.config) for silo in training if masks or (fixes_config and silo.config)},
             strategy=spec.strategy.name,
             parameters=dict(spec.strategy.parameters),
             weighting=str(spec.strategy.weighting),
@@ -161,6 +164,7 @@ class JobTerms:
             spool=spec.server.spool,
             by_silo=spec.results.by_silo,
             preparation=terms_of(spec),
+            test_silos={name: dict(own[name]) for name in sorted(spec.test_silos)} or None,
         )
 
     @classmethod
@@ -175,9 +179,13 @@ class JobTerms:
     def for_silo(self, silo: str) -> JobTerms:
         """Returns the terms that the hub shows to one silo. Unless all silos have to sign the same terms, it does not
         see the others' `config`, and its approval outlasts changes of the list of silos."""
-        if self.secure_aggregation or self.program or not self.silos:
+        if self.secure_aggregation or self.program or not (self.silos or self.test_silos):
             return self
-        return replace(self, silos={name: config for name, config in self.silos.items() if name == silo})
+        own, test = ({silo: given[silo]} if silo in given else {} for given in (self.silos, self.test_silos or {}))
+        return replace(self, silos=own, test_silos=test or None)
+
+    def only_evaluates(self, silo: str) -> bool:
+        return silo in (self.test_silos or ())
 
     @property
     def preparing_silos(self) -> Sequence[str]:
@@ -196,10 +204,11 @@ class JobTerms:
             threshold=len(silos) if self.secure_aggregation else 0,
             weights=None,
             preparation=None,
+            test_silos=None,
         )
 
     def config_of(self, silo: str) -> dict[str, Any]:
-        return merge(self.config, self.silos.get(silo, {}))
+        return merge(self.config, {**self.silos, **(self.test_silos or {})}.get(silo, {}))
 
     @property
     def ranges(self) -> dict[str, tuple[float, float]]:
@@ -216,7 +225,7 @@ class JobTerms:
     @cached_property
     def text(self) -> str:
         """Has the newer fields only if they are set, so that other terms keep their released digests."""
-        unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None}
+        unset = {"weights": None, "spool": None, "by_silo": False, "preparation": None, "test_silos": None}
         fields = {name: value for name, value in asdict(self).items() if name not in unset or value != unset[name]}
         return json.dumps(fields, sort_keys=True, separators=(",", ":"))
 
@@ -229,7 +238,8 @@ def needs_terms(job: FederatedJob) -> bool:
     """Whether the job's clients need a `PrivacyFile`."""
     spec, privacy = job.spec, job.spec.privacy
     protected = privacy.secure_aggregation or privacy.differential_privacy
-    return bool(protected or spec.app.program or spec.server.spool or spec.results.by_silo or spec.prepare)
+    approved = spec.app.program or spec.prepare or spec.server.spool or spec.results.by_silo or spec.test_silos
+    return bool(protected or approved)
 
 
 def noise_of(job: FederatedJob) -> NoiseTerms | None:

@@ -12,9 +12,10 @@ from umbel.common.silo_rows import SiloRow, warnings
 from umbel.core.round_record import PHASES
 from umbel.energy.settings import Energy
 from umbel.report import charts as report_charts
+from umbel.report.by_silo import FOOTER, by_silo_sections, shown_records
 from umbel.report.charts import Series
 from umbel.report.footprint import footprint
-from umbel.report.parts import figure, header, page, section, table
+from umbel.report.parts import AGGREGATES_ONLY, figure, header, page, section, table
 from umbel.report.pooled import pooled_section
 from umbel.report.records import LOSS, OUTCOMES, Record, final, labelled, metric_names
 from umbel.report.silos import silos_section
@@ -51,6 +52,7 @@ def render(report: Report) -> str:
         _tiles(report),
         *(silos if warned else ()),
         *_curves(report.records),
+        *by_silo_sections(report.records),
         *pooled_section(report.records),
         *_spreads(report.records),
         *_rounds(report.records, len(report.silos)),
@@ -59,7 +61,8 @@ def render(report: Report) -> str:
         _settings(report.settings),
     ]
     kind = {"Complete": "good", "Failed": "bad"}.get(report.outcome, "open")
-    return page(report.job, header(report.job, report.outcome or "Not ended", kind, report.reason), sections)
+    footer = FOOTER if any(record.by_silo for record in report.records) else AGGREGATES_ONLY
+    return page(report.job, header(report.job, report.outcome or "Not ended", kind, report.reason), sections, footer)
 
 
 def _tiles(report: Report) -> str:
@@ -70,7 +73,7 @@ def _tiles(report: Report) -> str:
     shown = [
         (name, f"{values[name]:.4g}{noise.get(name, '')}") for name in sorted(values, key=lambda n: (n == LOSS, n))[:4]
     ]
-    if committed and not values:
+    if committed and not values and not shown_records(records):
         shown = [("final model", "not evaluated")]
     busy = sum(sum(r.seconds.values()) for r in records)
     up, down = sum(r.bytes_up for r in records), sum(r.bytes_down for r in records)

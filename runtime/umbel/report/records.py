@@ -18,6 +18,26 @@ OUTCOMES = ("full", "partial", "declined", "rejected", "timedOut", "lost")
 
 
 @dataclass(frozen=True, slots=True)
+class SiloResults:
+    """The evaluation of a model in one silo, or in all test silos together.
+
+    ``role``: Train or Evaluate. ``examples``: None if withheld. ``intervals``: the ends of the 95 % confidence
+    interval of each metric that has one.
+    """
+
+    role: str
+    examples: int | None
+    metrics: Mapping[str, float]
+    intervals: Mapping[str, Sequence[float]]
+
+    @classmethod
+    def parse(cls, data: Mapping[str, Any]) -> SiloResults:
+        examples = None if data["examples"] is None else int(data["examples"])
+        intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
+        return cls(str(data.get("role", "Evaluate")), examples, _finite(data["metrics"]), intervals)
+
+
+@dataclass(frozen=True, slots=True)
 class Record:
     """A released round.
 
@@ -55,6 +75,8 @@ class Record:
     test: Mapping[str, float] = field(default_factory=dict)  # on a simulation's central test set
     spread: Mapping[str, Mapping[str, float]] = field(default_factory=dict)  # over a simulation's clients, by metric
     best: bool = False  # spec.model.keep has kept this round's model
+    by_silo: Mapping[str, SiloResults] = field(default_factory=dict)  # with spec.results.bySilo, by the silo's name
+    external: SiloResults | None = None  # pooled over the test silos
 
     @property
     def below_threshold(self) -> bool:
@@ -93,6 +115,8 @@ def parse(data: Mapping[str, Any]) -> Record:
         spread={str(name): _finite(values) for name, values in (data.get("spread") or {}).items()},
         update_error=float(data.get("updateError") or 0.0),
         best=bool(data.get("best")),
+        by_silo={str(silo): SiloResults.parse(found) for silo, found in dict(data.get("bySilo") or {}).items()},
+        external=SiloResults.parse(data["external"]) if data.get("external") else None,
     )
 
 

@@ -13,8 +13,9 @@ from umbel.sdk.pooled import Pooled
 class EvaluationAttempt:
     """One attempt to evaluate a model.
 
-    Each invited member is in exactly one of ``awaited``, ``counted`` and ``declined``. ``unnamed``: under secure
-    aggregation, the number of silos behind each metric that only some have. Nobody knows which they are.
+    Each invited member is in exactly one of ``awaited``, ``counted``, ``tested`` and ``declined``. ``tested`` has the
+    ``test_silos`` that have answered, from which no conclusion is drawn. ``unnamed``: under secure aggregation, the
+    number of silos behind each metric that only some have. Nobody knows which they are.
     """
 
     round: int
@@ -24,22 +25,26 @@ class EvaluationAttempt:
     counted: set[str] = field(default_factory=set)
     declined: set[str] = field(default_factory=set)
     unnamed: dict[str, int] = field(default_factory=dict)
+    test_silos: frozenset[str] = frozenset()
+    tested: set[str] = field(default_factory=set)
     _reporters: dict[str, set[str]] = field(default_factory=dict)
 
     @property
     def invited(self) -> int:
-        return len(self.awaited) + len(self.counted) + len(self.declined)
+        return len(self.awaited) + len(self.counted) + len(self.tested) + len(self.declined)
 
     def verdict_on(self, silo: str) -> tuple[str, str] | None:
         """Returns (code, reason) to answer metrics of ``silo`` with, or None if they are still awaited."""
         if silo in self.awaited:
             return None
-        if silo in self.counted:
+        if silo in self.counted or silo in self.tested:
             return "ACCEPTED", ""
         return ("ROUND_CLOSED", "") if silo in self.declined else ("REJECTED", "NOT_IN_COHORT")
 
     def count(self, silo: str, metrics: Mapping[str, float]) -> None:
         self.awaited.remove(silo)
+        if silo in self.test_silos:
+            return self.tested.add(silo)
         self.counted.add(silo)
         for name, value in metrics.items():
             # A pooled metric may be undefined on one silo alone.

@@ -50,3 +50,10 @@ COMMITTING: Final = "Committing"
 EVALUATING: Final = "Evaluating"
 RELEASING: Final = "Releasing"
 PROGRAM_RUNNING: Final = "ProgramRunning"
+
+
+def small_test_silo(silo: str, least: int) -> str:
+    return (
+        f"the test silo {silo} has fewer held-out examples than spec.privacy.minExamples ({least}); give it more, or "
+        "take it out of the job"
+    )

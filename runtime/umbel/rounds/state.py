@@ -53,6 +53,8 @@ class State:
         self.saved = SavedState.from_json(snapshot) if snapshot else SavedState()
         self.terms = RoundSettings(job, self.saved)
         self.membership = members if isinstance(members, Membership) else Membership(members, now)
+        self.membership.test_silos = job.spec.test_silos
+        self.membership.outside_quorum = frozenset() if job.spec.only_evaluates else job.spec.test_silos
         self.phase = Phase.GATHERING
         self.gathering_since = now
         self.attempt: Attempt | None = None
@@ -69,6 +71,7 @@ class State:
         self.ledgers_asked: float | None = None  # when round 1 first waited for them
         self.awaits_ledgers = False  # round 1 would open, if all silos had debited the job
         self.masked = masked
+        self.masks_evaluations = masked and not job.spec.results.by_silo
         self.unmasking = False  # in CLOSING or RELEASING: `Unmask` was returned, and its answer is awaited
         self.bound: frozenset[str] = frozenset()  # see `CohortBound`
         self.actions: list[do.Action] = []

@@ -69,7 +69,7 @@ def _announce_end(state: State) -> None:
 
 
 def _while_gathering(state: State) -> bool:
-    state.end, state.awaits_ledgers = state.end or preflight.failure(state), False
+    state.end, state.awaits_ledgers = state.end or preflight.failure(state) or _small_test_silos(state), False
     if state.end is None and preflight.awaited(state):
         return False
     if state.end is not None or state.terms.suspended or state.saved.committed >= state.terms.total:
@@ -90,6 +90,16 @@ def _while_gathering(state: State) -> bool:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
     _finish_job(state, do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed"))
     return False
+
+
+def _small_test_silos(state: State) -> do.Finish | None:
+    """A study should not train for days to find that its external validation cannot be published."""
+    saved, members, least = state.saved, state.membership, state.terms.min_examples
+    if not members.test_silos or saved.attempt or saved.committed or state.evaluation is not None:
+        return None
+    declared = members.connected()
+    small = [silo for silo in sorted(members.test_silos) if declared.get(silo, least) < least]
+    return do.Finish("Failed", reasons.TOO_FEW_EXAMPLES, reasons.small_test_silo(small[0], least)) if small else None
 
 
 def _budget_spent(state: State) -> do.Finish:
@@ -117,7 +127,8 @@ def _has_gathered(state: State, *, wanted: int) -> bool:
     available, examples = state.membership.available_totals()
     if available < state.terms.quorum or examples < state.terms.min_examples or state.awaits_starters():
         return False
-    gathered = available >= min(wanted, state.membership.member_count()) or state.now >= gathering_ends_at(state)
+    complete = available >= min(wanted, state.membership.quorum_member_count())
+    gathered = (complete and not state.membership.awaits_test_silos()) or state.now >= gathering_ends_at(state)
     state.awaits_ledgers = gathered and preflight.awaits_ledgers(state)
     return gathered and not state.awaits_ledgers
 
@@ -133,7 +144,7 @@ def gathering_ends_at(state: State) -> float:
 
 def _open_round(state: State) -> bool:
     state.membership.send_to_rest(state.going_on())
-    goal = state.terms.updates(state.membership.member_count())
+    goal = state.terms.updates(state.membership.quorum_member_count())
     if state.bound:
         if not all(map(state.membership.is_available, state.bound)):
             return False
@@ -296,7 +307,8 @@ def _evaluate_or_release(state: State) -> bool:
     if state.terms.suspended or membership.members is None or state.awaits_starters():
         return False
     wait_is_over = state.evaluate_at_once or state.now >= gathering_ends_at(state)
-    all_available = membership.available_totals()[0] >= membership.member_count()
+    all_available = membership.available_totals()[0] >= membership.quorum_member_count()
+    all_available &= not membership.awaits_test_silos()
     return (wait_is_over or all_available) and _open_evaluation(state)
 
 
@@ -309,6 +321,7 @@ def _open_evaluation(state: State) -> bool:
     cohort = frozenset(state.membership.evaluators(state.going_on()))
     deadline = state.now + state.terms.evaluation_timeout
     evaluation = EvaluationAttempt(state.saved.committed, state.saved.committed_attempt, deadline, set(cohort))
+    evaluation.test_silos = state.membership.test_silos
     state.evaluation = evaluation
     if state.terms.noise is not None:
         state.saved.evaluations += 1
@@ -333,8 +346,8 @@ def _while_evaluating(state: State) -> bool:
         state.send_cancel(silo, evaluation.round, evaluation.attempt, evaluation=True)
     if over:
         state.phase = Phase.RELEASING
-        state.unmasking = state.masked
-        if state.masked:
+        state.unmasking = state.masks_evaluations
+        if state.unmasking:
             state.actions.append(do.Unmask(evaluation.round, evaluation.attempt, True, frozenset(evaluation.counted)))
         else:
             state.actions.append(judging.closing(state, evaluation))

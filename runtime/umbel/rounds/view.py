@@ -105,7 +105,8 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
     if missing := sum(not state.membership.is_available(silo) for silo in state.bound):
         why = "a sum over this model was unmasked before, and a second one over other silos would reveal an update"
         return reasons.WAITING_FOR_SURVIVORS, f"{missing} of the {len(state.bound)} silos in it must come back: {why}"
-    connected, available, quorum = len(state.membership.connected()), state.membership.available(), state.terms.quorum
+    available, quorum = state.membership.available(), state.terms.quorum
+    connected = len(state.membership.connected().keys() - state.membership.outside_quorum)
     if connected < quorum:
         gathering = now < transitions.gathering_ends_at(state)
         reason = reasons.WAITING_FOR_MEMBERS if gathering else reasons.QUORUM_NOT_CONNECTED
@@ -119,4 +120,5 @@ def _explain_waiting(state: State, now: float) -> tuple[str, str]:
         least = f"privacy.minExamples ({state.terms.min_examples})"
         message = f"the connected members hold fewer examples together than {least}; bring in more, or lower it"
         return reasons.TOO_FEW_EXAMPLES, message
-    return reasons.WAITING_FOR_MEMBERS, f"{connected} of {state.membership.member_count()} members are connected"
+    members = state.membership.member_count()
+    return reasons.WAITING_FOR_MEMBERS, f"{state.membership.connected_count()} of {members} members are connected"

@@ -21,7 +21,7 @@ def without_time_limits(job: FederatedJob) -> FederatedJob:
     spec = job.spec
     update = {
         "rounds": spec.rounds.model_copy(
-            update={"updates": len(spec.silos), "timeout_seconds": ROUND_SECONDS, "gather_seconds": DAY}
+            update={"updates": len(spec.quorum_silos), "timeout_seconds": ROUND_SECONDS, "gather_seconds": DAY}
         ),
         "evaluation": spec.evaluation.model_copy(update={"timeout_seconds": ROUND_SECONDS}),
         "active_deadline_seconds": JOB_SECONDS,

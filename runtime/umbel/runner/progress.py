@@ -123,6 +123,8 @@ def measured(rounds: int, history: Sequence[Record]) -> str:
     shown = [f"{name} {value:.4g}{_noise(history[-1], name)}" for name, value in values]
     shown += [f"epsilon {record.epsilon:.3g}" for record in history[-1:] if record.epsilon is not None]
     shown += next((incomplete(record) for record in reversed(history) if record.committed), [])
+    if any(record.external and (record.by_silo or record.external.metrics) for record in history[-1:]):
+        shown = shown or ["evaluated in the test silos"]
     return ", ".join([in_rounds(rounds), *(shown or ["final model not evaluated"])])
 
 

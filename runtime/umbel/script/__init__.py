@@ -14,12 +14,13 @@ if TYPE_CHECKING:
     from umbel.script.run import ScriptRun
     from umbel.sdk.data_names import DataNames
 
-__all__ = ["data", "exchange", "report", "rounds", "steps"]
+__all__ = ["data", "exchange", "report", "role", "rounds", "steps"]
 
 _Item = TypeVar("_Item")
 
 _run: ScriptRun | None = None  # set by the process that a silo starts for the script
 _declared: DataNames | None = None  # and so is this
+_role = "Train"  # and this
 
 
 def data(
@@ -42,6 +43,19 @@ def data(
     declared = _declared or NO_NAMES
     result = declared.prepared_json or ("" if prepared is None else json.dumps(dict(prepared)))
     return DataNames(declared.features or tuple(features), declared.classes or tuple(classes), result)
+
+
+def role() -> str:
+    """Returns ``Evaluate`` in a test silo, and otherwise ``Train``.
+
+    A test silo needs no training data. There, give `rounds` the number of held-out examples. `steps` yields no batch,
+    and `exchange` only loads the global weights.
+
+    Example:
+        >>> umbel.script.role()  # outside a job
+        'Train'
+    """
+    return _role
 
 
 def rounds(

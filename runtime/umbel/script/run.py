@@ -134,13 +134,16 @@ class ScriptRun:
         evaluated = Validated(examples, self._declared("report", metrics))
         if not self._round and self._weights.digest() != self._as_loaded:
             self._notice("other weights")
-            while silo.task.kind == "evaluate":
-                silo.answer(Nothing())
-        while not self._round and silo.task.kind == "evaluate":
-            silo.answer(evaluated if silo.task.digest == self._loaded else Nothing())
+            self._answer_evaluations(Nothing())
+        elif not self._round:
+            self._answer_evaluations(evaluated)
         for name in metrics.keys() - silo.task.published.keys():
             silo.remark(f"unpublished {name}", UNPUBLISHED.format(name))
         return {name: silo.task.published.get(name, math.nan) for name in metrics}
+
+    def _answer_evaluations(self, answer: Validated | Nothing) -> None:
+        while self._silo.task.kind == "evaluate":
+            self._silo.answer(answer if self._silo.task.digest == self._loaded else Nothing())
 
     def end(self) -> None:
         """The script has come to its end."""

@@ -215,7 +215,8 @@ class Client(ABC):
     def num_examples(self, ctx: Context) -> int:
         """Returns the number of this silo's training examples, at least 1. It is the silo's weight in the average.
 
-        It is called at the start and after each training.
+        It is called at the start and after each training. In a test silo, where ``ctx.role`` is ``Evaluate``, return
+        the number of held-out examples.
 
         Args:
             ctx: The job, the round and the silo.

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from umbel.manifest.merging import ROLE_KEY
 from umbel.privacy.dp_sgd import DpSgd
 from umbel.sdk.batches import Batches, epochs_of, unwrapped
 from umbel.sdk.data_names import KEY, NO_NAMES, DataNames, names_in
@@ -38,10 +39,12 @@ def copied(settings: Any) -> Any:
 
 
 def take_settings(fields: dict[str, Any]) -> None:
-    """Gives the fields of a context their own copy of ``config``, and moves the names of spec.data out of it."""
+    """Gives the fields of a context their own copy of ``config``, and moves spec.data and the role out of it."""
     config = fields["config"]
     if KEY in config:
         fields["data"], config = names_in(config), {key: value for key, value in config.items() if key != KEY}
+    if ROLE_KEY in config:
+        fields["role"], config = config[ROLE_KEY], {key: value for key, value in config.items() if key != ROLE_KEY}
     fields["config"] = copied(config)
 
 
@@ -83,6 +86,8 @@ class Context:
         config: A copy of ``spec.app.config``, with this silo's own ``config`` merged into it.
         data: The `DataNames` of ``spec.data``, which put columns and classes into the job's order. It also has the
             result of ``spec.prepare``.
+        role: ``Train``, or ``Evaluate`` in a test silo, where `Client.num_examples` counts the held-out examples and
+            `Client.fit` is never called.
         seed: The job's seed. It is public, so never draw the noise of differential privacy from it.
         round: The current round, from 1. It is 0 outside a round.
         rounds: The job's total number of rounds. It is 0 outside a round, and if an older server does not send it.
@@ -128,6 +133,7 @@ class Context:
     _job: Any = field(default=None, repr=False)  # the `JoinedJob`, for a script
     _published: Mapping[str, float] = field(default_factory=dict, repr=False)  # each metric's last value, for a script
     data: DataNames = field(default=NO_NAMES, repr=False, kw_only=True)
+    role: str = field(default="Train", kw_only=True)
 
     def __post_init__(self) -> None:
         take_settings(vars(self))

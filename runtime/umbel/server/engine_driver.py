@@ -27,7 +27,7 @@ from umbel.server.served_model import ServedModel
 from umbel.server.storage.state_saver import StateSaver
 from umbel.server.telemetry.logs import Log
 from umbel.server.telemetry.publication import TERMINAL, Publication
-from umbel.server.telemetry.silo_table import EVALUATION, TRAINING
+from umbel.server.telemetry.silo_table import TRAINING
 from umbel.server.worker import SMALL_BYTES, WorkerThread, to_the_end
 from umbel.wire import umbel_pb2 as pb
 
@@ -180,7 +180,9 @@ class EngineDriver:
                 self._sessions.silos.took_part([action.silo])
                 self._sessions.silos.succeeded(action.silo, TRAINING)
             case do.CountEvaluation():
-                self._sessions.silos.succeeded(action.silo, EVALUATION)
+                self._sessions.silos.evaluated(action.silo)
+            case do.CloseEvaluation():
+                self._sessions.silos.close_evaluation()
             case do.SendTask():
                 self._sessions.send(action.session, self._task(action))
             case do.SendWrapUp():

@@ -152,7 +152,10 @@ def task(
 def committed(coordinator: Coordinator, silo: str) -> pb.Committed:
     receipt, round = coordinator.receipts.of(silo)
     recorder = coordinator.recorder
-    return pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
+    told = pb.Committed(receipt=receipt, round=round, best_round=recorder.best_round, published=recorder.published)
+    told.pooled_round, values = recorder.pooled
+    told.pooled.update(values)
+    return told
 
 
 def wrap_up(action: do.SendWrapUp) -> pb.ServerMessage:

@@ -38,6 +38,10 @@ class ReleasedRounds:
             extended(self.curve, {"round": record.round, **values}),
         )
 
+    def pooled_rounds(self) -> list[dict[str, Any]]:
+        """Returns the records for the status, which the operator and trackers read: without results by silo."""
+        return [{key: value for key, value in record.items() if key != "bySilo"} for record in self.rounds]
+
     def to_json(self) -> dict[str, Any]:
         lists = {"rounds": list(self.rounds), "curve": list(self.curve)}
         return {**lists, "bytes": self.bytes, "latest": self.latest, "best": self.best}

@@ -50,7 +50,8 @@ class Baseline(ABC):
         numbers = panel_of(plan.population, plan.evaluators, plan.evaluator_seed)
         names = [plan.name(number) for number in numbers]
         counts = Census(clients, complain).examples(names)
-        self.panel = [name for name, examples in zip(names, counts, strict=True) if examples]
+        test_silos = plan.job.spec.test_silos  # which neither train, nor count in the pooled metrics
+        self.panel = [name for name, count in zip(names, counts, strict=True) if count and name not in test_silos]
         self.measured: list[Mapping[str, float]] = []
         self.best: dict[str, Any] = {}
         self._devices = Devices(plan, takes_partial=False, examples=clients.count)

@@ -50,7 +50,8 @@ def refuse_settings(plan: SimulationPlan, *, spread: bool) -> None:
         "a population": not plan.silos,
         "a baseline": bool(plan.baseline),
         "a central test set": bool(plan.settings.test),
-        "a sample of the silos in each round": (rounds.updates or 0) < len(plan.silos) or rounds.mode == "Buffered",
+        "a sample of the silos in each round": (rounds.updates or 0) < len(plan.job.spec.quorum_silos)
+        or rounds.mode == "Buffered",
         "--workers or --engine": spread,
     }
     for what in (what for what, is_asked in refused.items() if is_asked):

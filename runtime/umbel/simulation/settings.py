@@ -229,6 +229,10 @@ def _for_population(job: FederatedJob, settings: SimulationSettings) -> Federate
         if not (settings.population or settings.cohort) and (faults := list(checks.enough_updates(spec))):
             raise JobError(faults)
         return resolved
+    if spec.test_silos or spec.results.by_silo:
+        field = "spec.silos[].role" if spec.test_silos else "spec.results.bySilo"
+        fault = "is about named silos, but the clients of a population have only numbers"
+        raise JobError([Fault(field, fault, "leave it out, or simulate the manifest's silos")])
     if spec.strategy.weights:
         fault = "names silos, but the clients of a population have only numbers"
         raise JobError([Fault("spec.strategy.weights", fault, "leave it out, or simulate the manifest's silos")])
@@ -261,7 +265,7 @@ def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -
     cohort = settings.cohort or rounds.updates or population
     if quorum is None or cohort != rounds.updates:
         needed = rules.updates_needed(spec.strategy.name, spec.strategy.parameters)
-        quorum = max(usual_quorum(cohort, spec.privacy.min_cohort), needed if needed <= cohort else 0)
+        quorum = max(usual_quorum(cohort, spec.least_cohort), needed if needed <= cohort else 0)
     changed: dict[str, Any] = {"updates": cohort, "quorum": quorum}
     privacy = spec.privacy
     if rules.has(spec.strategy.name, Trait.EVERY_UPDATE):  # the cohort trains at once, and each update is a round
@@ -279,7 +283,7 @@ def _plan(job: FederatedJob, settings: SimulationSettings, quorum: int | None) -
 def _misfits(plan: SimulationPlan) -> Iterator[Fault]:
     """Yields the faults of settings that do not fit together or do not fit the job."""
     spec, settings = plan.job.spec, plan.settings
-    cohort, least = spec.rounds.updates or 0, spec.privacy.min_cohort
+    cohort, least = spec.rounds.updates or 0, spec.least_cohort
     if rules.has(spec.strategy.name, Trait.EVERY_UPDATE):
         cohort = least = int(spec.rounds.over_selection or 1)
     if not plan.population:

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 import numpy as np
 
 from umbel.algorithms.algorithm import Algorithm
-from umbel.client.explanations import refused
+from umbel.client.explanations import refused, too_few_for_results
 from umbel.core.caller import TRAINING_LOSS
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
@@ -264,6 +264,9 @@ class Simulator:
         works = (
             TaskBatch(self._received, round, round, silos, (), parameters, self._store.of(silos)) for silos in batches
         )
+        spec = self.clients.plan.job.spec
+        least, test_silos = spec.privacy.min_examples * spec.results.by_silo, spec.test_silos
+        too_small = too_few_for_results(least)
         for work, answers in self.clients.evaluate_each(works):
             for silo, found in zip(work.silos, answers, strict=True):
                 if isinstance(found, str):
@@ -271,10 +274,13 @@ class Simulator:
                     continue
                 for remark in found.remarks:
                     self._complain(remark)
+                if found.examples < least:
+                    self._feed(ev.Declined(silo, round, attempt, True, self._why_declined(silo, too_small)))
+                    continue
                 event = ev.EvaluationArrived(silo, EPOCH, round, attempt, found.examples, found.metrics)
                 if refusal := self._coordinator.take_evaluation(event):
                     self._refused(silo, "evaluation", refusal.reason)
-                else:
+                elif silo not in test_silos:
                     self.measured.append(found.metrics)
 
     def tests(self) -> Iterator[TaskBatch]:

@@ -350,8 +350,15 @@ class ModelDifference(_message.Message):
     def __init__(self, base: _Optional[str] = ..., digest: _Optional[str] = ...) -> None: ...
 
 class Committed(_message.Message):
-    __slots__ = ("receipt", "round", "best_round", "published")
+    __slots__ = ("receipt", "round", "best_round", "published", "pooled", "pooled_round")
     class PublishedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: float
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ...) -> None: ...
+    class PooledEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -362,11 +369,15 @@ class Committed(_message.Message):
     ROUND_FIELD_NUMBER: _ClassVar[int]
     BEST_ROUND_FIELD_NUMBER: _ClassVar[int]
     PUBLISHED_FIELD_NUMBER: _ClassVar[int]
+    POOLED_FIELD_NUMBER: _ClassVar[int]
+    POOLED_ROUND_FIELD_NUMBER: _ClassVar[int]
     receipt: int
     round: int
     best_round: int
     published: _containers.ScalarMap[str, float]
-    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ..., published: _Optional[_Mapping[str, float]] = ...) -> None: ...
+    pooled: _containers.ScalarMap[str, float]
+    pooled_round: int
+    def __init__(self, receipt: _Optional[int] = ..., round: _Optional[int] = ..., best_round: _Optional[int] = ..., published: _Optional[_Mapping[str, float]] = ..., pooled: _Optional[_Mapping[str, float]] = ..., pooled_round: _Optional[int] = ...) -> None: ...
 
 class WrapUp(_message.Message):
     __slots__ = ("round", "attempt", "seconds_left")

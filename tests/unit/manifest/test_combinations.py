@@ -14,7 +14,7 @@ from api.combinations import AT_APPLY, BY_OPERATOR, KINDS, SETTINGS
 from api.crds import job, refusals
 from unit.operator.hub.world import World
 
-from umbel.manifest import checks, compatibility, preparation, protection
+from umbel.manifest import checks, compatibility, preparation, protection, roles
 from umbel.manifest.errors import Fault
 from umbel.manifest.fields.scalars import Part
 
@@ -67,7 +67,7 @@ def test_every_row_of_the_tables_has_a_manifest_that_it_refuses() -> None:
     """test_programs.py does that for the table of programs."""
     lines = refused()
     rows = [[it.refusal(name) for name in it.strategies] for it in compatibility.CONFLICTS]
-    rows += [[it.refusal()] for it in (*protection.EXCLUSIONS, *preparation.EXCLUSIONS)]
+    rows += [[it.refusal()] for it in (*protection.EXCLUSIONS, *preparation.EXCLUSIONS, *roles.EXCLUSIONS)]
     assert not [str(faults[0]) for faults in rows if lines.isdisjoint(map(str, faults))], REMEDY
 
 
@@ -86,9 +86,8 @@ def test_no_model_compares_its_fields_itself() -> None:
 def test_the_operator_refuses_what_cel_cannot_before_any_pod(number: int) -> None:
     data = job(**BY_OPERATOR[number])
     lines = refusals(data)
-    assert all(line.startswith(("spec.analysis.", "spec.app.config:", "spec.prepare.vocabulary.")) for line in lines), (
-        "this needs a rule in CEL"
-    )
+    costly = ("spec.analysis.", "spec.app.config:", "spec.prepare.vocabulary.")
+    assert all(line.startswith(costly) or "that train" in line for line in lines), "this needs a rule in CEL"
     world = World(rounds=None, **data["spec"])
     world.settle()
     assert world.said("Failed") == ("True", "InvalidSpec")

@@ -69,6 +69,15 @@ def test_log_and_model_of_a_client_outside_a_pod(tmp_path: Path) -> None:
     with (folder / "state" / own_metrics.FILE).open("a") as file:
         file.write('[]\n{"job": "j", "rou')
     assert umbel(*show) == "round  examples  loss\n    1        20   0.5\n    2        20     -\n"
+    with (folder / "state" / own_metrics.FILE).open("a") as file:
+        file.write("\n")
+    for job, round_ in (("j", 1), ("j", 7), ("earlier", 2)):
+        own_metrics.note_pooled(folder / "state", job, round_, {"loss": 0.25})
+    assert [line.split() for line in umbel(*show).splitlines()] == [
+        ["round", "examples", "loss", "pooled"],
+        ["1", "20", "0.5", "0.25"],
+        ["2", "20", "-", "-"],
+    ]
 
     out, stored = tmp_path / "out", folder / "state/model.safetensors"
     fetch = ("agent", "model", "digits", "--uid", "2", "-o", out, *where)

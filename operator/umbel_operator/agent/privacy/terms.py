@@ -73,7 +73,7 @@ def contradictions(client: FederatedClient, terms: JobTerms) -> Iterator[str]:
     if terms.secure_aggregation:
         roster = len(terms.silos)
         least = roster if terms.secure_aggregation == "Everyone" else roster // 2 + 1
-        agrees["silos"] = client.silo in terms.silos
+        agrees["silos"] = (client.silo in terms.silos) != terms.only_evaluates(client.silo)
         agrees["threshold"] = max(least, LEAST_THRESHOLD) <= terms.threshold <= roster
     if terms.weights is not None:
         complete = all(terms.weights.get(silo, 0) > 0 for silo in terms.silos)

@@ -46,6 +46,9 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
             yield Statement("What is counted", _counted(site, request))
             yield Statement("Smallest part", _smallest_part(terms))
         yield Statement("Refusals", "If the silo refuses a question, the hub learns the reason and the silo's name.")
+    elif terms is not None and terms.only_evaluates(site.silo):
+        yield Statement("Model updates", "None. This silo only tests the model, and its client refuses to train.")
+        yield _metrics(terms, "The hub's server sees this silo's own values.")
     else:
         noised = "They get noise before they leave the silo. " if noise and noise.unit != "Member" else ""
         yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{seen}")

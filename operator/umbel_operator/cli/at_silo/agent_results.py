@@ -51,16 +51,19 @@ def logs(job: str, uid: str, image: str, **where: Any) -> None:
 @IMAGE
 @silo_options
 def metrics(job: str, uid: str, image: str, **where: Any) -> None:
-    """Print how each round's model of JOB did on this silo's own held-out data."""
+    """Print how each round's model of JOB did on this silo's own held-out data, beside the job's pooled values."""
     state, content = StoredClientState(job, uid, image, AgentState.of(**where)), io.BytesIO()
     state.copy(content, on_volume=[own_metrics.FILE], in_folder=[f"{directory.STATE}/{own_metrics.FILE}"])
     if not (found := own_metrics.parse(content.getvalue())):
         raise CliError(f"{state.job}: has no metrics here; its client has not evaluated yet, or has Umbel 0.3 or older")
     titles = list(dict.fromkeys(name for each in found for name in each.metrics))
-    rows = [["round", "examples", *map(bounded, titles)]]
+    columns = [(name, False) for name in titles]
+    for name in (name for name in titles if any(name in each.pooled for each in found)):
+        columns.insert(columns.index((name, False)) + 1, (name, True))
+    rows = [["round", "examples", *("pooled" if pooled else bounded(name) for name, pooled in columns)]]
     for each in found:
-        values = (f"{each.metrics[name]:.4g}" if name in each.metrics else "-" for name in titles)
-        rows.append([str(each.round), str(each.examples), *values])
+        values = ((each.pooled if pooled else each.metrics).get(name) for name, pooled in columns)
+        rows.append([str(each.round), str(each.examples), *("-" if it is None else f"{it:.4g}" for it in values)])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         click.echo("  ".join(map(str.rjust, row, widths)))

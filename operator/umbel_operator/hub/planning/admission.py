@@ -98,10 +98,12 @@ def _approvals(
     patience = job.spec.approval_wait_seconds
     if not pending or not patience or request.trains:
         return None
-    approved, quorum = sum(silo.member for silo in silos), job.spec.rounds.quorum or 1
+    counting = {silo.name for silo in job.spec.quorum_silos}
+    approved = sum(silo.member for silo in silos if silo.participant.name in counting)
+    quorum = job.spec.rounds.quorum or 1
     until = max(_created(clients[name], now) for name in pending) + patience
     waits = f"waits for the approval of {named(pending)}"
-    if approved < quorum <= approved + len(pending):
+    if approved < quorum <= approved + len(counting.intersection(pending)):
         message, end = f"{waits}; a round needs {quorum} silos, and {approved} have approved", None
     elif now < until and not (certified and (request.admitted or request.begun)):
         message, end = f"{waits} until {timestamp(until)}; lower spec.approvalWaitSeconds to start sooner", until

@@ -315,7 +315,7 @@ def _terms(view: JobView) -> Iterator[SendTerms]:
         view.members,
         rounds.total,
         spec.active_deadline_seconds,
-        rounds.updates or usual_updates(spec, len(spec.silos)),
+        rounds.updates or usual_updates(spec, len(spec.quorum_silos)),
         rounds.quorum or 1,
         spec.model.output.uri,
         frozenset(s.participant.name for s in view.silos if s.member and s.reason in reasons.QUEUED),

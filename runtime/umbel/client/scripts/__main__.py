@@ -13,6 +13,7 @@ from umbel.client.environment import workdir
 from umbel.common import lifeline
 from umbel.common.failure import CODE, Failure
 from umbel.errors import described, place_of
+from umbel.script.evaluating import EvaluatingRun
 from umbel.script.messages import EndedBadly
 from umbel.script.run import ScriptRun
 from umbel.script.silo_link import SiloLink
@@ -26,11 +27,11 @@ def main() -> int:
     lifeline.hold()
     os.set_inheritable(descriptor := int(sys.argv[1]), False)
     connection = Connection(descriptor)
-    sys.argv, paths, seed, directory, script._declared = connection.recv()
+    sys.argv, paths, seed, directory, script._declared, script._role = connection.recv()
     file, silo = sys.argv[0], SiloLink(connection)
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)
-    script._run = run = ScriptRun(silo)
+    script._run = run = EvaluatingRun(silo) if script._role == "Evaluate" else ScriptRun(silo)
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
     try:
         with seeding.while_importing(seed):  # alike in all silos, so that they make the same model

@@ -148,7 +148,13 @@ class ScriptClient(Client):
         arguments = [word.replace(DATA, str(data.absolute())) for word in self._command.args]
         command = [str(self._folder / self._command.script), *arguments]
         return ScriptProcess(
-            command, self._paths, ctx.seed, folder and folder.absolute(), logged=self.logged, data=ctx.data
+            command,
+            self._paths,
+            ctx.seed,
+            folder and folder.absolute(),
+            logged=self.logged,
+            data=ctx.data,
+            role=ctx.role,
         )
 
 

@@ -36,6 +36,7 @@ class ScriptProcess:
         folder: Where its working directory is. With None, all that it writes is thrown away.
         logged: Its output goes to a file in that folder.
         data: What `umbel.script.data` returns.
+        role: What `umbel.script.role` returns.
     """
 
     def __init__(
@@ -47,6 +48,7 @@ class ScriptProcess:
         *,
         logged: bool = False,
         data: DataNames = NO_NAMES,
+        role: str = "Train",
     ) -> None:
         self.ended = False
         self.saved = bytearray()  # the checkpoint that came with the last answer
@@ -69,7 +71,9 @@ class ScriptProcess:
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
-        started = self._serve((list(command), list(paths), seed, directory, data), {}, lambda *_: None, Progress())
+        started = self._serve(
+            (list(command), list(paths), seed, directory, data, role), {}, lambda *_: None, Progress()
+        )
         assert isinstance(started, LoopReached)
         self.started = started
 

@@ -150,7 +150,10 @@ class Adapter(Client):
         """Give a copy for another virtual client what is costly to make and the same for all of them."""
 
     def num_examples(self, ctx: Context) -> int:
-        return self._examples.count(self._examples.train(self._same_context(ctx)))
+        ctx = self._same_context(ctx)
+        if ctx.role == "Evaluate":
+            return self._held_out_count(self._examples.test(ctx))
+        return self._examples.count(self._examples.train(ctx))
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         ctx = self._same_context(ctx)

@@ -101,8 +101,10 @@ class Examples:
     def _both(self, ctx: Context) -> tuple[Loader, Loader]:
         if self._loaded is None:
             returned = self._examples(ctx) if self._takes_context else self._examples()
-            train, test = (_as_whole(as_declared(part, ctx.data)) for part in _pair(self._splits(returned, ctx)))
-            if length_of(train) == 0:
+            train, test = (
+                _as_whole(as_declared(part, ctx.data)) for part in _pair(self._splits(returned, ctx), ctx.role)
+            )
+            if length_of(train) == 0 and ctx.role == "Train":
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
             if _is_iterator(train) or _is_iterator(test):
                 raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
@@ -121,9 +123,12 @@ def sampler_of_ranks(loader: Loader, ranks: int) -> Any:
     return sampler if splits and sampler.num_replicas == ranks else None
 
 
-def _pair(returned: Any) -> tuple[Loader, Loader]:
-    """Returns both loaders. A silo without held-out examples may give None for them."""
+def _pair(returned: Any, role: str = "Train") -> tuple[Loader, Loader]:
+    """Returns both loaders. A silo without held-out examples may give None for them, and so may a test silo for its
+    training examples."""
     parts = list(returned) if isinstance(returned, tuple | list | Iterator) else [returned]
+    if role == "Evaluate" and len(parts) == 2 and parts[0] is None:
+        return NO_BATCHES, NO_BATCHES if parts[1] is None else parts[1]
     if len(parts) != 2 or parts[0] is None or _are_columns(parts):
         kinds = ", ".join(type(part).__name__ for part in parts)
         raise TypeError(f"`examples` returned ({kinds}); return two: (training batches, held-out batches or None)")

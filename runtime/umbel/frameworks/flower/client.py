@@ -24,7 +24,7 @@ from umbel.frameworks.flower.messages import (
 from umbel.frameworks.flower.own_aggregation import MetricCaveat, not_averaged
 from umbel.frameworks.flower.plan import RoundConfigs, ServerAppPlan, plan_of
 from umbel.manifest.rules import DEFAULT_STRATEGY
-from umbel.sdk.api import Client, Evaluation, ReturnError, Update, buffer
+from umbel.sdk.api import Client, Evaluation, ReturnError, Unsupported, Update, buffer
 from umbel.sdk.arrays import as_array
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
@@ -143,6 +143,8 @@ class FlowerClient(Client):
         shared = self._shared
         if shared.examples is not None:
             return shared.examples(ctx)
+        if ctx.role == "Evaluate":  # the count below would take a training
+            raise Unsupported("a Flower app in a test silo has to count its held-out examples; give `examples`")
         if _silo_key(ctx) not in shared.weights:
             shared.weights[_silo_key(ctx)] = next(self.trial(ctx)).weight
         return shared.weights[_silo_key(ctx)]

@@ -134,7 +134,8 @@ class LightningClient(TrainerClient):
     def num_examples(self, ctx: Context) -> int:
         """A silo counts when it joins, so an unsuitable trainer is refused before round 1."""
         count = super().num_examples(ctx)
-        if count and ctx._dp_sgd is None and repr(ctx.config) not in self._checked:  # DP-SGD has its own refusal
+        trains = count and ctx.role == "Train"
+        if trains and ctx._dp_sgd is None and repr(ctx.config) not in self._checked:  # DP-SGD has its own refusal
             self._check_trainer(self._same_context(ctx))
             self._checked.add(repr(ctx.config))
         return count

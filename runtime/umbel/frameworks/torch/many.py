@@ -106,7 +106,7 @@ class TorchMany(Client):
         return {name: values.detach().numpy().copy() for name, values in made.named_parameters()}
 
     def num_examples(self, ctx: Context) -> int:
-        return len(self._parts(ctx.dataset.name)[0][1])
+        return len(self._parts(ctx.dataset.name)[ctx.role == "Evaluate"][1])
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         one = {name: values[np.newaxis] for name, values in parameters.items()}

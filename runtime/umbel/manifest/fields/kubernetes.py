@@ -44,6 +44,13 @@ class Silo(Part):
 
     name: SiloName = Field(description="Name of the silo, a DNS label of at most 50 characters; unique in the job.")
     dataset: LabelValue = Field(description="Name of the dataset in that silo; the silo's site file maps it to a path.")
+    role: Literal["Train", "Evaluate"] | None = Field(
+        default=None,
+        description="Evaluate makes it a test silo: it evaluates the models, needs no training data, and counts toward "
+        "no quorum of a round. Its metrics are kept apart, and never choose the best model or stop the job. It needs "
+        "privacy.minExamples held-out examples. With fewer than privacy.minCohort test silos, or with secure "
+        "aggregation, set results.bySilo. Test silos cannot change while the job runs. Default: Train.",
+    )
     config: Config = Field(default_factory=dict, description="Settings of this silo, merged into spec.app.config.")
     resources: Resources = Field(default_factory=Resources, description="Resources of this silo's client.")
 

@@ -42,7 +42,7 @@ from umbel.manifest.fields.rounds import (
 )
 from umbel.manifest.fields.scalars import LABEL, MANAGER, Flag, Integer, Part, Real, ShortKey
 from umbel.manifest.fields.tracking import Tracking
-from umbel.manifest.merging import DATA_KEY, merge
+from umbel.manifest.merging import DATA_KEY, ROLE_KEY, merge
 
 API_VERSION = "umbel.dev/v1alpha1"
 KIND = "FederatedJob"
@@ -206,7 +206,29 @@ class Spec(Part):
         """Returns the settings for the user's code in each silo."""
         declared = self.data.model_dump(mode="json", exclude_defaults=True) if self.data else {}
         common = merge(self.app.config, {DATA_KEY: declared}) if declared else self.app.config
-        return Settings(common, {silo.name: silo.config for silo in self.silos if silo.config})
+        own = {silo.name: silo.config for silo in self.silos if silo.config}
+        own |= {name: {**own.get(name, {}), ROLE_KEY: "Evaluate"} for name in sorted(self.test_silos)}
+        return Settings(common, own)
+
+    @property
+    def test_silos(self) -> frozenset[str]:
+        """The names of the silos that only evaluate."""
+        return frozenset(silo.name for silo in self.silos if silo.role == "Evaluate")
+
+    @property
+    def only_evaluates(self) -> bool:
+        """Whether all silos are test silos."""
+        return bool(self.silos) and all(silo.role == "Evaluate" for silo in self.silos)
+
+    @property
+    def quorum_silos(self) -> tuple[Silo, ...]:
+        """The silos that count toward the quorum: those that train, or all if none does."""
+        return tuple(silo for silo in self.silos if silo.role != "Evaluate") or self.silos
+
+    @property
+    def least_cohort(self) -> int:
+        """The fewest of them with which the job has a result. One silo can evaluate a model under its own name."""
+        return 1 if self.results.by_silo and self.only_evaluates else self.privacy.min_cohort
 
 
 class FederatedJob(Part):

@@ -34,8 +34,13 @@ class Membership:
 
     ``members`` is None until the list is known. ``sessions`` has the newest session of each connected silo; before the
     list is known, these may be silos that are no members.
+
+    ``test_silos`` only evaluate. ``outside_quorum`` are the same silos unless no others train. They never count as
+    available, so no round selects them or relies on them.
     """
 
+    test_silos: frozenset[str] = frozenset()
+    outside_quorum: frozenset[str] = frozenset()
     sampled = False  # whether each evaluation is done by a new random sample of the members
 
     def __init__(self, members: frozenset[str] | None, now: float) -> None:
@@ -121,6 +126,13 @@ class Membership:
     def member_count(self) -> int:
         return len(self.members or ())
 
+    def quorum_member_count(self) -> int:
+        """Returns how many members count toward the quorum."""
+        return self.member_count() - sum(map(self.is_member, self.outside_quorum))
+
+    def awaits_test_silos(self) -> bool:
+        return any(self.is_member(silo) and not self.is_available(silo) for silo in self.outside_quorum)
+
     def connected_count(self) -> int:
         return len(self.connected())
 
@@ -130,7 +142,8 @@ class Membership:
 
     def available(self) -> dict[str, int]:
         """Returns the connected members that are eligible, each with the number of its examples."""
-        return {silo: n for silo, n in self.connected().items() if self.sessions[silo].eligible}
+        sessions, outside = self.sessions, self.outside_quorum
+        return {silo: n for silo, n in self.connected().items() if sessions[silo].eligible and silo not in outside}
 
     def available_totals(self) -> tuple[int, int]:
         """Returns the number of available members and of all their examples."""
@@ -157,11 +170,11 @@ class Membership:
 
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns the members that evaluate a model."""
-        return self.available().keys() - set(busy)
+        return {silo for silo in self.connected() if self.sessions[silo].eligible} - set(busy)
 
     def expected_evaluators(self) -> int:
-        """Returns how many members a complete evaluation has."""
-        return self.member_count()
+        """Returns how many members a complete evaluation has, without the test silos."""
+        return self.member_count() - sum(map(self.is_member, self.test_silos))
 
     # ---- how long they are waited for
 

@@ -61,10 +61,13 @@ class Population(Membership):
     def connected_count(self) -> int:
         return self._size
 
+    def quorum_member_count(self) -> int:
+        return self._size - len(self.outside_quorum)
+
     def available_totals(self) -> tuple[int, int]:
         """Assumes that there are enough examples: they are not counted before a client is selected. A cohort that has
         too few is abandoned when its round closes."""
-        return self._presence.count(self._size) if self._presence else self._size, sys.maxsize
+        return self._presence.count(self._size) if self._presence else self.quorum_member_count(), sys.maxsize
 
     def select_cohort(
         self, count: int, busy: Collection[str] = (), *, by_examples: bool, seed: int, round: int, attempt: int
@@ -99,7 +102,7 @@ class Population(Membership):
         return self._evaluators
 
     def expected_evaluators(self) -> int:
-        return len(self._evaluators)
+        return len(self._evaluators) - len(self.test_silos.intersection(self._evaluators) if self.test_silos else ())
 
     def wait_ends_at(self, since: float, patience: float) -> float:
         """Returns ``since``, because clients that are missing now may be so for hours."""
@@ -119,10 +122,11 @@ class Population(Membership):
             self._numbers = {self._name(number): number for number in range(self._size)}
             self._everybody = dict(zip(self._numbers, self._examples(list(self._numbers)), strict=True))
         there = self._presence.is_there if self._presence else None
+        barred = {*busy, *self.test_silos}
         return {
             name: examples
             for name, examples in self._everybody.items()
-            if examples and name not in busy and (there is None or there(self._numbers[name]))
+            if examples and name not in barred and (there is None or there(self._numbers[name]))
         }
 
     def _draw(self, count: int, busy: Collection[str], stream: str) -> Collection[int]:

@@ -74,7 +74,7 @@ def first_steps(
     clients = simulator.clients
     assert isinstance(clients, BriefClients)
     yield f"A trial of `train`, with at most {TRIAL_STEPS} steps:"
-    for place, silo in enumerate(clients.plan.names[:2]):
+    for place, silo in enumerate([name for name in clients.plan.names if name not in job.spec.test_silos][:2]):
         try:
             trained = clients.train(replace(simulator.newest_for(silo), round=1, shares=[1.0]))
         except ClientError as error:

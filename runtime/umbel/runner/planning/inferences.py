@@ -97,6 +97,8 @@ def describe(
 def _of_silo(app: Adapter, context: Context) -> str:
     seed_globals(context.seed, 0, context.silo)
     try:
+        if context.role == "Evaluate":
+            return f"{app.num_examples(context)} held-out examples; it only evaluates"
         return f"{app.num_examples(context)} examples, {app.planned(context)}"
     except Unsupported as error:
         raise CliError(f"{context.silo}: {error}") from error

@@ -26,7 +26,7 @@ def check_plan(plan: SimulationPlan, *, local: bool = True) -> None:
     spec = plan.job.spec
     if spec.continue_from is not None:
         raise CliError("spec.continueFrom: works only on a cluster; leave it out, or start from spec.model.initial")
-    if spec.evaluation.every_rounds and plan.evaluators < (least := spec.privacy.min_cohort):
+    if spec.evaluation.every_rounds and plan.evaluators < (least := spec.least_cohort):
         fault = f"{plan.evaluators} is less than spec.privacy.minCohort ({least}), so no metric would be released"
         raise CliError(f"evaluators: {fault}; use at least {least}, and `test` for one central test set")
     _check_test_set(plan)

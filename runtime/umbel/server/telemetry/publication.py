@@ -2,6 +2,7 @@
 
 A round becomes visible in one step, when it is released. All of these, and the state file, are made from one record of
 the released rounds, so that they agree. Only the `SiloTable` is about single silos, and it is not in the metrics.
+Results by silo are only in ``history.jsonl`` and the state file.
 """
 
 from __future__ import annotations
@@ -187,7 +188,7 @@ class Publication:
             **({"silos": [row.as_json() for row in rows]} if (rows := self.silos.rows(view.phase)) else {}),
             "secondsToDeadline": None if left is None else round(left, 1),
             "metrics": self._shown.latest,
-            "history": list(self._shown.rounds),
+            "history": self._shown.pooled_rounds(),
             "curve": list(self._shown.curve),
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,

@@ -33,6 +33,14 @@ class Attendance:
     some: frozenset[str] = frozenset()
     known: bool = True
 
+    @classmethod
+    def read(cls, given: Mapping[str, Any], *, known: bool) -> Attendance:
+        every = frozenset(given["all"]) if "all" in given else None
+        return cls(every, frozenset(given.get("some", ())) | (every or set()), known)
+
+    def to_json(self) -> dict[str, Any]:
+        return {} if self.every is None else {"all": sorted(self.every), "some": sorted(self.some - self.every)}
+
     def after(self, present: frozenset[str]) -> Attendance:
         return replace(self, every=present if self.every is None else self.every & present, some=self.some | present)
 
@@ -61,10 +69,12 @@ class SiloTable:
     def __init__(self, job: FederatedJob | None = None, saved: Mapping[str, Any] | None = None) -> None:
         self._listed = [] if job is None or job.spec.pool else [silo.name for silo in job.spec.silos]
         self._takes_exceptions = job is not None and job.spec.privacy.differential_privacy is None
+        self._test_silos = frozenset() if job is None else job.spec.test_silos
         given = saved or {}
-        every = frozenset(given["all"]) if "all" in given else None
         known = saved is not None and given.get("known", True)
-        self.attendance = Attendance(every, frozenset(given.get("some", ())) | (every or set()), known)
+        self.attendance = Attendance.read(given, known=known)
+        self._tests = Attendance.read(given.get("tests", {}), known=known)  # a test silo's rounds are evaluations
+        self._tested: set[str] = set()  # in the open evaluation
         self._joined = set(given.get("joined", ()))
         self._ever_failed = {name: Failure(**failure) for name, failure in given.get("failed", {}).items()}
         self._sessions: dict[str, int] = {}  # the newest one of each connected silo
@@ -124,6 +134,14 @@ class SiloTable:
     def commit(self) -> None:
         self.attendance = self.attendance.after(frozenset(self._present))
 
+    def evaluated(self, silo: str) -> None:
+        self.succeeded(silo, EVALUATION)
+        if silo in self._test_silos:
+            self._tested.add(silo)
+
+    def close_evaluation(self) -> None:
+        self._tests, self._tested = self._tests.after(frozenset(self._tested)), set()
+
     def release(self) -> None:
         """Shows the silos that keep failing. One that has recovered is named again at the end."""
         self._shown = {
@@ -135,9 +153,9 @@ class SiloTable:
 
     def state(self) -> dict[str, Any]:
         """Returns what has to outlive the process, as JSON."""
-        every, some = self.attendance.every, self.attendance.some
         return {
-            **({} if every is None else {"all": sorted(every), "some": sorted(some - every)}),
+            **self.attendance.to_json(),
+            **({"tests": self._tests.to_json()} if self._test_silos else {}),
             "known": self.attendance.known,
             "joined": sorted(self._joined),
             "failed": {silo: failure.as_json() for silo, failure in self._ever_failed.items()},
@@ -162,7 +180,8 @@ class SiloTable:
         refusal = self._refused.get(silo) if job_failed else None
         failure = self._gave_up.get(silo) or refusal or self._ever_failed.get(silo)
         row = _row(silo, silo_rows.ENDED, failure)
-        return replace(row, rounds=self.attendance.of(silo, joined=silo in self._joined))
+        attendance = self._tests if silo in self._test_silos else self.attendance
+        return replace(row, rounds=attendance.of(silo, joined=silo in self._joined))
 
     # ---- the file of the final rows
 

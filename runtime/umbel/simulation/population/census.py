@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from umbel.rounds.reasons import small_test_silo
 from umbel.simulation.clients import ClientError, Clients
 
 MOST_IN_A_ROW = 1000  # clients without examples, after which no others are expected
@@ -17,11 +18,16 @@ class Census:
         self._complain = complain
         self._empty: set[str] = set()
         self._in_a_row = 0
+        self._test_silos = clients.plan.job.spec.test_silos
 
     def examples(self, silos: Sequence[str]) -> list[int]:
         """Raises ClientError if no round could reach its quorum."""
         counts, plan = self._clients.examples(silos), self._clients.plan
         self._in_a_row = 0 if any(counts) else self._in_a_row + len(counts)
+        if test_silos := self._test_silos:
+            least = plan.job.spec.privacy.min_examples
+            if small := [silo for silo, n in zip(silos, counts, strict=True) if silo in test_silos and n < least]:
+                raise ClientError(small_test_silo(small[0], least))
         if all(counts):
             return counts
         empty = [silo for silo, count in zip(silos, counts, strict=True) if not count]

@@ -1,0 +1,67 @@
+"""The results of test silos, and those of each silo by name, as a table for the report and the console."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from umbel.report.parts import section, table
+from umbel.report.records import Record, SiloResults
+
+NOTE = (
+    "Test silos have not trained the model, and have had no part in choosing it. Brackets hold 95 % confidence "
+    "intervals: DeLong's for the AUC, otherwise Wilson's. A dash: undefined, not reported, or below the privacy "
+    "threshold."
+)
+FOOTER = "Every silo that is named here has consented to results by silo. All other numbers are pooled."
+ROLES = {"Train": "training", "Evaluate": "test"}
+
+
+def shown_records(records: Sequence[Record]) -> list[Record]:
+    """Returns the last evaluation with such results, after that of the best model if the job keeps another one."""
+    having = [record for record in records if record.by_silo or record.external]
+    return [record for record in having if record.best][-1:] * (bool(having) and not having[-1].best) + having[-1:]
+
+
+def rows_of(record: Record) -> list[list[str]]:
+    """Returns the titles, and a row for each silo and for each pooled group. Test silos come last."""
+    results: list[tuple[str, SiloResults]] = list(record.by_silo.items())
+    if record.evaluate:
+        intervals = {name: found["interval"] for name, found in record.pooled.items() if "interval" in found}
+        results.append(
+            ("(pooled)", SiloResults("Train", record.evaluation.get("examples"), record.evaluate, intervals))
+        )
+    if record.external and record.external.metrics:
+        results.append(("(pooled)", record.external))
+    results.sort(key=lambda named: named[1].role == "Evaluate")
+    names = sorted({name for _, found in results for name in found.metrics})
+    rows = [["silo", "role", "examples", *names]]
+    for silo, found in results:
+        examples = "–" if found.examples is None else f"{found.examples:,}"
+        rows.append([silo, ROLES.get(found.role, found.role), examples, *(_cell(found, name) for name in names)])
+    return rows
+
+
+def _cell(found: SiloResults, name: str) -> str:
+    if name not in found.metrics:
+        return "–"
+    interval = " to ".join(f"{end:.3f}" for end in found.intervals.get(name, ()))
+    return f"{found.metrics[name]:.4g}" + f" [{interval}]" * bool(interval)
+
+
+def _title(record: Record) -> str:
+    what = "Results by silo" if record.by_silo else "Results of the test silos"
+    return f"{what}, round {record.round}" + " (the best model)" * record.best
+
+
+def by_silo_sections(records: Sequence[Record]) -> Iterator[str]:
+    for record in shown_records(records):
+        titles, *rows = rows_of(record)
+        yield section(_title(record), NOTE, [f'<figure class="wide">{table(titles, rows)}</figure>'])
+
+
+def by_silo_lines(records: Sequence[Record]) -> Iterator[str]:
+    for record in shown_records(records):
+        rows = rows_of(record)
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        yield f"{_title(record)}:"
+        yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)

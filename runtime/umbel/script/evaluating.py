@@ -1,0 +1,65 @@
+"""One run of a script in a test silo, which validates each model and never trains.
+
+The script is the same as in the other silos. For each model it goes through the item that ends that round, so that a
+script that validates every fifth epoch does so here too. `steps` yields no batch, and `exchange` sends nothing.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar
+
+from umbel.script.errors import ScriptError
+from umbel.script.messages import Nothing, Validated
+from umbel.script.run import ScriptRun
+from umbel.script.weights import weights_of
+from umbel.sdk.loaders import length_of
+
+T = TypeVar("T")
+
+
+class EvaluatingRun(ScriptRun):
+    """The `ScriptRun` of a silo with the role Evaluate."""
+
+    def rounds(self, items: Iterable[T], model: Any, examples: int, keep: Sequence[Any], every: int) -> Iterator[T]:
+        if self.started:
+            raise ScriptError("`rounds` is called a second time; put all phases of the training into one loop")
+        self._weights = weights_of(model)
+        self._start(examples)
+        silo, length, numbered = self._silo, length_of(items), enumerate(items, 1)
+        taken, item = next(numbered, (0, None))
+        self._looping = True
+        try:
+            while taken and silo.task.kind == "evaluate":
+                last = silo.task.round * every or length or 1  # a finished model is that of the last item
+                for taken, item in itertools.islice(numbered, max(0, last - taken)):  # noqa: B007, B020
+                    pass
+                self._exchanged = self._reported = False
+                yield item  # type: ignore[misc]  # it is None only if none was taken
+                if not self._reported:
+                    silo.answer(Nothing())
+            if silo.task.kind == "finish":
+                self._load()
+        finally:
+            self._looping = False
+
+    def steps(self, loader: Iterable[T]) -> Iterator[T]:
+        self._require_loop("steps")
+        return iter(())
+
+    def exchange(self, metrics: Mapping[str, Any]) -> None:
+        if self.started and not self._looping:  # the closing round
+            self._closed, self._reported = True, False
+        else:
+            self._require_loop("exchange")
+        self._exchanged = True
+        self._load()
+
+    def _answer_evaluations(self, answer: Validated | Nothing) -> None:
+        """The next evaluation is that of another model, which the next item validates."""
+        if self._silo.task.kind == "evaluate":
+            self._silo.answer(answer)
+
+    def end(self) -> None:
+        self._silo.send(Nothing(ended=True))

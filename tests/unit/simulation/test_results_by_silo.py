@@ -1,0 +1,123 @@
+"""Results by silo and test silos, in simulations of jobs whose answers can be worked out by hand."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from site_clients import scores_of
+from sklearn.linear_model import SGDRegressor
+from sklearn.metrics import roc_auc_score
+
+import umbel
+from umbel.errors import UmbelError
+
+TRAINING = [{"name": name, "dataset": name} for name in ("north", "south", "west")]
+TEST_SILOS = [{"name": name, "dataset": name, "role": "Evaluate"} for name in ("east", "far", "near")]
+BY_SILO = {"bySilo": True}
+
+
+def simulated(
+    out: Path, silos: list[dict[str, Any]], client: str = "site_clients:app", total: int = 2, **spec: Any
+) -> list[Any]:
+    spec = {"metrics": [{"name": "auc"}], **spec}
+    umbel.simulate(umbel.Job(client=client, silos=silos, rounds=total, **spec), out=out, quiet=True)
+    return [json.loads(line) for line in next(out.rglob("history.jsonl")).read_text().splitlines()]
+
+
+def test_each_silo_has_its_own_results_and_a_test_silo_is_in_no_pooled_value(tmp_path: Path) -> None:
+    keep = {"keep": {"metric": "loss"}}
+    first, last = simulated(tmp_path, [*TRAINING, TEST_SILOS[0]], results=BY_SILO, model=keep)
+    losses = {silo: found["metrics"]["loss"] for silo, found in last["bySilo"].items()}
+    assert losses == {"north": 2.5, "south": 0.5, "west": 7.5, "east": 3.5}
+    assert (last["evaluate"]["loss"], last["invited"]) == (3.5, 3)
+    assert last["evaluation"] == {"silos": 3, "missing": 0, "examples": 180}
+    assert first["evaluate"]["loss"] == pytest.approx(11 / 3)
+    assert last["best"], "with the test silo, the first model would have the lower loss"
+    assert last["external"] == {"silos": 1, "missing": 0, "examples": None, "metrics": {}, "intervals": {}}
+    for silo, found in last["bySilo"].items():
+        low, high = found["intervals"]["auc"]
+        assert low < found["metrics"]["auc"] == pytest.approx(roc_auc_score(*scores_of(silo)), abs=0.005)
+        assert found["metrics"]["auc"] < high
+    report = (tmp_path / "report.html").read_text()
+    assert "<td>east</td><td>test</td><td>60</td>" in report
+    assert "no number in this report belongs to a single silo" not in report
+
+
+def test_enough_test_silos_are_pooled_apart_and_nobody_is_named(tmp_path: Path) -> None:
+    last = simulated(tmp_path, [*TRAINING, *TEST_SILOS])[-1]
+    assert (last["evaluate"]["loss"], last["external"]["metrics"]["loss"]) == (3.5, (3.5 + 4.5 + 2.5) / 3)
+    assert "bySilo" not in last
+    assert "<td>(pooled)</td><td>test</td><td>180</td>" in (tmp_path / "report.html").read_text()
+
+
+@pytest.mark.parametrize(("config", "loss"), [({"held": 10}, 3.5), ({"scored": 10}, (3 * 3.5 + 1.5) / 4)])
+def test_what_is_too_small_to_publish_cannot_be_found_by_subtraction(
+    tmp_path: Path, config: dict[str, int], loss: float
+) -> None:
+    """The fourth silo's mean is that of the others, so it leaves the model as it is."""
+    last = simulated(tmp_path, [*TRAINING, {"name": "small", "dataset": "d", "config": config}], results=BY_SILO)[-1]
+    assert "auc" not in last["bySilo"].get("small", {"metrics": {}})["metrics"]
+    labels, scores = np.concatenate([scores_of(silo["name"]) for silo in TRAINING], axis=1)
+    assert last["evaluate"]["auc"] == pytest.approx(roc_auc_score(labels, scores), abs=0.002)
+    assert last["evaluate"]["loss"] == loss
+
+
+def test_one_new_site_evaluates_a_model_without_any_training(tmp_path: Path) -> None:
+    (only,) = simulated(tmp_path, TEST_SILOS[:1], total=0, results=BY_SILO)
+    assert (only["round"], only["evaluate"], only["bySilo"]["east"]["metrics"]["loss"]) == (0, {}, 1.0)
+
+
+def test_a_test_silo_that_is_too_small_is_refused_before_any_training(tmp_path: Path) -> None:
+    with pytest.raises(UmbelError, match=r"test silo east has fewer held-out examples than .*minExamples \(11\)"):
+        simulated(tmp_path, [*TRAINING, TEST_SILOS[0] | {"config": {"held": 10}}], results=BY_SILO)
+
+
+def examples(ctx: umbel.Context) -> Any:
+    rows = np.ones((20, 1)), np.ones(20)
+    return (None if ctx.role == "Evaluate" else rows), rows
+
+
+def evaluate(model: Any, data: Any, ctx: umbel.Context) -> dict[str, float]:
+    return {"loss": 4.0 if ctx.silo == "east" else 0.0}
+
+
+estimator = umbel.sklearn.federate(
+    SGDRegressor, lambda model, data: model.partial_fit(*data), evaluate, examples, features=1, classes=None
+)
+
+
+def test_a_federated_estimator_needs_no_training_data_in_a_test_silo(tmp_path: Path) -> None:
+    last = simulated(tmp_path, [*TRAINING, TEST_SILOS[0]], f"{__name__}:estimator", results=BY_SILO)[-1]
+    assert (last["evaluate"], last["bySilo"]["east"]["metrics"]) == ({"loss": 0.0}, {"loss": 4.0})
+
+
+SCRIPT = """\
+import numpy as np
+from umbel import script
+
+trains, model = script.role() == "Train", {"mean": np.zeros(1)}
+for step in script.rounds(range(4), model, examples=20, every=2):
+    for batch in script.steps([1]):
+        assert trains
+        model["mean"] += batch
+    script.exchange()
+    if step % 2:
+        script.report(20, loss=model["mean"][0] + 100 * (not trains))
+"""
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(("training", "total", "losses"), [(TRAINING, 3, [102, 104]), ([], 0, [100])])
+def test_a_script_only_validates_in_a_test_silo(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, training: list[Any], total: int, losses: list[float]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("train.py").write_text(SCRIPT)
+    job = umbel.Job(script="train.py", silos=[*training, TEST_SILOS[0]], rounds=total, results=BY_SILO)
+    assert umbel.simulate(job, out=tmp_path / "out", quiet=True).outcome == "Complete"
+    history = map(json.loads, next(tmp_path.rglob("history.jsonl")).read_text().splitlines())
+    assert [record["bySilo"]["east"]["metrics"]["loss"] for record in history] == pytest.approx(losses)
