@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import runpy
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from .text import ROOT, blocks
 PAGE = ROOT / "docs/train/study.md"
 FEATURES = ["age", "bmi", "depth", "bleeding", "treated"]
 TRAINING = ["ky", "mn", "ms"]
-SITES = [*TRAINING]
+SITES = [*TRAINING, "ny"]
 
 
 def on_page(language: str) -> list[str]:
@@ -47,3 +48,6 @@ def test_the_study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         right = [auc_of(model, site) for site in SITES]
         for row in (printed, line.split()):
             assert list(map(float, row[-len(SITES) - 1 :])) == pytest.approx([*right, np.mean(right)], abs=0.002)
+    reported = dict(re.findall(r"^  (\w\w) +\w+ +\d+ +([\d.]+)", on_page("console")[0], re.MULTILINE))
+    for site in SITES:  # a run has the model of its simulation
+        assert float(reported[site]) == pytest.approx(auc_of(models[0], site), abs=0.002)
