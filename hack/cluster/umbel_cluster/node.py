@@ -162,7 +162,7 @@ def import_image(layout: Layout, archive: Path) -> None:
 
 def stored(reference: str, program: Path) -> Path:
     """The image of a program that is built here, kept beside it."""
-    path = cache() / "images" / f"{program.parent.name}.tar"
+    path = cache() / "images" / f"{program.relative_to(cache() / 'tools').parts[0]}.tar"
     if not path.exists():
         path.parent.mkdir(parents=True, exist_ok=True)
         archives.of_program(path, reference, program)
