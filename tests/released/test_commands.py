@@ -31,7 +31,8 @@ def test_command_lines_are_taken(file: Path, tmp_path: Path, monkeypatch: pytest
     for entry in yaml.safe_load(file.read_text()):
         command, words = command_of(shlex.split(entry["line"]))
         make_files(words)
-        context = command.make_context(entry["line"], list(words))
+        # A command keeps the help option of its first context, so this one needs the settings of a real call.
+        context = command.make_context(entry["line"], list(words), **umbel.context_settings)
         given = {option: parameter for parameter in command.params for option in parameter.opts}
         for option in (word for word in words if word.startswith("-")):
             assert context.params[str(given[option].name)], f"{entry['line']}: {option} has no effect"

@@ -18,6 +18,7 @@ from scipy.special import logsumexp
 from scipy.stats import norm
 from unit.operator.agent.silo import IMAGE, UID, UNASKED, client, federated_client, site_file
 
+from umbel.cli import main
 from umbel.cli.client import client_command
 from umbel.errors import CliError
 from umbel.privacy.endorsement import endorser
@@ -275,7 +276,7 @@ def test_a_client_accepts_the_old_encoding_only_if_the_site_file_says_so(allowed
     assert silo.run("job", MASKED) == "PolicyAllows"
     started = silo.started["job"]
     with CliRunner().isolation(env=started.environment):
-        context = client_command.make_context("client", list(started.command[5:]))
+        context = client_command.make_context("client", list(started.command[5:]), **main.umbel.context_settings)
     assert context.params["allow_old_encoding"] == allowed
 
 
