@@ -120,7 +120,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"spec__round": {}}, "spec.round: unknown field; did you mean rounds?"),
     (
         {"spec__silos": [{**SILO, "host": "x"}]},
-        "spec.silos[0].host: unknown field; use one of name, dataset, config, resources",
+        "spec.silos[0].host: unknown field; use one of name, dataset, role, config, resources",
     ),
     ({"sepc": {}}, "sepc: unknown field; did you mean spec?"),
     # kinds and bounds of numbers
