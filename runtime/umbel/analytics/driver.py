@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, assert_never
 
 from umbel.analytics.basis import blur_rows
+from umbel.analytics.by_silo import BySiloQuestions, add_estimates_by_silo
 from umbel.analytics.describe.questions import DescribeQuestions
 from umbel.analytics.describe.step import TABLES, describe
 from umbel.analytics.disclosure.checking import checking
@@ -53,6 +54,7 @@ from umbel.sdk.questions import ProgramContext, ProgramError, Silos, SilosRefuse
 
 
 class Questions(
+    BySiloQuestions,
     DescribeQuestions,
     DisclosureQuestions,
     FitQuestions,
@@ -103,11 +105,14 @@ def program(silos: Silos, ctx: ProgramContext) -> dict[str, Any]:
     labels = {name: column.label for name, column in analysis.columns.items() if column.label}
     about = {"silos": len(silos), "minExamples": ctx.min_examples, "minSiloRows": silo_minimum(ctx), "labels": labels}
     if is_rounded(ctx):
-        return about | {"results": "Rounded", "steps": [{k: v for k, v in own.items() if k != FITTED} for own in done]}
-    blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
-    suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
-    withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
-    return about | {"steps": done}
+        about["results"] = "Rounded"
+    else:
+        blur_rows([outcome for outcome in done if "failed" not in outcome], ctx.min_examples)
+        suppress_moments(informed(silos, analysis, done), analysis, done, ctx.min_examples)
+        withhold_parts(informed(silos, analysis, done), analysis, done, ctx.min_examples)
+    if ctx.named_silos:
+        add_estimates_by_silo(informed(silos, analysis, done), ctx.named_silos, done)
+    return about | {"steps": [{k: v for k, v in own.items() if k != FITTED} for own in done]}
 
 
 def _published(ctx: ProgramContext) -> dict[str, Any]:

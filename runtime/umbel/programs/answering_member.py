@@ -59,6 +59,7 @@ def agreed_context(approved: PrivacyFile, welcome: pb.Welcome, silo: str = "") -
         "min_examples": terms.min_examples,
         "min_cohort": terms.min_cohort,
         "silos": served.silos,
+        "by_silo": terms.by_silo,
     }
 
 

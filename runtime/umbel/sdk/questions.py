@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
@@ -181,6 +181,7 @@ class QuestionContext:
         state_dir: A folder that survives a restart, or None if the silo has none.
         cache: A dict for what this silo has loaded, such as its rows. A restart empties it. Keep nothing in ``self``,
             which all silos of a simulation share.
+        by_silo: Whether the silo has consented to results under its name, by ``spec.results.bySilo``.
 
     Example:
         To try a question of the ``ages.py`` of `umbel.question` without a job, make a context yourself:
@@ -201,6 +202,7 @@ class QuestionContext:
     silos: int = 1
     state_dir: Path | None = None
     cache: dict[Any, Any] = field(default_factory=dict, repr=False)
+    by_silo: bool = False
 
 
 class Silos(Protocol):
@@ -261,6 +263,7 @@ class ProgramContext:
         min_examples: The minimum number of examples behind a released value, from ``spec.privacy.minExamples``.
         min_cohort: The minimum number of silos behind a released value, from ``spec.privacy.minCohort``.
         state: What the program last gave to `save`, also before a crash. It is empty at first.
+        named_silos: The silos' names if the job has ``spec.results.bySilo``, and otherwise none.
 
     Example:
         With the ``ages.py`` of `umbel.question`:
@@ -287,6 +290,7 @@ class ProgramContext:
     min_examples: int = 11
     min_cohort: int = 3
     state: dict[str, Any] = field(default_factory=dict, repr=False)
+    named_silos: Sequence[str] = ()
 
     def save(self, state: Mapping[str, Any]) -> None:
         """Replaces `state`, stores it for a restart, and empties the journal.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterator
 
-from umbel.analytics.report import describe_tables, model_tables
+from umbel.analytics.report import by_silo, describe_tables, model_tables
 from umbel.analytics.report.wording import Json, ReportTable, Wording
 
 TABLES = {
@@ -21,7 +21,7 @@ def text(result: Json) -> str:
     words, lines = Wording(result), []
     for number, step in enumerate(result["steps"], 1):
         lines += ["", words.heading(number, step), *textwrap.wrap(words.basis(step), WIDTH)]
-        for table in () if "failed" in step else TABLES[step["step"]](words, step):
+        for table in () if "failed" in step else (*TABLES[step["step"]](words, step), *by_silo.tables(words, step)):
             lines += ["", table.title, *_aligned(table)]
             lines += [line for note in table.notes for line in textwrap.wrap(note, WIDTH)]
     lines += ["", *textwrap.wrap(words.rules(), WIDTH)]

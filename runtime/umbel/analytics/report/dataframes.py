@@ -79,6 +79,7 @@ def _describe(step: Json) -> Iterator[Part]:
         ["column"],
         [{"column": own["name"], "smd": own["smd"]} | (own.get("test") or {}) for own in compared],
     )
+    yield from _by_silo(step)
     yield ".histograms", ["column", "group"], bins
     yield (
         ".crosstabs",
@@ -103,11 +104,19 @@ def _model(model: Json, prefix: str = "") -> Iterator[Part]:
     yield f"{prefix}.fit", ["measure"], [{"measure": key, "value": model[key]} for key in FIT if key in model]
     yield f"{prefix}.jointTests", ["term", "hypothesis"], model.get("jointTests", [])
     yield f"{prefix}.proportionalHazards", ["term"], model.get("proportionalHazards", [])
+    yield from _by_silo(model, prefix)
     effects = [{"reference": own["reference"]} | knot for own in model.get("splines", ()) for knot in own["effects"]]
     yield f"{prefix}.splines", ["term", "at"], effects
     names = [row["term"] for row in model["coefficients"]]
     lines = zip(names, model.get("covariance") or (), strict=False)
     yield f"{prefix}.covariance", [""], [{"": name} | dict(zip(names, row, strict=True)) for name, row in lines]
+
+
+def _by_silo(result: Json, prefix: str = "") -> Iterator[Part]:
+    entries = result.get("bySilo", ())
+    yield f"{prefix}.bySilo", ["term", "silo"], [{"term": it["term"]} | row for it in entries for row in it["silos"]]
+    measures = [{"term": it["term"]} | it["heterogeneity"] for it in entries if it["heterogeneity"]]
+    yield f"{prefix}.heterogeneity", ["term"], measures
 
 
 def _survival(step: Json) -> Iterator[Part]:

@@ -6,7 +6,7 @@ import html
 from collections.abc import Sequence
 from dataclasses import replace
 
-from umbel.analytics.report import figures, survival_figure
+from umbel.analytics.report import by_silo, figures, survival_figure
 from umbel.analytics.report.console import TABLES
 from umbel.analytics.report.drawing import ReportFigure
 from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS
@@ -49,7 +49,7 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(words.heading(number, step), words.basis(step), [])
-    shown, note = exhibits(words, step), ""
+    shown, note = _pooled(words, step), ""
     if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
         note = "Bins with an open end are given under the axis."
         if words.is_rounded:
@@ -59,12 +59,26 @@ def _section(words: Wording, number: int, step: Json) -> str:
                 f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
                 f"{words.least} missing values, they count in the last bin. {HIDDEN} marks a suppressed bin."
             )
-    markup = [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
-    return parts.section(words.heading(number, step), words.basis(step), markup) + _note(note)
+    section = parts.section(words.heading(number, step), words.basis(step), _markup(shown)) + _note(note)
+    if own := _markup(_by_silo(words, step)):
+        section += parts.section(f"{words.heading(number, step)}, by silo", "", own)
+    return section
+
+
+def _markup(shown: Sequence[ReportTable | ReportFigure]) -> list[str]:
+    return [_table(part) if isinstance(part, ReportTable) else _figure(part) for part in shown]
 
 
 def exhibits(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
     """Returns the tables and figures of a step that has not failed, in the report's order."""
+    return [*_pooled(words, step), *_by_silo(words, step)]
+
+
+def _by_silo(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
+    return [*by_silo.tables(words, step), *by_silo.forests(words, step)]
+
+
+def _pooled(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
     tables = list(TABLES[step["step"]](words, step))
     if step["step"] == "describe":
         return [*tables, *figures.histograms(words, step)]

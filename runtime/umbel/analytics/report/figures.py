@@ -103,18 +103,9 @@ def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFig
     rows = effects(model)
     if not rows:
         return
-    low, high = min(0, *(row["low"] for row in rows)), max(0, *(row["high"] for row in rows))
-    margin, left, right, bottom = (high - low or 1) / 20, 290, WIDE - 330, LINE * (len(rows) + 1)
-
-    def x(value: float) -> float:
-        return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
-
-    title = f"{ratio or 'coefficient'} (95% CI)"
-    body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), line(left, bottom, right, bottom)]
-    for place, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
-        if low - margin <= place <= high + margin:
-            body += [line(x(place), LINE, x(place), bottom + 4), text(x(place), bottom + 17, f"{tick:.6g}")]
-    body.append(line(x(0), LINE, x(0), bottom, "null"))
+    title, bottom = f"{ratio or 'coefficient'} (95% CI)", LINE * (len(rows) + 1)
+    x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
+    body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), *axis]
     for at, row in enumerate(rows):
         y, name = LINE * (at + 1.5), term(words, row["term"])
         body += [
@@ -126,6 +117,24 @@ def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFig
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
     yield ReportFigure(caption, WIDE, bottom + 24, body)
+
+
+def effect_axis(
+    values: Sequence[float], ratio: str | None, bottom: float, *, has_null: bool
+) -> tuple[Callable[[float], float], list[str]]:
+    """Returns where a forest plot draws a value, and the axis. With ``has_null``, a dashed line marks no effect."""
+    values = [*values, *[0] * has_null]
+    low, high = min(values), max(values)
+    margin, left, right = (high - low or 1) / 20, 290, WIDE - 330
+
+    def x(value: float) -> float:
+        return float(left + (value - low + margin) / (high - low + 2 * margin) * (right - left))
+
+    axis = [line(left, bottom, right, bottom)]
+    for place, tick in _ratio_ticks(low, high) if ratio else ((tick, tick) for tick in nice_ticks(low, high, 7)):
+        if low - margin <= place <= high + margin:
+            axis += [line(x(place), LINE, x(place), bottom + 4), text(x(place), bottom + 17, f"{tick:.6g}")]
+    return x, axis + [line(x(0), LINE, x(0), bottom, "null")] * has_null
 
 
 def _ratio_ticks(low: float, high: float) -> list[tuple[float, float]]:

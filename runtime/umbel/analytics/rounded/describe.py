@@ -16,7 +16,15 @@ from umbel.analytics.describe.step import PERCENTS, Numbers, correlations, empty
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
-from umbel.analytics.rounded.numbers import DIGITS, is_dominated, mean_step, nearest, rounded_counts, rounded_estimate
+from umbel.analytics.rounded.numbers import (
+    DIGITS,
+    is_dominated,
+    mean_step,
+    nearest,
+    rounded_counts,
+    rounded_error,
+    rounded_estimate,
+)
 from umbel.analytics.rounded.weights import weigh
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
@@ -123,7 +131,8 @@ def _statistics(
     statistics = {}
     for number, (name, entries) in enumerate(entries_of.items()):
         counts = dict(zip(ranges[number], found[f"ranges{number}"].T, strict=False))
-        statistics[name] = {entry.at: own for entry in entries if (own := entry.published(counts, least))}
+        persons = _all_first(heads[f"present{layout.columns.index(name)}"])[PERSONS]
+        statistics[name] = {it.at: own for it in entries if (own := it.published(counts, persons[it.at], least))}
     return statistics
 
 
@@ -181,19 +190,23 @@ class _Entry:
         below, above = (self.at, -math.inf, found["high"]), (self.at, found["low"], math.inf)
         return [below] * (found["percent"] <= 50) + [above] * (found["percent"] >= 50)
 
-    def published(self, counts: Mapping[Range, Counts], least: int) -> dict[str, Any]:
+    def published(self, counts: Mapping[Range, Counts], persons: int, least: int) -> dict[str, Any]:
         """Returns nothing if the statistics are those of a few persons."""
         apart = sum(counts[side][PERSONS] for side in self._beside_mode())
         deviation = self.column.deviations[self.at]
         if small(apart, least) or (least > 1 and deviation and is_dominated(self.second, self.fourth)):
             return {}
-        unit = deviation / self.column.distributions[self.at].rows
+        rows = self.column.distributions[self.at].rows
+        unit = deviation / rows
         step = mean_step(unit, self.second, self.fourth, floor=3 * unit)
         result: dict[str, Any] = {
             "mean": nearest(self.column.means[self.at], step),
             "std": nearest(deviation, step),
             "step": step,
         }
+        # It is clustered by person. With one row for each, it is SD / √n.
+        error = result["std"] / rows * math.sqrt(self.second * persons / max(persons - 1, 1))
+        result["standardError"] = rounded_error(error, persons) if error > 0 else error
         result["percentiles"] = [
             _percentile(found, step, all(counts[tail][PERSONS] >= least for tail in self._tails(found)))
             for found in self.percentiles

@@ -94,7 +94,7 @@ def weigh(silos: Silos, layout: AnswerLayout, index: int, result: dict[str, Any]
                 counted = zip(lines, summary["counts"], strict=True)
                 summary["shares"] = [None if count is None else line.get("mean") for line, count in counted]
             elif "mean" in summary:
-                for key in ("mean", "std", "step", "percentiles", "histogram"):
+                for key in ("mean", "std", "standardError", "step", "percentiles", "histogram"):
                     summary.pop(key, None)
                 summary |= lines[0]
     result["weights"] = layout.step.weights

@@ -98,6 +98,7 @@ def run_in_process(
         first.min_examples,
         first.min_cohort,
         dict(state or {}),
+        list(respondents) if first.by_silo else (),
     )
     outcome.text = result_of(program, AskedSilos(len(silos), ask), context)
     outcome.warning = keeper.warning

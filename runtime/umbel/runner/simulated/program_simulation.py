@@ -86,6 +86,7 @@ def _run(run: RunDirectory, job: FederatedJob, progress: Callable[[str], None]) 
             spec.privacy.min_examples,
             spec.privacy.min_cohort,
             state_dir=run.silo_state(silo.name),
+            by_silo=spec.results.by_silo,
         )
         for silo in spec.silos
     ]

@@ -50,6 +50,7 @@ class ProgramProcess:
                 "analysis": spec.analysis_json(),
                 "min_examples": spec.privacy.min_examples,
                 "min_cohort": spec.privacy.min_cohort,
+                "named_silos": [silo.name for silo in spec.silos if spec.results.by_silo],
             },
         }
 

@@ -1,0 +1,101 @@
+"""The estimates of each silo: as a table, with their heterogeneity, and as a forest plot for each term."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
+from umbel.analytics.report.figures import LINE, effect_axis
+from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
+from umbel.report.charts import RIGHT, WIDE
+
+ALL = "all silos"
+SMALLEST, LARGEST = 4, 12  # the side of a silo's square
+
+
+def _terms(words: Wording, step: Json) -> tuple[list[tuple[str, Json]], str | None, str]:
+    """Returns the entries of ``bySilo`` with their labels, the kind of ratio if they are ratios, and their kind."""
+    entries = (step.get("cox") or step).get("bySilo", ())
+    if step["step"] == "describe":
+        return [(words.label(entry["term"]), entry) for entry in entries], None, "mean"
+    ratio = HAZARD_RATIO if step["step"] == "survival" else RATIOS.get(step.get("family", ""))
+    return [(term(words, entry["term"]), entry) for entry in entries], ratio, ratio or "coefficient"
+
+
+def _lines(entry: Json) -> list[tuple[str, Json]]:
+    return [*((row["silo"], row) for row in entry["silos"]), (ALL, entry["all"])]
+
+
+def _effect(row: Json, ratio: str | None) -> str:
+    if row["estimate"] is not None and not row["standardError"]:
+        return trimmed(number(row["estimate"]))
+    return effect(row, ratio)
+
+
+def _measures(found: Json) -> list[str]:
+    measures = number(found["q"], max(1, found["q"])), str(found["degreesOfFreedom"]), p_value(found["p"])
+    return [*measures, f"{found['iSquared']:.0%}", number(found["tauSquared"])]
+
+
+def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
+    entries, ratio, kind = _terms(words, step)
+    if not entries:
+        return
+    rows, measures = [], []
+    for label, entry in entries:
+        rows += [
+            [label, "", ""],
+            *([f" {name}", count(own["rows"]), _effect(own, ratio)] for name, own in _lines(entry)),
+        ]
+        if found := entry["heterogeneity"]:
+            measures.append([label, *_measures(found), found["mostDifferent"] or ""])
+    notes = ["Each silo's estimate comes from its own rows alone, and is rounded."]
+    if any(HIDDEN in row for row in rows):
+        model = ", or its rows do not fit the same model" * (kind != "mean")
+        notes.append(f"{HIDDEN} Suppressed: it rests on fewer than {words.least} {words.unit} or events{model}.")
+    yield ReportTable(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
+    if measures:
+        notes = [
+            f"Cochran's Q, and DerSimonian and Laird's tau²{' of the logarithm' * bool(ratio)}, from the silos that "
+            "have an interval. If one differs most, check its units and codes first."
+        ]
+        yield ReportTable("Heterogeneity", ["", "Q", "df", "p", "I²", "tau²", "differs most"], measures, notes)
+
+
+def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
+    entries, ratio, kind = _terms(words, step)
+    for label, entry in entries:
+        if any(row["estimate"] is not None for row in entry["silos"]):
+            note = "A square's area grows with the silo's precision. The diamond is the estimate from the pooled rows."
+            if found := entry["heterogeneity"]:
+                said = "Heterogeneity: Q = {}, {} df, p = {}, I² = {}, tau² = {}.".format(*_measures(found))
+                note = f"{said.replace('= <', '< ')} {note}"
+            height = LINE * (len(entry["silos"]) + 2) + 24
+            yield ReportFigure(f"By silo, {label}", WIDE, height, list(_forest(entry, ratio, kind)), note=note)
+
+
+def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:
+    lines, bottom = _lines(entry), LINE * (len(entry["silos"]) + 2)
+    ends = [row[key] for _, row in lines for key in ("estimate", "low", "high") if row[key] is not None]
+    x, axis = effect_axis(ends, ratio, bottom, has_null=kind != "mean")
+    yield from [*axis, text(WIDE - 90, 14, f"{kind} (95% CI)", "end"), text(WIDE - RIGHT, 14, "rows", "end")]
+    least_error = min(filter(None, (row["standardError"] for row in entry["silos"])), default=0)
+    for at, (name, row) in enumerate(lines):
+        y = LINE * (at + 1.5)
+        yield text(0, y + 4, name, "start", "ink")
+        yield text(WIDE - 90, y + 4, _effect(row, ratio), "end", "ink")
+        yield text(WIDE - RIGHT, y + 4, count(row["rows"]), "end", "ink")
+        if row["estimate"] is None:
+            continue
+        low, middle, high = (
+            x(row["estimate"] if row[key] is None else row[key]) for key in ("low", "estimate", "high")
+        )
+        if name == ALL:
+            corners = (min(low, middle - 2), y), (middle, y - 7), (max(high, middle + 2), y), (middle, y + 7)
+            points = " ".join(f"{across:.1f},{down:.1f}" for across, down in corners)
+            yield f'<polygon class="{color(1)}" fill="currentColor" points="{points}"/>'
+        else:
+            side = max(SMALLEST, LARGEST * least_error / (row["standardError"] or least_error or 1))
+            yield line(low, y, high, y, f"line {color(0)}")
+            yield box(middle - side / 2, y - side / 2, side, side, color(0), name)
