@@ -33,30 +33,6 @@ subjects:
     namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "umbel-hub.test" (dict "context" . "weight" -1) | nindent 2 }}
-data:
-  job.yaml: |
-    apiVersion: umbel.dev/v1alpha1
-    kind: FederatedJob
-    metadata:
-      name: test
-    spec:
-      app:
-        client: client:app
-        config: {epochs: 1, batchSize: 16, learningRate: 0.1}
-      rounds:
-        total: 3
-        timeoutSeconds: 120
-      metrics:
-        - {name: accuracy, min: 0, max: 1}
-      silos:
-        - {name: silo-1, dataset: examples-1}
-        - {name: silo-2, dataset: examples-2}
-        - {name: silo-3, dataset: examples-3}
----
-apiVersion: v1
 kind: Pod
 metadata:
   {{- include "umbel-hub.test" (dict "context" . "weight" 0 "pod" true) | nindent 2 }}
@@ -76,8 +52,7 @@ spec:
         - |
           umbel hub check --namespace={{ .Release.Namespace }}
           umbel new /tmp/test
-          cp /etc/umbel/job.yaml /tmp/test/job.yaml
-          umbel run /tmp/test/job.yaml --out /tmp/run --quiet
+          umbel run /tmp/test --rounds 3 --out /tmp/run --quiet
       resources:
         requests: {cpu: 100m, memory: 256Mi}
         limits: {cpu: "2", memory: 1Gi}
@@ -85,9 +60,6 @@ spec:
         {{- include "umbel-hub.containerSecurity" . | nindent 8 }}
       volumeMounts:
         - {name: tmp, mountPath: /tmp}
-        - {name: job, mountPath: /etc/umbel, readOnly: true}
   volumes:
     - name: tmp
       emptyDir: {}
-    - name: job
-      configMap: {name: umbel-hub-test}
