@@ -64,6 +64,10 @@ async def test_an_upload_that_broke_off_continues(cohort: Cohort, http: HttpChan
     rest = upload(cohort)[half - 2000 + header.offset :]
     answer = await http.want("POST", "/v1/updates", http_upload.encoded(header) + rest)
     assert pb.Ack.FromString(answer).code == pb.ACCEPTED
+    header.offset = pb.Held.FromString(await http.want("POST", "/v1/held", header.SerializeToString())).offset
+    assert header.offset == header.length, "if that Ack is lost, no data has to be sent again"
+    answer = await http.want("POST", "/v1/updates", http_upload.encoded(header) + rest[-16 - len(frames.PADDING) :])
+    assert pb.Ack.FromString(answer).code == pb.ACCEPTED
     cohort.accepted[MALLORY] = cohort.update(MALLORY)
     await cohort.settle()
 

@@ -63,7 +63,7 @@ async def test_an_update_that_is_repeated_while_it_is_decoded(lost: str) -> None
             first.cancel()
             await asyncio.wait([first])
         for _ in range(2):
-            await service.get_held(SILOS[0], header)
+            assert await service.get_held(SILOS[0], header) == len(encoded)
             assert (await service.put_update(SILOS[0], header, frames())).code == pb.TRY_AGAIN
         busy.set()
         await asyncio.gather(*(asyncio.all_tasks() - earlier_tasks))

@@ -71,8 +71,11 @@ class UpdateReceiver:
         return await self._uploads.admit(upload, task)
 
     async def held(self, silo: str, header: pb.UpdateHeader) -> int:
-        """Returns how many bytes of this update have arrived."""
-        return await self._uploads.held(silo, (header.epoch, header.round, header.attempt))
+        """Returns how many bytes of this update have arrived. A silo that has lost only the Ack need send none."""
+        token = (header.epoch, header.round, header.attempt)
+        received = await self._uploads.held(silo, token)
+        is_accepted = (self._driver.engine.check_upload(silo, *token) or ("",))[0] == "ACCEPTED"
+        return header.length if is_accepted or self._uploads.is_checking(silo, token) else received
 
     def unreadable(self, silo: str, *, cut_off: bool) -> None:
         """Note that an upload had no readable header. ``cut_off``: it ended before a header came."""
