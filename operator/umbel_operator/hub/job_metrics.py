@@ -7,6 +7,7 @@ from typing import Any
 
 from umbel.aggregation.release import UNDECLARED
 from umbel.common.failure import REASONS
+from umbel.manifest.programs import runs_program
 from umbel.rounds import reasons as rounds
 from umbel.server.curve import Point, curve_of
 from umbel_operator.conditions import find, is_true, seconds
@@ -106,8 +107,7 @@ def _rounds(spec: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[tupl
     history = status.get("history") or []
     yield _without_labels("round"), round_.get("number", 0)
     total = round_.get("total", (spec.get("rounds") or {}).get("total"))
-    has_program = "analysis" in spec or "program" in (spec.get("app") or {})  # its total is only the field's default
-    if total is not None and ("prepare" in spec or not has_program):
+    if total is not None and not runs_program(spec):  # a program's total is only the field's default
         yield _without_labels("rounds_target"), total
     yield _without_labels("rounds_abandoned_in_a_row"), abandoned_in_a_row(history)
     yield _without_labels("rounds_withheld_in_a_row"), withheld_in_a_row(history)

@@ -81,7 +81,7 @@ class Silo(Protocol):
 @dataclass(frozen=True, slots=True)
 class Total:
     """A closed round. ``model``: the global model before it. ``update``, ``replies``: weighted means over the
-    ``members`` silos whose updates count. ``population``: the number of all silos of the job. ``round``: the round's
+    ``members`` silos whose updates count. ``population``: the number of all training silos. ``round``: the round's
     number, from 1. ``tensors``: where each trained tensor lies in a vector. ``scalars``: the weighted mean of each of
     `Algorithm.scalar_replies`."""
 

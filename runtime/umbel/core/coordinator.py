@@ -244,7 +244,7 @@ class Coordinator:
         """The training's metrics pass the privacy thresholds, the checkpoint is written, and only then can a silo get
         the new model."""
         host = self._host
-        population = self._population or self.engine.view(host.clock()).members
+        population = self._population - len(self._job.spec.test_silos) if self._population else self.engine.trainers
         advance = partial(self._advance, population, self.engine.earlier_models())
         result = await host.compute(partial(self._guarded, advance))
         record.lap("close", host.clock())

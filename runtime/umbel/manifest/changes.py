@@ -117,6 +117,7 @@ def changed_since(stored: Mapping[str, Any], job: FederatedJob, *, continued: bo
     present, stored = (
         {_WEIGHTS: None, _PREPARE: None, _TEST_SILOS: None, **settings} for settings in (state_settings(job), stored)
     )
+    present.setdefault("spec.data", None)  # a job may add names to a model that had none, but not drop them
     paths = [path for path in present if path in stored and not (continued and path in (_NOISE, _WEIGHTS, _TEST_SILOS))]
     return [path for path in paths if present[path] != stored[path]]
 

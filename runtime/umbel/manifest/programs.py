@@ -5,8 +5,9 @@ A default is never refused, because a stored job cannot tell it from a value tha
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from operator import attrgetter
+from typing import Any
 
 from pydantic.alias_generators import to_snake
 
@@ -111,3 +112,8 @@ def _thresholds(analysis: Analysis, privacy: Privacy) -> Iterator[Fault]:
     elif (analysis.min_silo_rows or privacy.min_examples) < privacy.min_examples:
         fault = "is less than spec.privacy.minExamples, which each silo applies to its own rows"
         yield Fault("spec.analysis.minSiloRows", fault, "raise it, or set spec.analysis.rulesApplyTo: Sum")
+
+
+def runs_program(spec: Mapping[str, Any]) -> bool:
+    """`PROGRAM` for a spec as the API server stores it."""
+    return ("analysis" in spec or "program" in (spec.get("app") or {})) and "prepare" not in spec

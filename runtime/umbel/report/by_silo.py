@@ -8,7 +8,7 @@ from umbel.report.parts import section, table
 from umbel.report.records import Record, SiloResults
 
 NOTE = (
-    "Test silos have not trained the model, and have had no part in choosing it. Brackets hold 95 % confidence "
+    "In this job, test silos have neither trained the model nor helped choose it. Brackets hold 95 % confidence "
     "intervals: DeLong's for the AUC, otherwise Wilson's. A dash: undefined, not reported, or below the privacy "
     "threshold."
 )
@@ -50,7 +50,9 @@ def _cell(found: SiloResults, name: str) -> str:
 
 def _title(record: Record) -> str:
     what = "Results by silo" if record.by_silo else "Results of the test silos"
-    return f"{what}, round {record.round}" + " (the best model)" * record.best
+    missing = record.external.missing if record.external else 0
+    without = f", without {missing} test silo{'s' * (missing > 1)} that did not evaluate" * bool(missing)
+    return f"{what}, round {record.round}" + " (the best model)" * record.best + without
 
 
 def by_silo_sections(records: Sequence[Record]) -> Iterator[str]:
@@ -64,4 +66,4 @@ def by_silo_lines(records: Sequence[Record]) -> Iterator[str]:
         rows = rows_of(record)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         yield f"{_title(record)}:"
-        yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+        yield from ("  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows) if rows[1:] else ["  none"]

@@ -22,11 +22,12 @@ from umbel.report.comparison import (
     spent,
     table,
 )
-from umbel.report.parts import figure, header, page, section
+from umbel.report.parts import AGGREGATES_ONLY, figure, header, page, section
 from umbel.report.parts import table as html_table
 
 MOST_VARIANTS = 7  # colours of lines that can be told apart; more variants get more charts
 TITLE = "Comparison"
+BY_SITE = "This report has results of single silos, under their names."
 
 
 def render(variants: Sequence[Variant], target: Target | None, wanted: int) -> str:
@@ -36,7 +37,8 @@ def render(variants: Sequence[Variant], target: Target | None, wanted: int) -> s
     if failed:
         state, kind = f"{len(failed)} of {ended} runs Failed", "bad"
     sections = [_result(variants, target), *_sites(variants), *_curves(variants), _runs(variants)]
-    return page(TITLE, header(TITLE, state, kind, "; ".join(failed)), sections)
+    footer = BY_SITE if site_table(variants)[1] else AGGREGATES_ONLY
+    return page(TITLE, header(TITLE, state, kind, "; ".join(failed)), sections, footer)
 
 
 def _result(variants: Sequence[Variant], target: Target | None) -> str:
@@ -51,7 +53,10 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
 def _sites(variants: Sequence[Variant]) -> Iterator[str]:
     titles, rows = site_table(variants)
     if rows:
-        note = "Each final model on each silo's held-out data."
+        note = (
+            "Each final model on each silo's held-out data. Judge local training by this table: the one above pools "
+            "each local model's result at home."
+        )
         yield section("Models at each site", note, [f'<figure class="wide">{html_table(titles, rows)}</figure>'])
 
 

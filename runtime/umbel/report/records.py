@@ -22,19 +22,21 @@ class SiloResults:
     """The evaluation of a model in one silo, or in all test silos together.
 
     ``role``: Train or Evaluate. ``examples``: None if withheld. ``intervals``: the ends of the 95 % confidence
-    interval of each metric that has one.
+    interval of each metric that has one. ``missing``: the number of test silos that did not evaluate.
     """
 
     role: str
     examples: int | None
     metrics: Mapping[str, float]
     intervals: Mapping[str, Sequence[float]]
+    missing: int = 0
 
     @classmethod
     def parse(cls, data: Mapping[str, Any]) -> SiloResults:
         examples = None if data["examples"] is None else int(data["examples"])
         intervals = {str(name): [float(end) for end in ends] for name, ends in dict(data["intervals"]).items()}
-        return cls(str(data.get("role", "Evaluate")), examples, _finite(data["metrics"]), intervals)
+        role, missing = str(data.get("role", "Evaluate")), int(data.get("missing", 0))
+        return cls(role, examples, _finite(data["metrics"]), intervals, missing)
 
 
 @dataclass(frozen=True, slots=True)

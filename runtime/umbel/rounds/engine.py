@@ -116,6 +116,11 @@ class Engine:
         return self._state.terms.least_quorum
 
     @property
+    def trainers(self) -> int:
+        """The number of members that are no test silos."""
+        return self._state.membership.quorum_member_count()
+
+    @property
     def total(self) -> int:
         return self._state.terms.total
 

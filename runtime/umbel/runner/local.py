@@ -109,6 +109,7 @@ def run_job(
             deadline=math.inf if debugged else job.spec.active_deadline_seconds,
             fork_servers=fork_servers,
             preflight=job.spec.preflight,
+            outside_quorum=() if job.spec.only_evaluates else job.spec.test_silos,
         )
 
     tables.write_for_silos(run, job)

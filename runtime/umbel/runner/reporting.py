@@ -68,7 +68,7 @@ def settings(job: FederatedJob) -> Iterator[tuple[str, str]]:
     yield ("script", spec.app.command.line) if spec.app.command else ("client", spec.app.client)
     if spec.app.config:
         yield "config", ", ".join(f"{name} {scalar(value)}" for name, value in spec.app.config.items())
-    if own := spec.settings().own:  # only the names, since a report has no number of a single silo
+    if own := [silo.name for silo in spec.silos if silo.config]:  # only the names: their values are not published
         yield "with own config", ", ".join(own)
     yield "seed", str(spec.seed)
     yield "strategy", f"{spec.strategy.name} ({parameters})" if parameters else spec.strategy.name

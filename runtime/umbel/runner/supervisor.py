@@ -70,6 +70,7 @@ class Supervisor:
         deadline: The job's ``activeDeadlineSeconds``.
         fork_servers: The servers that fork the processes. With None, each is started as a new Python.
         preflight: The job's ``spec.preflight``.
+        outside_quorum: The silos that do not count toward the quorum.
     """
 
     def __init__(
@@ -85,7 +86,9 @@ class Supervisor:
         deadline: float = math.inf,
         fork_servers: ForkServers | None = None,
         preflight: bool = False,
+        outside_quorum: Collection[str] = (),
     ) -> None:
+        self._counting = silos.keys() - set(outside_quorum)
         self._preflight = preflight
         self._fork_servers = fork_servers or ForkServers()
         self._deadline = deadline
@@ -202,7 +205,8 @@ class Supervisor:
         if self._preflight:
             await self._after_preflight()
         over = self._status is not None and self._status.phase in TERMINAL  # then the server has decided the outcome
-        if not over and (reason := shortfall(len(self._silos), self._failed, self._quorum)):
+        failed = {silo: why for silo, why in self._failed.items() if silo in self._counting}
+        if not over and (reason := shortfall(len(self._counting), failed, self._quorum)):
             self._settle("Failed", reason)
 
     async def _after_preflight(self) -> None:

@@ -64,7 +64,7 @@ class DataNames:
         other table becomes an array.
 
         Args:
-            table: A DataFrame, or an array with the features in the declared order along its last axis.
+            table: A DataFrame, one row of it, or an array with the features in the declared order along its last axis.
 
         Raises:
             UmbelError: The job has no ``spec.prepare.scaling``, or the table lacks a feature.
@@ -72,6 +72,8 @@ class DataNames:
         prepared = self.prepared if self.prepared_json else {}
         if not prepared.keys() >= {"means", "deviations"}:
             raise UmbelError("scale: the job has no means and deviations; set spec.prepare.scaling: true")
+        if hasattr(table, "to_frame") and any(isinstance(name, str) for name in getattr(table, "index", ())):
+            return np.asarray(self.scale(table.to_frame().T))[0]
         values = self.select_features(table) if is_frame(table) else table
         values = values.astype(float) if hasattr(values, "iloc") and is_frame(values) else np.asarray(values, float)
         means, deviations = np.array(prepared["means"]), np.array(prepared["deviations"])
@@ -107,7 +109,7 @@ class DataNames:
         """Returns the job's number for each label. It is the same in every silo, whichever classes the silo has.
 
         Args:
-            labels: One label for each example. They are compared as text, so ``1`` is the class ``"1"``.
+            labels: One label for each example. They are compared as text, so ``1`` and ``1.0`` are ``"1"``.
 
         Raises:
             UmbelError: A label is not among the classes.
@@ -117,7 +119,8 @@ class DataNames:
         if isinstance(labels, str) or len(getattr(labels, "shape", (0,))) != 1:
             raise TypeError("class_numbers: give a list or one column of labels, as in class_numbers([label])")
         numbers = {name: number for number, name in enumerate(self.classes)}
-        names = [str(label) for label in (labels.tolist() if hasattr(labels, "tolist") else labels)]
+        given = labels.tolist() if hasattr(labels, "tolist") else labels
+        names = [str(int(it) if _is_whole(it) and str(it) not in numbers else it) for it in given]
         if unknown := sorted(set(names) - numbers.keys()):
             raise DataMismatch(
                 f"spec.data.classes: the labels {listed(unknown)} are not among the job's classes, "
@@ -164,6 +167,10 @@ def names_of_file(metadata: Mapping[str, str]) -> DataNames:
         return tuple(names) if isinstance(names, list) and all(isinstance(name, str) for name in names) else ()
 
     return DataNames(read("features"), read("classes"), metadata[PREPARED] if isinstance(value(PREPARED), dict) else "")
+
+
+def _is_whole(label: Any) -> bool:
+    return isinstance(label, float | np.floating) and float(label).is_integer()
 
 
 def is_frame(value: Any) -> bool:

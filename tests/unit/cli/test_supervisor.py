@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -65,12 +66,12 @@ class Stage:
         self.on_start(self.started[-1])
         return process
 
-    def supervisor(self, silos: int = 3, quorum: int = 2, deadline: float = 3600) -> Supervisor:
+    def supervisor(self, silos: int = 3, quorum: int = 2, deadline: float = 3600, **more: Any) -> Supervisor:
         names = {f"s{n}": "ct" for n in range(silos)}
         identities = Identities(self.run, "default", "digits", list(names))
         commands = CommandLines(self.run, identities, "client:app")
         return Supervisor(
-            commands, identities, names, quorum=quorum, port=0, presenter=QuietPresenter(), deadline=deadline
+            commands, identities, names, quorum=quorum, port=0, presenter=QuietPresenter(), deadline=deadline, **more
         )
 
     async def play(self, silos: int = 3, quorum: int = 2) -> RunResult:
@@ -154,6 +155,12 @@ async def test_too_few_silos_end_the_job_and_the_server(run: RunDirectory, monke
     assert result.reason.startswith("TooFewSilos: 1 of 3 silos") or result.reason.startswith("TooFewSilos: 0 of 3")
     assert "client:app: no such module" in result.reason
     assert stage.processes[0].returncode == -signal.SIGTERM
+
+
+async def test_a_test_silo_does_not_fill_the_quorum(run: RunDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(run, monkeypatch, server=WAIT, client="import sys; sys.exit(2)")
+    result = await stage.supervisor(silos=3, quorum=2, outside_quorum=["s2"]).run()
+    assert result.reason.startswith(("TooFewSilos: 1 of 2 silos", "TooFewSilos: 0 of 2 silos"))
 
 
 def signal_when_all_run(stage: Stage, number: signal.Signals) -> None:

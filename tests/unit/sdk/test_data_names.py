@@ -13,6 +13,7 @@ import pandas as pd
 import pytest
 from commands import umbel as command
 from safetensors.numpy import save_file
+from sklearn.linear_model import SGDClassifier
 
 import umbel
 from umbel.common.failure import Failure
@@ -173,6 +174,8 @@ def test_the_names_are_approved_and_fixed_but_are_no_config() -> None:
     )
     assert len({JobTerms.of(job).digest for job in (plain, one, other)}) == 3
     assert changed_since(state_settings(one), other, continued=True) == ["spec.data"]
+    assert changed_since(state_settings(one), plain, continued=True) == ["spec.data"]
+    assert changed_since(state_settings(plain), one, continued=True) == []
     assert "data" not in json.loads(resolved_manifest(plain))["spec"]
     context = umbel.Context(config=one.spec.settings().of("silo-1"))
     assert (context.config, context.data.classes) == ({"rate": 1}, ("a", "b"))
@@ -183,3 +186,23 @@ def test_the_names_are_approved_and_fixed_but_are_no_config() -> None:
 def test_a_file_with_other_metadata_has_no_names(tmp_path: Path) -> None:
     save_file({"w": np.zeros(1)}, tmp_path / "m", {"features": "many", "classes": "10"})
     assert umbel.read_names(tmp_path / "m") == umbel.DataNames()
+
+
+def test_one_row_is_scaled_by_name() -> None:
+    names = umbel.DataNames(("a", "b"), prepared_json=json.dumps({"means": [1, 10], "deviations": [1, 2]}))
+    assert names.scale(pd.Series({"b": 14, "id": "x", "a": 2})).tolist() == [1, 2]
+    assert names.scale(pd.Series([2, 14])).tolist() == [1, 2]
+
+
+def test_a_whole_float_is_the_class_of_its_integer() -> None:
+    assert umbel.DataNames(classes=("2", "1", "3.0")).class_numbers(np.array([1.0, 2.0, 3.0])).tolist() == [1, 0, 2]
+    with pytest.raises(DataMismatch, match=r"'1\.5', 'nan'"):
+        umbel.DataNames(classes=("1",)).class_numbers([1.5, np.nan])
+
+
+def test_an_estimator_is_not_loaded_with_names_that_it_would_sort_into_another_order(tmp_path: Path) -> None:
+    arrays = {"coef_": np.ones((1, 1)), "intercept_": np.zeros(1)}
+    save_file(arrays, tmp_path / "m", {"classes": json.dumps(["well", "ill"])})
+    assert umbel.sklearn.load(SGDClassifier(), tmp_path / "m", features=1, classes=range(2)).predict([[1]]) == [1]
+    with pytest.raises(umbel.Unsupported, match=r"would sort them as 'ill', 'well'.*classes=range\(2\)"):
+        umbel.sklearn.load(SGDClassifier(), tmp_path / "m", features=1, classes=["well", "ill"])

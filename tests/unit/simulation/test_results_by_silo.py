@@ -8,12 +8,13 @@ from typing import Any
 
 import numpy as np
 import pytest
-from site_clients import scores_of
+from site_clients import MEANS, Mean, scores_of
 from sklearn.linear_model import SGDRegressor
 from sklearn.metrics import roc_auc_score
 
 import umbel
 from umbel.errors import UmbelError
+from umbel.frameworks.common.splits import splits_of
 
 TRAINING = [{"name": name, "dataset": name} for name in ("north", "south", "west")]
 TEST_SILOS = [{"name": name, "dataset": name, "role": "Evaluate"} for name in ("east", "far", "near")]
@@ -45,6 +46,7 @@ def test_each_silo_has_its_own_results_and_a_test_silo_is_in_no_pooled_value(tmp
     report = (tmp_path / "report.html").read_text()
     assert "<td>east</td><td>test</td><td>60</td>" in report
     assert "no number in this report belongs to a single silo" not in report
+    assert "with own config" not in report
 
 
 def test_enough_test_silos_are_pooled_apart_and_nobody_is_named(tmp_path: Path) -> None:
@@ -74,6 +76,46 @@ def test_one_new_site_evaluates_a_model_without_any_training(tmp_path: Path) -> 
 def test_a_test_silo_that_is_too_small_is_refused_before_any_training(tmp_path: Path) -> None:
     with pytest.raises(UmbelError, match=r"test silo east has fewer held-out examples than .*minExamples \(11\)"):
         simulated(tmp_path, [*TRAINING, TEST_SILOS[0] | {"config": {"held": 10}}], results=BY_SILO)
+
+
+class Drifting(Mean):
+    """Each silo's loss has another curvature, so SCAFFOLD's controls matter. The test silo `far` cannot evaluate."""
+
+    def fit(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Update:
+        terms, mean, own = umbel.Proximal(parameters, ctx), parameters["mean"], MEANS[ctx.silo]
+        for _ in ctx.steps(range(5)):
+            mean -= 0.05 * (own / 4 * (mean - own) + terms.gradient("mean", mean))
+        return umbel.Update(parameters)
+
+    def evaluate(self, parameters: dict[str, Any], ctx: umbel.Context) -> umbel.Evaluation:
+        assert ctx.silo != "far"
+        return super().evaluate(parameters, ctx)
+
+
+drifting = Drifting()
+
+
+def test_a_test_silo_changes_no_model_and_the_report_says_if_it_did_not_evaluate(tmp_path: Path) -> None:
+    strategy = {"name": "SCAFFOLD", "parameters": {"clientLearningRate": 0.05}}
+    alone, tested = (
+        simulated(tmp_path / str(len(silos)), silos, f"{__name__}:drifting", 5, strategy=strategy, results=BY_SILO)[-1]
+        for silos in (TRAINING, [*TRAINING, *TEST_SILOS[:2]])
+    )
+    assert tested["evaluate"] == alone["evaluate"]
+    assert "round 5, without 1 test silo that did not evaluate" in (tmp_path / "5/report.html").read_text()
+
+
+def test_a_test_silo_needs_no_training_split() -> None:
+    class LightningDataModule:
+        """A stand-in, which has no training data. Data modules are recognized by this name."""
+
+        def prepare_data(self) -> None: ...
+        def setup(self, stage: str) -> None: ...
+        def val_dataloader(self) -> list[int]:
+            return [1]
+
+    for data in (LightningDataModule(), {"test": [2], "validation": [1]}):
+        assert splits_of(data, True, trains=False) == (None, [1])
 
 
 def examples(ctx: umbel.Context) -> Any:

@@ -33,7 +33,7 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
     if terms is not None and masks:
         seen = f"They are masked: the hub's server sees only their sum over at least {terms.threshold} silos."
     floor = f"at least {request.privacy['minCohort']} silos and {request.privacy['minExamples']} rows"
-    if terms is not None and terms.preparing_silos:
+    if terms is not None and terms.preparing_silos and not terms.only_evaluates(site.silo):
         masked = f"They are masked in a sum over {len(terms.preparing_silos)} silos." if masks else seen
         words = f"Counts and sums over this silo's rows, before the training. {masked} Their result goes to every silo"
         yield Statement("Preparation", f"{words}, and is stored with the model. Sums can reveal single rows.")

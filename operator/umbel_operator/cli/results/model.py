@@ -18,6 +18,7 @@ from umbel.common import kept_log
 from umbel.energy.settings import Energy
 from umbel.energy.settings import read as read_energy
 from umbel.errors import CliError
+from umbel.manifest.programs import runs_program
 from umbel.report.page import render
 from umbel_operator import names
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
@@ -126,7 +127,7 @@ def report(
             return page
         if folder is not None:
             raise CliError(f"--export: {job} has no result of an analysis; leave the option out")
-        if live is not None and ("analysis" in live["spec"] or "program" in live["spec"].get("app", {})):
+        if live is not None and runs_program(live["spec"]):
             raise CliError(f"{job}: {volumes.FAULTS['no results']}")
         return render(await job_report.read_report(kube, volume, live, image or volume.image, assumptions))
 

@@ -112,7 +112,7 @@ class Examples:
         return self._loaded
 
     def _splits(self, returned: Any, ctx: Context) -> Any:
-        return splits_of(returned, self._applies_hooks)
+        return splits_of(returned, self._applies_hooks, trains=ctx.role == "Train")
 
 
 def sampler_of_ranks(loader: Loader, ranks: int) -> Any:

@@ -13,13 +13,16 @@ def is_data_module(data: Any) -> bool:
     return any(kind.__name__ == "LightningDataModule" for kind in type(data).__mro__)
 
 
-def splits_of(data: Any, applies_hooks: bool) -> Any:
+def splits_of(data: Any, applies_hooks: bool, *, trains: bool = True) -> Any:
     """Returns (training data, held-out data or None) of a LightningDataModule or a DatasetDict, and anything else as it
-    is. ``applies_hooks``: the caller passes the data module itself to a trainer."""
+    is. ``applies_hooks``: the caller passes the data module itself to a trainer. ``trains``: False in a test silo,
+    whose training data is None."""
     if is_data_module(data):
         if not applies_hooks and (hooks := [name for name in BATCH_HOOKS if _has(data, name)]):
             raise TypeError(f"the data module has `{hooks[0]}`, which its loaders lack; use umbel.lightning.federate")
-        return _loaders(data)
+        return _loaders(data, trains=trains)
+    if isinstance(data, Mapping) and not trains and (found := [name for name in HELD_OUT if name in data]):
+        return None, data[found[0]]
     if isinstance(data, Mapping) and "train" in data:
         held = next((data[name] for name in HELD_OUT if name in data), None)
         if held is not None or (len(data) == 1 and type(data).__name__.endswith("DatasetDict")):
@@ -27,7 +30,7 @@ def splits_of(data: Any, applies_hooks: bool) -> Any:
     return data
 
 
-def _loaders(data: Any) -> tuple[Any, Any]:
+def _loaders(data: Any, *, trains: bool) -> tuple[Any, Any]:
     """Sets the data module up once. A trainer would do it for each call, and a random split would then move held-out
     examples into the training."""
     tests = not _has(data, "val_dataloader") and _has(data, "test_dataloader")
@@ -36,7 +39,7 @@ def _loaders(data: Any) -> tuple[Any, Any]:
         data.setup(stage)
     data.prepare_data = data.setup = data.teardown = _done
     held = data.test_dataloader() if tests else data.val_dataloader() if _has(data, "val_dataloader") else None
-    return data.train_dataloader(), held
+    return data.train_dataloader() if trains else None, held
 
 
 def _done(stage: str = "") -> None:

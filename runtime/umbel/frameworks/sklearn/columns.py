@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from umbel.frameworks.sklearn.fitted_state import parts
+from umbel.sdk.api import Unsupported
 from umbel.sdk.data_names import DataMismatch, is_frame, listed
 from umbel.sdk.reported_metrics import Remark
 
@@ -23,6 +24,19 @@ def name(model: Any, features: Sequence[str]) -> None:
     first = parts(model)[0][1]
     if features and getattr(first, "n_features_in_", None) == len(features) and not hasattr(first, "feature_names_in_"):
         first.feature_names_in_ = np.array(features, dtype=object)
+
+
+def check_classes(classes: Any, declared: Sequence[str]) -> None:
+    """Raises Unsupported if ``classes`` are the declared names, and scikit-learn would sort them into another order."""
+    if classes is None or not declared:
+        return
+    labels, numbers = np.unique(classes).tolist(), list(range(len(declared)))
+    names = [str(label) for label in labels]
+    if labels != numbers and set(names) == set(declared) and names != list(declared):
+        raise Unsupported(
+            f"classes: scikit-learn would sort them as {listed(names)}, but spec.data.classes has {listed(declared)}; "
+            f"give their numbers, classes=range({len(declared)}), as ctx.data.class_numbers makes them"
+        )
 
 
 def check(model: Any, features: Sequence[str]) -> None:

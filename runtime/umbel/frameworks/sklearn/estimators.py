@@ -78,6 +78,7 @@ class Estimators:
         features = self._features or len(ctx.data.features)
         if not features:
             raise Unsupported("the model's inputs are unknown; list them in spec.data.features, or give `features=`")
+        columns.check_classes(self.classes, ctx.data.classes)
         is_estimator = hasattr(self._source, "get_params") and not isinstance(self._source, type)
         model = clone(self._source) if is_estimator else build(self._source, ctx)
         _, last = state.parts(model)[-1]

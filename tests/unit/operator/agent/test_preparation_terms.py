@@ -10,6 +10,7 @@ from unit.operator.agent.silo import client, site_file
 from unit.operator.agent.test_privacy import PLAIN, policy
 
 from umbel.manifest.preparation import USUAL_APP
+from umbel.manifest.programs import runs_program
 from umbel.privacy.terms import NoiseTerms
 from umbel_operator.agent.approvals.details import details
 from umbel_operator.agent.approvals.request import request_of
@@ -45,3 +46,14 @@ def test_the_approval_shows_it_and_no_series_covers_it() -> None:
     assert "before the training" in said
     assert "Model updates" in said
     assert "no series" in obstacle(request, site_file())
+
+
+def test_a_test_silo_is_not_told_that_it_sends_sums() -> None:
+    site = site_file()
+    terms = replace(PLAIN, preparation=USUAL, test_silos={site.silo: {}})
+    assert "before the training" not in str(list(leaving(terms, site, request_of(client(terms=terms.text)))))
+
+
+def test_a_job_that_prepares_with_an_analysis_is_still_a_training() -> None:
+    assert runs_program({"analysis": {}})
+    assert not runs_program({"analysis": {}, "prepare": {"analysis": True}})
