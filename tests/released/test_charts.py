@@ -14,8 +14,11 @@ pytestmark = pytest.mark.system  # helm
 
 
 def names(chart: Path, values: Path) -> set[str]:
-    """Released charts gave a label twice, which Helm lets pass: so no strict parser reads them."""
-    made = charts.helm("template", "umbel", chart, "--namespace=umbel-system", f"--values={values}")
+    """Released charts gave a label twice, which Helm lets pass: so no strict parser reads them.
+
+    The objects of `helm test` are left out. They are made for each test, and an upgrade never sees them.
+    """
+    made = charts.helm("template", "umbel", chart, "--namespace=umbel-system", f"--values={values}", "--skip-tests")
     return {f"{obj['kind']}/{obj['metadata']['name']}" for obj in yaml.safe_load_all(made) if obj}
 
 

@@ -71,6 +71,7 @@ def _alone(app: object, ctx: QuestionContext, index: int) -> dict[str, Any]:
             return describe.describe(silos, context, analysis, index, step)
         if isinstance(step, Glm):
             return models.glm(silos, context, analysis, index, step)
+        assert isinstance(step, Survival)
         return models.cox(silos, context, analysis, index, step)
 
     rules = {"results": "Rounded", "rulesApplyTo": "EachSilo", "minSiloRows": silo_minimum(ctx)}
