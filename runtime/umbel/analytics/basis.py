@@ -18,27 +18,50 @@ def basis(silos: Silos, ctx: ProgramContext, index: int, found: Mapping[str, Any
     in each silo, or in the sum if the rules apply to that.
     """
     count, of_each = int(found["silos"]), silo_minimum(ctx, needed)
-    check_enough(ctx, count, int(found["rows"]), needed)
+    lacking, everyone = why_absent(silos, ctx, index, count)
+    check_enough(ctx, count, int(found["rows"]), needed, lacking)
     result = {"silos": count, "rows": int(found["rows"]), "dropped": published(found["dropped"], ctx.min_examples)}
     if count < len(silos):
         result["rowsNeeded"] = of_each
-        with contextlib.suppress(SilosRefused):  # silos of Umbel 0.2 do not know the question
-            everyone = silos.sum("filtered_rows", step=index)
-            result["leftOut"] = published(everyone["rows"] - found["rows"] - found["dropped"], ctx.min_examples)
-            if everyone["uncounted"]:
-                result["uncountedSilos"] = int(everyone["uncounted"])
-    return result
+    if everyone:
+        result["leftOut"] = published(everyone["rows"] - found["rows"] - found["dropped"], ctx.min_examples)
+        if everyone["uncounted"]:
+            result["uncountedSilos"] = int(everyone["uncounted"])
+    return result | lacking
 
 
-def check_enough(ctx: ProgramContext, silos: int, rows: int, needed: int, unit: str = "rows") -> None:
+def why_absent(silos: Silos, ctx: ProgramContext, index: int, count: int) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Returns ``notCollected`` for the result, and the sum of `filtered_rows`. Both are empty if no silo is absent.
+
+    ``count`` silos take part. ``notCollected`` is None if it is not known.
+    """
+    if count == len(silos):
+        return {}, {}
+    lacking: dict[str, Any] = {"notCollected": None}
+    everyone = {}
+    with contextlib.suppress(SilosRefused):  # silos of Umbel 0.3 do not know the question
+        found, names = silos.sum("not_collected", step=index), sorted((ctx.analysis or {})["columns"])
+        columns = [name for name, absent in zip(names, found["columns"], strict=True) if absent]
+        lacking = {"notCollected": {"silos": int(found["silos"]), "columns": columns}} if columns else {}
+    with contextlib.suppress(SilosRefused):  # and those of Umbel 0.2 do not know this one
+        everyone = silos.sum("filtered_rows", step=index)
+    return lacking, everyone
+
+
+def check_enough(
+    ctx: ProgramContext, silos: int, rows: int, needed: int, lacking: Mapping[str, Any], unit: str = "rows"
+) -> None:
     """Raises ProgramError unless enough silos take part, with enough rows. ``unit``: what ``rows`` counts."""
     of_each, remedy = silo_minimum(ctx, needed), "leave out columns that are often missing, or widen `where`"
+    if absent := lacking.get("notCollected"):
+        which = f"{absent['silos']} of the silos {'has' if absent['silos'] == 1 else 'have'}"
+        remedy = f"{which} not collected {' or '.join(absent['columns'])}, so leave that out of the step"
     if silos < ctx.min_cohort:
         fault = (
             f"only {silos} of the silos {'has' if silos == 1 else 'have'} at least {of_each} usable {unit}, and "
             f"spec.privacy.minCohort is {ctx.min_cohort}"
         )
-        if of_each > silo_minimum(ctx):
+        if of_each > silo_minimum(ctx) and not absent:
             raise ProgramError(f"TooManyParameters: {fault}; use fewer terms, so that fewer {unit} are needed")
         raise ProgramError(f"{fault}; {remedy}")
     if rows < ctx.min_examples:

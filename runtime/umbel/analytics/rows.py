@@ -42,12 +42,17 @@ def _sitting_out(analysis: Analysis, settings: TableSettings) -> Analysis:
     """
     steps = list(analysis.steps)
     for index, step in enumerate(steps if settings.not_collected else ()):
-        used = {own for name in columns_used(analysis, index) for own in (name, *analysis.ancestors(name))}
-        read = {name: column for name, column in analysis.columns.items() if name in used and not column.compute}
-        if absent := [name for name, column in read.items() if settings.lacks(column.from_ or name)]:
+        if absent := columns_lacked(analysis, index, settings):
             nobody = step.settings.model_copy(update={"where": f"`{absent[0]}` is not missing"})
             steps[index] = step.model_copy(update={step.kind: nobody})
     return analysis.model_copy(update={"steps": tuple(steps)})
+
+
+def columns_lacked(analysis: Analysis, index: int, settings: TableSettings) -> list[str]:
+    """Returns the columns that a step needs from the file, and that the silo has not collected."""
+    used = {own for name in columns_used(analysis, index) for own in (name, *analysis.ancestors(name))}
+    read = {name: column for name, column in analysis.columns.items() if name in used and not column.compute}
+    return [name for name, column in read.items() if settings.lacks(column.from_ or name)]
 
 
 def step_of(ctx: QuestionContext, index: int, *kinds: type[Kind]) -> tuple[Analysis, Kind]:

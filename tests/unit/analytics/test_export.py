@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import numpy as np
 import pytest
-from analyses import LUNG, analyse, lung
+from analyses import COHORT, LUNG, analyse, cohort, lung, rounded
 
 from umbel.analytics.report import page
 from umbel.analytics.report.export import export
@@ -19,6 +19,34 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 def rows_of(path):
     return list(csv.reader(path.read_text("utf-8-sig").splitlines()))
+
+
+def said_in(path):
+    return " ".join(node.text for node in ElementTree.parse(path).iter(f"{SVG}text"))
+
+
+def test_the_files_keep_weights_rounding_and_warnings(tmp_path):
+    curves = {"time": "days", "event": "died", "by": "treated", "formula": "treated", "weights": "w"}
+    steps = [
+        {"describe": {"by": "treated", "columns": ["age"], "weights": "w"}},
+        {"glm": {"formula": "cost ~ treated", "weights": "w"}},
+        {"survival": curves | {"weightedCurves": True}},
+        {"survival": curves},
+    ]
+    result = rounded(tmp_path, cohort(), COHORT, *steps, by_silo=True)
+    files = {path.name: path for path in export(result, tmp_path / "paper")}
+    rules, *parts = files.pop("notes.txt").read_text("utf-8").split("\n\n")
+    notes = {part.partition(":")[0]: part for part in parts}
+    assert "Counts are rounded" in rules
+    assert files.keys() <= notes.keys()
+    assert "weighted by w" in notes["1-1-weighted-summary-by-treated.csv"]
+    of_model = [name for name in files if name.startswith("2-") and "heterogeneity" not in name]
+    assert len(of_model) == 4
+    for name in of_model:
+        assert "these standard errors are wrong" in (said_in(files[name]) if name.endswith(".svg") else notes[name])
+    assert "The estimates are rounded." in said_in(files["2-2-coefficients.svg"])
+    assert "weighted by w, and counts are not" in said_in(files["3-2-weighted-survival-with-95-confidence-bands.svg"])
+    assert "are not weighted" in said_in(files["4-2-survival-with-95-confidence-bands.svg"])
 
 
 def test_no_cell_is_a_formula_and_every_figure_stands_alone(tmp_path):

@@ -9,6 +9,7 @@ import pytest
 from analyses import COHORT, cohort, contexts
 
 from umbel import analytics
+from umbel.analytics.report import text
 from umbel.core.questions.in_process import run_in_process
 from umbel.tables.errors import TableError
 from umbel.tables.table import Table
@@ -29,13 +30,39 @@ def test_a_silo_sits_out_the_steps_that_use_the_column(tmp_path, results):
     *silos, last = contexts(tmp_path, table, columns, steps, {"results": results}, table=offer)
     pd.read_csv(last.dataset.path).drop(columns="cost").to_csv(last.dataset.path, index=False)
     silos.append(replace(last, table=offer | {"columns": [*COHORT.keys() - {"cost"}], "notCollected": ["cost"]}))
-    found = run_in_process(analytics.program, analytics.app, silos).result["steps"]
+    result = run_in_process(analytics.program, analytics.app, silos).result
+    found = result["steps"]
+    assert " ".join(text(result).split()).count("The other had not collected cost. That leaves out 150 rows.") == 3
     assert [(step["silos"], step["rows"], step.get("leftOut")) for step in found] == [
         (4, 600, None),
         *[(3, 450, 150)] * 3,
         (4, 600, None),
     ]
     assert found[1]["columns"][0]["all"]["mean"] == pytest.approx(table.cost[table.silo < 3].mean(), abs=0.05)
+
+
+def lacking_and_small(folder, app=analytics.app, **terms):
+    """Of five silos, one lacks the cost, and one has five rows. Returns the console's text."""
+    table = cohort().assign(silo=lambda it: (it.index % 4).where(it.index >= 5, 4))
+    steps = [{"describe": {"columns": ["age"]}}, {"glm": {"formula": "visits ~ cost + age + stage"}}]
+    first, *others = contexts(folder, table, COHORT, steps, **terms)
+    silos = [replace(first, table={"notCollected": ["cost"]}), *others]
+    return " ".join(text(run_in_process(analytics.program, app, silos).result).split())
+
+
+def test_each_reason_for_sitting_out_is_given(tmp_path):
+    said = lacking_and_small(tmp_path)
+    assert "from 4 of 5 silos. The other had fewer than 11 usable rows." in said
+    assert "Of the others, 1 had not collected cost, and 1 had fewer than 15 usable rows." in said
+    said = lacking_and_small(tmp_path, min_cohort=4)
+    assert "minCohort is 4; 1 of the silos has not collected cost, so leave that out of the step" in said
+
+
+def test_with_a_silo_of_an_earlier_release_both_reasons_are_possible(tmp_path):
+    class Earlier(type(analytics.app)):
+        not_collected = None
+
+    assert "had fewer than 15 usable rows, or had not collected a column." in lacking_and_small(tmp_path, Earlier())
 
 
 def test_the_hint_names_no_other_variable(tmp_path):

@@ -7,6 +7,7 @@ import time
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from unit.manifest.test_programs import OWN, manifest
 
 from umbel.aggregation.words import decode, encode
@@ -15,8 +16,10 @@ from umbel.core.questions.engine import ProgramProgress, QuestionEngine
 from umbel.job import parse, resolve
 from umbel.programs.replies import Replies
 from umbel.rounds import events as ev
+from umbel.sdk.questions import Refusal
 from umbel.server.handlers.sessions import Sessions
 from umbel.server.programs.driver import QuestionDriver
+from umbel.server.telemetry.silo_table import SiloTable
 from umbel.server.telemetry.traffic import Traffic
 
 
@@ -118,3 +121,12 @@ async def test_a_small_question_takes_one_message_each_way() -> None:
         driver.take(channel.silo, 1, sent[-1].number, sent[-1].attempt, Answer.from_bytes(sent[-1].body))
     total = (await asked).total()
     assert (decode(total.form, total.words)["n"], len(sent), [len(it.queue) for it in channels]) == (21, 3, [0, 0, 0])
+
+
+@pytest.mark.parametrize(("outcome", "blamed"), [("Complete", False), ("Failed", True)])
+def test_an_unknown_question_is_a_failure_only_if_the_job_fails(outcome: str, blamed: bool) -> None:
+    """An analysis asks silos of an earlier release questions that they do not know, and goes on."""
+    sessions = Sessions(SiloTable(resolve(parse(manifest("abc", app=OWN))), {}))
+    driver = QuestionDriver(inquiry := asking(), 1, sessions, Traffic(), lambda: None)
+    driver.take("a", 1, inquiry.question.number, inquiry.question.attempt, Refusal("UnknownQuestion"))
+    assert bool(sessions.silos.rows(outcome)[0].failure) == blamed

@@ -18,7 +18,7 @@ from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.design import evaluated
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.persons import Headcount
-from umbel.analytics.rows import Batch, Floats, checked, filtered_by, passing, selected, step_of
+from umbel.analytics.rows import Batch, Floats, checked, columns_lacked, filtered_by, passing, selected, step_of
 from umbel.analytics.thresholds import counts_small_silos, rules_on_sum, silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Describe, Glm, Survival, Trees
 from umbel.sdk.questions import QuestionContext, Refusal, question
@@ -277,6 +277,13 @@ class DisclosureQuestions:
         self, ctx: QuestionContext, *, sets: list[list[Any]], basis: Floats, measures: list[Floats]
     ) -> dict[str, Any]:
         return secret_leverages(ctx, _SetMatrix(ctx, sets), basis, measures)
+
+    @question
+    def not_collected(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
+        """Whether the silo sits a step out for columns that it has not collected, and which, in the order of names."""
+        analysis, _ = step_of(ctx, step, Describe, Glm, Survival, Trees)
+        lacked = columns_lacked(analysis, step, table_of(ctx).settings)
+        return {"silos": bool(lacked), "columns": np.isin(sorted(analysis.columns), lacked)}
 
     @question
     def filtered_rows(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:

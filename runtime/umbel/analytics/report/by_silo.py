@@ -6,11 +6,12 @@ from collections.abc import Iterator
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
 from umbel.analytics.report.figures import LINE, effect_axis
-from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term
+from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term, weighting
 from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
 from umbel.report.charts import RIGHT, WIDE
 
 ALL = "all silos"
+OWN_ROWS = "Each silo's estimate comes from its own rows alone, and is rounded."
 SMALLEST, LARGEST = 4, 12  # the side of a silo's square
 
 
@@ -38,6 +39,13 @@ def _measures(found: Json) -> list[str]:
     return [*measures, f"{found['iSquared']:.0%}", number(found["tauSquared"])]
 
 
+def _why_hidden(words: Wording, step: Json, kind: str) -> str:
+    causes = [f"it rests on fewer than {words.least} {words.unit} or events"]
+    causes += ["its rows do not fit the same model"] * (kind != "mean")
+    causes += ["the silo had not collected a column"] * bool((step.get("cox") or step).get("notCollected"))
+    return f"{HIDDEN} Suppressed: {', or '.join(causes)}."
+
+
 def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
     entries, ratio, kind = _terms(words, step)
     if not entries:
@@ -50,10 +58,9 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
         ]
         if found := entry["heterogeneity"]:
             measures.append([label, *_measures(found), found["mostDifferent"] or ""])
-    notes = ["Each silo's estimate comes from its own rows alone, and is rounded."]
+    notes = [OWN_ROWS, *weighting(words, step.get("cox") or step)]
     if any(HIDDEN in row for row in rows):
-        model = ", or its rows do not fit the same model" * (kind != "mean")
-        notes.append(f"{HIDDEN} Suppressed: it rests on fewer than {words.least} {words.unit} or events{model}.")
+        notes.append(_why_hidden(words, step, kind))
     yield ReportTable(f"{kind.capitalize()}s by silo", ["", "rows", f"{kind} (95% CI)"], rows, notes)
     if measures:
         notes = [
@@ -65,14 +72,19 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
 
 def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
     entries, ratio, kind = _terms(words, step)
+    result = step.get("cox") or step
+    model = [f"Model: {result['formula']}."] if "formula" in result else []
+    context = [*model, words.basis(result), *weighting(words, result), OWN_ROWS]
     for label, entry in entries:
         if any(row["estimate"] is not None for row in entry["silos"]):
             note = "A square's area grows with the silo's precision. The diamond is the estimate from the pooled rows."
             if found := entry["heterogeneity"]:
                 said = "Heterogeneity: Q = {}, {} df, p = {}, I² = {}, tau² = {}.".format(*_measures(found))
                 note = f"{said.replace('= <', '< ')} {note}"
-            height = LINE * (len(entry["silos"]) + 2) + 24
-            yield ReportFigure(f"By silo, {label}", WIDE, height, list(_forest(entry, ratio, kind)), note=note)
+            if any(row["estimate"] is None for row in entry["silos"]):
+                note += f" {_why_hidden(words, step, kind)}"
+            height, body = LINE * (len(entry["silos"]) + 2) + 24, list(_forest(entry, ratio, kind))
+            yield ReportFigure(f"By silo, {label}", WIDE, height, body, note=note, context=context)
 
 
 def _forest(entry: Json, ratio: str | None, kind: str) -> Iterator[str]:

@@ -50,7 +50,8 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
     rows = [row + [""] * (len(head) - len(row)) for row in rows]
-    title = f"Summary by {words.label(step['by'])}" if groups else "Summary"
+    title = "Weighted summary" if step.get("weights") else "Summary"
+    title += f" by {words.label(step['by'])}" if groups else ""
     return ReportTable(title, head, rows, [*words.hidden(rows), *notes, *_comparison_notes(words, step)])
 
 

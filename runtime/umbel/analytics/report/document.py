@@ -9,8 +9,8 @@ from dataclasses import replace
 from umbel.analytics.report import by_silo, figures, survival_figure
 from umbel.analytics.report.console import TABLES
 from umbel.analytics.report.drawing import ReportFigure
-from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS
-from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording
+from umbel.analytics.report.model_tables import COX, HAZARD_RATIO, RATIOS
+from umbel.analytics.report.wording import Json, ReportTable, Wording
 from umbel.common.silo_rows import SiloRow
 from umbel.report import parts
 from umbel.report.charts import WIDTH
@@ -49,16 +49,9 @@ def page(name: str, result: Json, silos: Sequence[SiloRow] = ()) -> str:
 def _section(words: Wording, number: int, step: Json) -> str:
     if "failed" in step:
         return parts.section(words.heading(number, step), words.basis(step), [])
-    shown, note = _pooled(words, step), ""
-    if step["step"] == "describe" and isinstance(shown[-1], ReportFigure):
-        note = "Bins with an open end are given under the axis."
-        if words.is_rounded:
-            note += f" Small bins are merged with their neighbors. {HIDDEN} marks a suppressed bin."
-        elif words.least > 1:
-            note += (
-                f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
-                f"{words.least} missing values, they count in the last bin. {HIDDEN} marks a suppressed bin."
-            )
+    shown = _pooled(words, step)
+    has_histograms = step["step"] == "describe" and isinstance(shown[-1], ReportFigure)
+    note = figures.about_bins(words) if has_histograms else ""
     section = parts.section(words.heading(number, step), words.basis(step), _markup(shown)) + _note(note)
     if own := _markup(_by_silo(words, step)):
         section += parts.section(f"{words.heading(number, step)}, by silo", "", own)
@@ -83,10 +76,11 @@ def _pooled(words: Wording, step: Json) -> list[ReportTable | ReportFigure]:
     if step["step"] == "describe":
         return [*tables, *figures.histograms(words, step)]
     if step["step"] == "glm":
-        return [*tables, *figures.forest(words, step, RATIOS.get(step["family"]))]
+        return [*tables, *figures.forest(words, step, RATIOS.get(step["family"]), tables[0])]
     if step["step"] == "survival":
         first = replace(tables[0], notes=[*tables[0].notes, *survival_figure.missing_curves(words, step)])
-        forest = figures.forest(words, step["cox"], HAZARD_RATIO) if step["cox"] else ()
+        models = [table for table in tables if table.title.startswith(COX)]
+        forest = figures.forest(words, step["cox"], HAZARD_RATIO, models[0]) if models else ()
         return [first, *survival_figure.curves(words, step), *tables[1:], *forest]
     return [tables[0], figures.importances(words, step), figures.learning_curve(step)]
 

@@ -14,7 +14,8 @@ LONGEST = 44  # characters of a label
 class ReportFigure:
     """A figure, for the report or for a file of its own.
 
-    ``body`` has its SVG elements, and ``legend`` the name and the CSS class of each series.
+    ``body`` has its SVG elements, and ``legend`` the name and the CSS class of each series. ``context`` is what the
+    report says elsewhere, and what a file of its own has to add to ``note``.
     """
 
     title: str
@@ -23,6 +24,7 @@ class ReportFigure:
     body: Sequence[str]
     legend: Sequence[tuple[str, str]] = ()
     note: str = ""
+    context: Sequence[str] = ()
 
 
 def color(number: int) -> str:

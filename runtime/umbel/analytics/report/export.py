@@ -1,6 +1,7 @@
 """The report's tables as CSV files, and its figures as SVG files that need nothing else.
 
-They have the report's rounded numbers, which reveal less than those of result.json.
+They have the report's rounded numbers, which reveal less than those of result.json. A CSV file is only a table, so what
+the report says about it goes into notes.txt.
 """
 
 from __future__ import annotations
@@ -45,13 +46,22 @@ def export(result: Json, folder: Path) -> list[Path]:
 
 def _files(result: Json) -> Iterator[tuple[str, bytes]]:
     words = Wording(result)
+    notes = [f"These notes belong to the tables and figures in this folder. {words.rules()}"]
     for number, step in enumerate(result["steps"], 1):
+        notes += ["", "", words.heading(number, step), words.basis(step)]
         for place, part in enumerate(() if "failed" in step else exhibits(words, step), 1):
             name = "-".join([str(number), str(place), *re.findall(r"\w+", part.title.partition(":")[0].lower()[:50])])
             if isinstance(part, ReportTable):
                 yield f"{name}.csv", _csv(part).encode("utf-8-sig")  # Excel needs the mark to recognize UTF-8
+                notes += ["", f"{name}.csv: {part.title}", *part.notes]
             else:
                 yield f"{name}.svg", _svg(part).encode()
+                notes += ["", f"{name}.svg: {part.title}", _caption(part)]
+    yield "notes.txt", "".join(f"{NOT_XML.sub(' ', line)}\n" for line in notes).encode()
+
+
+def _caption(figure: ReportFigure) -> str:
+    return " ".join(filter(None, [*figure.context, figure.note]))
 
 
 def _csv(table: ReportTable) -> str:
@@ -72,7 +82,7 @@ def _inert(cell: str) -> str:
 
 
 def _svg(figure: ReportFigure) -> str:
-    """Puts the title and the legend above the drawing, and the note below it."""
+    """Puts the title and the legend above the drawing, and the caption below it."""
     body, x, y = [f'<text class="ink" y="12">{html.escape(figure.title)}</text>'], figure.width, LINE
     for name, css in figure.legend:
         length = 30 + CHARACTER * len(name)
@@ -82,7 +92,7 @@ def _svg(figure: ReportFigure) -> str:
         x += length
     body.append(f'<g transform="translate(0 {y + MARGIN})">{"".join(figure.body)}</g>')
     y += MARGIN + figure.height
-    for sentence in textwrap.wrap(figure.note, figure.width // CHARACTER):
+    for sentence in textwrap.wrap(_caption(figure), figure.width // CHARACTER):
         y += LINE
         body.append(f'<text y="{y}">{html.escape(sentence)}</text>')
     width, height = figure.width + 2 * MARGIN, y + 2 * MARGIN

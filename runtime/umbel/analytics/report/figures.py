@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.model_tables import MOST_FEATURES, effect, effects, term
-from umbel.analytics.report.wording import HIDDEN, Json, Wording, count, p_value
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, p_value
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 
 LINE = 22  # pixels of a row in a forest plot or a bar chart
@@ -45,7 +45,21 @@ def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
         if any(_is_closed(bar) for _, _, bins in series for bar in bins):
             legend = [(name, css) for name, css, _ in series if "by" in step]
             body = [*_bars(series), *_tails(series)]
-            yield ReportFigure(words.label(column["name"]), WIDTH, HEIGHT + TAIL * len(series), body, legend)
+            is_hidden = any(bar["share"] is None for _, _, bins in series for bar in bins)
+            note, context = f"{HIDDEN} marks a suppressed bin." * is_hidden, [words.basis(step), about_bins(words)]
+            height = HEIGHT + TAIL * len(series)
+            yield ReportFigure(words.label(column["name"]), WIDTH, height, body, legend, note, context)
+
+
+def about_bins(words: Wording) -> str:
+    said = "Bins with an open end are given under the axis."
+    if words.is_rounded:
+        return f"{said} Small bins are merged with their neighbors, and counts are rounded to multiples of five."
+    merged = (
+        f" Bins with fewer than {words.least} rows are merged with their neighbors. If a column has fewer than "
+        f"{words.least} missing values, they count in the last bin."
+    )
+    return said + merged * (words.least > 1)
 
 
 def _is_closed(bar: Json) -> bool:
@@ -98,8 +112,8 @@ def _tails(series: Sequence[tuple[str, str, Sequence[Json]]]) -> Iterator[str]:
                 yield text(WIDTH - RIGHT, y, f"{bar['low']:.10g} or more: {share} →", "end", style)
 
 
-def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFigure]:
-    """Yields the forest plot of a model's coefficients. Ratios are drawn on a logarithmic axis."""
+def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -> Iterator[ReportFigure]:
+    """Yields the forest plot of the coefficients in a model's ``table``. Ratios are drawn on a logarithmic axis."""
     rows = effects(model)
     if not rows:
         return
@@ -116,7 +130,9 @@ def forest(words: Wording, model: Json, ratio: str | None) -> Iterator[ReportFig
             text(WIDE - RIGHT, y + 4, p_value(row["p"]), "end", "ink"),
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
-    yield ReportFigure(caption, WIDE, bottom + 24, body)
+    basis = [words.basis(model)] if "family" in model else []  # a Cox model has its own among the notes
+    context = [f"{table.title}.", *basis, *table.notes, "The estimates are rounded." * words.is_rounded]
+    yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
 
 
 def effect_axis(

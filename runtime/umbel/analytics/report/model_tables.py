@@ -11,6 +11,7 @@ from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wo
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
 HAZARD_RATIO = "hazard ratio"
+COX = "Cox model"
 NOT_REACHED = "NR"
 MOST_FEATURES = 20
 HYPOTHESES = {"AllZero": "all coefficients are 0", "Linear": "the spline is linear"}
@@ -84,13 +85,14 @@ def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
         yield ReportTable("Joint Wald tests", ["", "null hypothesis", "chi-squared", "df", "p"], rows)
 
 
-def _weighting(words: Wording, model: Json, sandwich: str) -> Iterator[str]:
+def weighting(words: Wording, model: Json) -> Iterator[str]:
+    """Yields the notes on a model's weights, and on the kind of its standard errors."""
     if model.get("weights"):
         yield f"Weighted by {words.label(model['weights'])}."
     if model.get("clustered"):
         yield "Standard errors are clustered by person."
     elif model.get("robust"):
-        yield f"Robust standard errors ({sandwich})."
+        yield f"Robust standard errors ({'HC0' if 'family' in model else 'Lin and Wei'})."
     elif model.get("weights"):
         yield "For propensity or sampling weights these standard errors are wrong; set `robust: true`."
 
@@ -129,9 +131,20 @@ def glm(words: Wording, step: Json) -> Iterator[ReportTable]:
         "offset": f"Offset: {step['offset']}.",
     }
     notes = [note for key, note in said.items() if step[key] is not None and step[key] is not False]
-    notes += _weighting(words, step, "HC0")
+    notes += weighting(words, step)
     yield _coefficients(words, f"{MODELS[step['family']]}: {step['formula']}", step, RATIOS.get(step["family"]), notes)
     yield from _joint_tests(words, step)
+
+
+def about_curves(words: Wording, step: Json) -> Iterator[str]:
+    """Yields the notes on persons and weights, which hold for the tables and for the figure."""
+    if step.get("repeated"):
+        yield "Some persons have several rows, so there are no confidence intervals and no log-rank test."
+    if step.get("weights"):
+        weighted = f"Curves and medians are weighted by {words.label(step['weights'])}, and counts are not"
+        yield f"{weighted}." + " Intervals and the test use robust variances." * (not step.get("repeated"))
+    elif step["cox"] and step["cox"].get("weights"):
+        yield "The curves and the log-rank test are not weighted; only the Cox model is."
 
 
 def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
@@ -153,15 +166,9 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
         )
     if words.is_rounded:
         notes.append(f"Medians and their limits are rounded to multiples of {step['interval']:g}.")
-    if step.get("repeated"):
-        notes.append("Some persons have several rows, so there are no confidence intervals and no log-rank test.")
     if any(" to " in row[3] for row in rows):
         notes.append("A median that is given as a range contains the median of the exact times.")
-    if step.get("weights"):
-        weighted = f"Curves and medians are weighted by {words.label(step['weights'])}, and counts are not"
-        notes.append(f"{weighted}." + " Intervals and the test use robust variances." * (not step.get("repeated")))
-    elif step["cox"] and step["cox"].get("weights"):
-        notes.append("The curves and the log-rank test are not weighted; only the Cox model is.")
+    notes += about_curves(words, step)
     if step["crowded"]:
         remedy = "If their times differ, set a smaller `interval`: this one can distort the medians and the test."
         notes.append(f"Many of the events fall into one interval. {remedy}")
@@ -181,10 +188,10 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
     if cox := step["cox"]:
         events = "" if cox["events"] is None else f" {cox['events']:,} events."
         stratified = "Stratified by silo, so it differs from a model with one baseline hazard. Ties by Efron's method."
-        notes = [words.basis(cox) + events, stratified, event, *_weighting(words, cox, "Lin and Wei")]
+        notes = [words.basis(cox) + events, stratified, event, *weighting(words, cox)]
         if words.is_rounded and "proportionalHazards" not in cox:
             notes.append("No test of proportional hazards: it needs a model without weights or robust errors.")
-        yield _coefficients(words, f"Cox model: {cox['formula']}", cox, HAZARD_RATIO, notes)
+        yield _coefficients(words, f"{COX}: {cox['formula']}", cox, HAZARD_RATIO, notes)
         yield from _joint_tests(words, cox)
         yield from _proportional_hazards(words, cox)
 
@@ -234,7 +241,7 @@ def _survival_at_times(words: Wording, step: Json) -> Iterator[ReportTable]:
                 )
                 rows.append([f" {entry['time']:.12g}", estimate, at_risk(entry)])
     if rows:
-        notes = ["At risk are the rows whose time is later.", *words.hidden(rows)]
+        notes = ["At risk are the rows whose time is later.", *about_curves(words, step), *words.hidden(rows)]
         yield ReportTable(
             "Survival at fixed times", [words.label(step["time"]), "survival (95% CI)", "at risk"], rows, notes
         )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
-from umbel.analytics.report.model_tables import at_risk, survival_at
+from umbel.analytics.report.model_tables import about_curves, at_risk, survival_at
 from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_value
 from umbel.report.charts import nice_ticks
 
@@ -47,8 +47,11 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
         for entry in ({"time": 0, "atRisk": curve["rows"]}, *(it for it in curve.get("times", ()) if it["time"])):
             body.append(text(x(entry["time"]), y, at_risk(entry), css="ink"))
     legend, height = [(name, css) for name, css, _ in drawn], BASE + 66 + ROW * len(counted)
-    title = "Survival with 95% confidence bands" if _has_bands(step) else "Survival"
-    yield ReportFigure(title, WIDTH, height, body, legend, _explanation(words))
+    title = "Weighted survival" if step.get("weights") else "Survival"
+    title += " with 95% confidence bands" * _has_bands(step)
+    event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
+    context = [words.basis(step), event, *about_curves(words, step), *missing_curves(words, step)]
+    yield ReportFigure(title, WIDTH, height, body, legend, _explanation(words), context)
 
 
 def missing_curves(words: Wording, step: Json) -> list[str]:

@@ -117,10 +117,7 @@ class Wording:
         rows = f"About {rows}" if self.is_rounded else rows
         said = [f"{rows} rows{persons}{where}, from {step['silos']} of {self.result['silos']} silos."]
         if absent:
-            adjusted = ", or the same outcome in all" if step.get("adjustForSilo") else ""
-            needed = step.get("rowsNeeded", self.least)
-            few = f"fewer than {needed}" if needed > 1 else "no"
-            said.append(f"The other{'s' * (absent > 1)} had {few} usable {self.unit}{adjusted}.")
+            said.append(self._why_absent(step, absent))
         if step.get("leftOut", 0) != 0:
             said.append(f"That leaves out {self._left_out(step)}.")
         if (dropped := step.get("dropped", 0)) != 0:
@@ -136,6 +133,17 @@ class Wording:
         if step.get("unchecked"):
             said.append("Not checked for rows that it sets apart, because a silo runs an earlier release.")
         return " ".join([*said, *self._withheld(step.get("withheld", ()))])
+
+    def _why_absent(self, step: Json, absent: int) -> str:
+        needed, others = step.get("rowsNeeded", self.least), f"The other{'s' * (absent > 1)}"
+        small = f"had {f'fewer than {needed}' if needed > 1 else 'no'} usable {self.unit}"
+        small += ", or the same outcome in all" * bool(step.get("adjustForSilo"))
+        if not (lacking := step.get("notCollected")):
+            return f"{others} {small}{', or had not collected a column' * ('notCollected' in step)}."
+        lacks = f"had not collected {' or '.join(map(self.label, lacking['columns']))}"
+        if rest := absent - lacking["silos"]:
+            return f"Of the others, {lacking['silos']} {lacks}, and {rest} {small}."
+        return f"{others} {lacks}."
 
     def _withheld(self, parts: Sequence[Json]) -> Iterator[str]:
         names = [

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from umbel.analytics.basis import check_enough
+from umbel.analytics.basis import check_enough, why_absent
 from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.numbers import COUNT_STEP, rounded_counts, to_five
 from umbel.analytics.thresholds import silo_minimum
@@ -22,7 +22,8 @@ def rounded_basis(
     """Is `umbel.analytics.basis.basis` with rounded counts. ``found`` has the sums of `questions.used_rows`."""
     used, count, least = found["used"], int(found["silos"]), ctx.min_examples
     unit = "persons" if found["personSilos"] else "rows" if count else "rows or persons"
-    check_enough(ctx, count, int(used[PERSONS, KEPT]), needed, unit)
+    lacking, everyone = why_absent(silos, ctx, index, count)
+    check_enough(ctx, count, int(used[PERSONS, KEPT]), needed, lacking, unit)
     result: dict[str, Any] = {"silos": count, "rows": max(COUNT_STEP, int(to_five(used[ROWS, KEPT])))}
     result["dropped"] = rounded_counts(used[:, DROPPED], least)
     if found["personSilos"]:
@@ -30,13 +31,13 @@ def rounded_basis(
         result["personSilos"] = int(found["personSilos"])
     if count < len(silos):
         result["rowsNeeded"] = silo_minimum(ctx, needed)
-        everyone = silos.sum("filtered_rows", step=index)
+    if everyone:
         rows = rounded_counts(np.full(2, everyone["rows"] - used[ROWS].sum()), least)
         if not everyone["uncounted"]:
             result["leftOut"] = rows
         elif rows:
             result |= {"leftOut": None, "leftOutAtLeast": rows - COUNT_STEP}
-    return result
+    return result | lacking
 
 
 def has_repeats(found: Mapping[str, Any]) -> bool:

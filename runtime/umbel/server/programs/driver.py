@@ -30,7 +30,7 @@ from umbel.wire.transport import Broadcast
 INLINE_PAYLOAD = 256 * 1024  # bytes; a larger one would hold up the session's other messages
 
 # The reasons of Umbel's own refusals. All others say that the silo's data does not allow an answer.
-BY_CODE = (QUESTION_FAILED, "ProcessDied", "UnknownQuestion", "InvalidPayload", "InvalidAnswer", "AnswerTooLarge")
+BY_CODE = (QUESTION_FAILED, "ProcessDied", "InvalidPayload", "InvalidAnswer", "AnswerTooLarge")
 BY_POLICY = ("NotApproved", "ResultChanged", "TooManyQuestions", "PayloadTooLarge")
 
 
@@ -138,6 +138,9 @@ class QuestionDriver:
 
     def _note(self, silo: str, answer: Answer | Refusal, failure: Failure | None) -> None:
         silos = self._sessions.silos
+        if isinstance(answer, Refusal) and answer.reason == "UnknownQuestion":
+            silos.refused(silo, failure or Failure(CODE))  # a program may expect that of an earlier release, and go on
+            return
         if isinstance(answer, Refusal) and (failure or answer.reason in BY_CODE):
             silos.failed(silo, QUESTION, failure or Failure(CODE))
             return
