@@ -128,5 +128,6 @@ def test_an_unknown_question_is_a_failure_only_if_the_job_fails(outcome: str, bl
     """An analysis asks silos of an earlier release questions that they do not know, and goes on."""
     sessions = Sessions(SiloTable(resolve(parse(manifest("abc", app=OWN))), {}))
     driver = QuestionDriver(inquiry := asking(), 1, sessions, Traffic(), lambda: None)
+    inquiry.advance(0)
     driver.take("a", 1, inquiry.question.number, inquiry.question.attempt, Refusal("UnknownQuestion"))
     assert bool(sessions.silos.rows(outcome)[0].failure) == blamed
