@@ -60,10 +60,29 @@ def test_a_pooled_rmse_is_not_passed_off_as_a_mean():
     assert "no held-out example has a value for error" in found.remarks[0].text
 
 
-@pytest.mark.parametrize(("metric", "fault"), [(np.sum, "is not divided"), (lambda rows: 2.0, "does not come from")])
+def shuffled_data_of_its_own():
+    generator = np.random.default_rng(0)
+    return lambda rows: np.mean([batch.mean() for batch in np.array_split(generator.permutation(VALUES[:600]), 7)])
+
+
+@pytest.mark.parametrize(
+    ("metric", "fault"),
+    [
+        (np.sum, "is not divided"),
+        (lambda rows: np.sum(rows) / 10**5, "is not divided"),
+        (lambda rows: 2.0, "does not come from"),
+        (lambda rows: 2e-5, "does not come from"),
+        (shuffled_data_of_its_own(), "does not come from"),
+    ],
+)
 def test_what_is_no_mean_of_the_given_examples_is_refused(metric, fault):
     with pytest.raises(umbel.Unsupported, match=f"the error {fault}"):
         by_example(lambda rows: {"error": metric(rows)}, VALUES[:9], RANGES)
+
+
+def test_a_smoothed_dice_of_zero_is_a_mean():
+    found = by_example(lambda rows: {"dice": 1e-6 / (len(rows) + 1e-6)}, VALUES[:9], {"dice": (0, 1)})
+    assert found["dice"].shares == pytest.approx([0, 1], abs=1e-6)
 
 
 @pytest.mark.parametrize("masks", [{}, {"secureAggregation": "Quorum"}])

@@ -30,6 +30,7 @@ from umbel.sdk.reported_metrics import NotANumber, Remark, WithRemarks, as_float
 _LOWEST, *_EDGES, _HIGHEST = pooled.bins_of(np.array([0, *counts.EDGES, 1]))
 ROUNDING = 1e-3  # allows for a small number that a script adds to its divisor
 COPIES = 2
+SAME_SUM = 1e-4  # allows for the order in which a script adds its values
 SAME_VALUE = 0.01  # allows for a mean of batches, of which the last is smaller
 ONE_AT_A_TIME = (
     "under differential privacy `evaluate` gets one held-out example at a time, so all its labels are the same; leave "
@@ -76,7 +77,7 @@ def by_example(
     """
     totals: dict[str, Any] = {name: np.zeros(counts.size_of(name)) for name in wanted if name != ACCURACY}
     by_row: dict[str, Any] = {}  # the same counts, with a weight of 1 for each row
-    units, rows, checked, returned = 0, 0, set[str](), {}
+    units, rows, checked, returned = 0, 0, set[tuple[str, bool]](), {}
     evaluate = partial(_metrics, evaluate, [*counts.SIZES, *wanted])
     for unit in _units_of(held_out, persons):
         units, rows = units + 1, rows + len(unit)
@@ -87,8 +88,8 @@ def by_example(
                     _check_counts(evaluate, example, name)
                 totals[name] = totals.get(name, 0) + own / len(unit)
                 by_row[name] = by_row.get(name, 0) + own
-                if name not in checked and _is_telling(name, mean := _mean(returned, name)):
-                    checked.add(name)
+                if _is_telling(mean := _mean(returned, name)) and (kind := (name, _is_tiny(name, mean))) not in checked:
+                    checked.add(kind)
                     _check_mean(evaluate, example, name, mean)
     if not units:
         return {}
@@ -177,12 +178,15 @@ def _mean(metrics: Any, name: str) -> float | None:
     return None if math.isnan(number) else number
 
 
-def _is_telling(name: str, mean: float | None) -> bool:
+def _is_telling(mean: float | None) -> bool:
     """Whether `_check_mean` can learn from this value. It does not depend on the range, which the hub chooses: a
     refusal must not tell whether a value is in it."""
-    if mean is None or not math.isfinite(mean):
-        return False
-    return 0 < mean < 1 - ROUNDING if name == ACCURACY else min(abs(mean), abs(mean - 1)) > ROUNDING
+    return mean is not None and math.isfinite(mean) and mean != 0 and abs(mean - 1) > ROUNDING
+
+
+def _is_tiny(name: str, mean: Any) -> bool:
+    """Such a value may be a rounding error, or what smoothing adds to a Dice of 0. Both depend on the batch's size."""
+    return name != ACCURACY and bool(abs(mean) <= ROUNDING)
 
 
 def _check_counts(evaluate: Evaluate, example: Example, name: str) -> None:
@@ -199,13 +203,19 @@ def _check_mean(evaluate: Evaluate, example: Example, name: str, mean: Any) -> N
     """An example can be partly right, as a sentence or an image with a label for each pixel is. But such a value also
     comes from a script that divides by the size of its whole dataset, or that reads data of its own."""
     more = _mean(evaluate(example(COPIES + 1)), name)
-    if more is None or not math.isclose(more, mean, rel_tol=0.1):
+    if more is None or (
+        math.isclose(more / (COPIES + 1), mean / COPIES, rel_tol=SAME_VALUE)
+        if _is_tiny(name, mean)
+        else not math.isclose(more, mean, rel_tol=0.1)
+    ):
         raise refusal(refusals.NO_SHARE, f"{name} is not divided by the number of examples that it got")
     try:
-        without = _mean(evaluate([]), name)
+        without, again = (_mean(evaluate([]), name) for _ in range(2))
     except Exception:  # a script that reads its batches may fail in any way without one
         return
-    if without in (mean, more):  # the second, if it keeps counting from call to call
+    # Data of its own give the same value, or varying ones if they are shuffled. A script that keeps counting from call
+    # to call repeats its last value.
+    if without != again or any(without and math.isclose(without, it, rel_tol=SAME_SUM) for it in (mean, more)):
         raise refusal(refusals.NO_SHARE, f"{name} does not come from these examples")
 
 
