@@ -17,6 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import umbel
 from umbel.frameworks.torch.dp_sgd import clipping, factors
+from umbel.frameworks.torch.dp_sgd.units import ExampleStack, UnitGroup
 from umbel.privacy.budget import Allowance
 
 from .scripts import DATA, Silo, network, sgd
@@ -202,6 +203,16 @@ def test_terms_that_cancel_cannot_hide_a_norm():
     found, total = factors.Factors(inputs, at_outputs), torch.zeros(50, 50)
     found.add_to(total, torch.tensor([True]), 1 / found.norms())
     assert total.norm() <= 1
+
+
+@pytest.mark.parametrize(("value", "norm"), [(1e9, 1), (3.7e22, 0)])
+def test_a_huge_gradient_keeps_the_bound(value, norm):
+    """The second needs a scale of 7e-46, which float32 would round to twice that."""
+    rows = torch.zeros(2, 1, 8)
+    rows[0, 0, 0] = value
+    gradients = clipping.ClippedGradients(torch.nn.Linear(8, 8, False), lambda model, x: model(x)[0, 0] * x[0, 0], 1.0)
+    gradients.add(UnitGroup([1, 1], [ExampleStack([0, 1], rows)]), totals := gradients.zeros())
+    assert totals[0].norm() == pytest.approx(norm, abs=1e-5)
 
 
 def test_a_batch_with_large_activations_is_computed_in_parts(monkeypatch):

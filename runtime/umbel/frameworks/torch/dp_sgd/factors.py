@@ -125,12 +125,14 @@ class Factors:
         return cls(torch.cat(inputs, 1), torch.cat(at_outputs, 1))
 
     def norms(self) -> Tensor:
-        """Returns a close upper bound on the norm of each example's gradient."""
+        """Returns a close upper bound on the norm of each example's gradient. Like that of a built gradient, it is
+        infinite if its square overflows: the scale for such a norm could not be held exactly."""
         embeds = self.inputs.dim() == 2
         of_inputs = self.inputs[:, :, None] == self.inputs[:, None] if embeds else _inner_products(self.inputs)
         products = of_inputs * _inner_products(self.at_outputs)
         terms = products.diagonal(dim1=1, dim2=2).sqrt().sum(1)
-        return (products.sum((1, 2)).clamp(min=0) + CANCELLING * terms.square()).sqrt()
+        squares = products.sum((1, 2)).clamp(min=0) + CANCELLING * terms.square()
+        return squares.masked_fill(squares > torch.finfo(self.at_outputs.dtype).max, torch.inf).sqrt()
 
     def add_to(self, total: Tensor, counted: Tensor, scales: Tensor) -> None:
         """Adds the gradients of the ``counted`` examples, each multiplied by one of the ``scales``."""
