@@ -263,7 +263,7 @@ class ProgramContext:
         min_examples: The minimum number of examples behind a released value, from ``spec.privacy.minExamples``.
         min_cohort: The minimum number of silos behind a released value, from ``spec.privacy.minCohort``.
         state: What the program last gave to `save`, also before a crash. It is empty at first.
-        named_silos: The silos' names if the job has ``spec.results.bySilo``, and otherwise none.
+        named_silos: The silos' names if the job has ``spec.results.bySilo``. A preparation never has them.
 
     Example:
         With the ``ages.py`` of `umbel.question`:

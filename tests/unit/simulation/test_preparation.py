@@ -19,6 +19,8 @@ from umbel.errors import UmbelError
 from umbel.job import JobError, load, resolve
 from umbel.manifest.preparation import program_job
 from umbel.privacy.terms import JobTerms
+from umbel.server.programs.folder import ProgramFolder
+from umbel.server.programs.process import ProgramProcess
 
 SILOS = ["north", "south", "west"]
 DATA = {"features": ["age", "time"], "classes": ["well", "ill"]}
@@ -138,6 +140,16 @@ def test_an_analysis_prepares_a_training(tmp_path: Path) -> None:
     analysis = {"columns": {"outcome": {"levels": ["well", "ill"], "other": True}, "time": {}}}
     analysis["steps"] = [{"describe": {"columns": ["time"]}}]  # type: ignore[assignment]
     assert "120" in json.dumps(result_in(simulated(tmp_path, {"analysis": True}, analysis=analysis))["steps"])
+
+
+def test_a_preparation_has_no_estimates_by_silo(tmp_path: Path) -> None:
+    """The other silos would get them. The server's program names a silo only if it is given the names."""
+    tables(tmp_path)
+    more = {"analysis": {"columns": {"age": {}}, "steps": [{"describe": {}}]}, "results": {"bySilo": True}}
+    assert "north" not in json.dumps(umbel.read_names(simulated(tmp_path, {"analysis": True}, **more)).prepared)
+    spec = program_job(resolve(load(tmp_path / "job.yaml"))).spec
+    assert spec.results.by_silo, "the silos compare it with their terms"
+    assert ProgramProcess(spec, [], ProgramFolder(tmp_path, "uid"))._setup["context"]["named_silos"] == []
 
 
 def test_a_script_takes_its_shape_from_a_program(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 
 from umbel.errors import UmbelError
 from umbel.job import Spec
+from umbel.manifest.merging import PREPARATION_KEY
 from umbel.rounds import reasons
 from umbel.sdk.questions import ProgramError, SilosRefused
 from umbel.server.programs.driver import QuestionDriver
@@ -38,6 +39,8 @@ class ProgramProcess:
     def __init__(self, spec: Spec, paths: Sequence[str], folder: ProgramFolder) -> None:
         self._child: Child | None = None
         self._folder = folder
+        # A preparation's result goes to every silo and into the model's file, which no consent by silo covers.
+        by_silo = spec.results.by_silo and PREPARATION_KEY not in spec.app.config
         self._setup = {
             "program": spec.app.program,
             "paths": list(paths),
@@ -50,7 +53,7 @@ class ProgramProcess:
                 "analysis": spec.analysis_json(),
                 "min_examples": spec.privacy.min_examples,
                 "min_cohort": spec.privacy.min_cohort,
-                "named_silos": [silo.name for silo in spec.silos if spec.results.by_silo],
+                "named_silos": [silo.name for silo in spec.silos if by_silo],
             },
         }
 
