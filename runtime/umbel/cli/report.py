@@ -28,7 +28,7 @@ from umbel.runner.reporting import write_report
     "folder",
     type=click.Path(path_type=Path),
     metavar="FOLDER",
-    help="For an analysis: also write each table as CSV and each figure as SVG into this folder.",
+    help="For an analysis: also write each table as CSV, each figure as SVG, and notes.txt into this folder.",
 )
 def report_command(directory: Path, energy: Path | None, out: Path | None, folder: Path | None) -> int:
     """Write the report of the run in DIR again.

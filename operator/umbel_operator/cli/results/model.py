@@ -84,7 +84,7 @@ def ls(all_namespaces: bool, namespace: str | None, kubeconfig: Path | None, con
     "folder",
     type=click.Path(path_type=Path),
     metavar="FOLDER",
-    help="For an analysis: also write each table as CSV and each figure as SVG into this folder.",
+    help="For an analysis: also write each table as CSV, each figure as SVG, and notes.txt into this folder.",
 )
 @click.option(
     "--energy",

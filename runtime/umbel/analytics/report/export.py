@@ -85,7 +85,7 @@ def _svg(figure: ReportFigure) -> str:
     """Puts the title and the legend above the drawing, and the caption below it."""
     body, x, y = [f'<text class="ink" y="12">{html.escape(figure.title)}</text>'], figure.width, LINE
     for name, css in figure.legend:
-        length = 30 + CHARACTER * len(name)
+        length = 30 + (CHARACTER + 1) * len(name)  # a name can have many capitals
         if x + length > figure.width:
             x, y = 0, y + LINE
         body += [box(x, y - 9, 10, 10, css, name), text(x + 14, y, name, "start")]

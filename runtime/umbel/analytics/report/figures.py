@@ -32,7 +32,7 @@ def _axes(frame: Frame, xs: Sequence[float], ys: Sequence[float], unit: Callable
 
 def histograms(words: Wording, step: Json) -> Iterator[ReportFigure]:
     """Yields a histogram for each column. A bar's area is its share of the rows, so merged bins do not stand out."""
-    names = [words.group(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
+    names = [words.level(step["by"], group["level"]) for group in step["groups"]] if "by" in step else ["all"]
     for column in step["columns"]:
         summaries = zip(
             names, step.get("groups") or [step], column.get("groups") or [column["all"] or {}], strict=False
@@ -117,13 +117,17 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
     rows = effects(model)
     if not rows:
         return
-    title, bottom = f"{ratio or 'coefficient'} (95% CI)", LINE * (len(rows) + 1)
+    lines = list(_forest_lines(model))
+    title, bottom = f"{ratio or 'coefficient'} (95% CI)", LINE * (len(lines) + 1)
     x, axis = effect_axis([row[end] for row in rows for end in ("low", "high")], ratio, bottom, has_null=True)
     body = [text(WIDE - 90, 14, title, "end"), text(WIDE - RIGHT, 14, "p", "end"), *axis]
-    for at, row in enumerate(rows):
+    for at, row in enumerate(lines):
         y, name = LINE * (at + 1.5), term(words, row["term"])
+        body.append(text(0, y + 4, name, "start", "ink"))
+        if row.get("estimate") is None:
+            body.append(text(WIDE - 90, y + 4, HIDDEN if "estimate" in row else "reference", "end", "ink"))
+            continue
         body += [
-            text(0, y + 4, name, "start", "ink"),
             line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
             box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
             text(WIDE - 90, y + 4, effect(row, ratio), "end", "ink"),
@@ -133,6 +137,16 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
     basis = [words.basis(model)] if "family" in model else []  # a Cox model has its own among the notes
     context = [f"{table.title}.", *basis, *table.notes, "The estimates are rounded." * words.is_rounded]
     yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
+
+
+def _forest_lines(model: Json) -> Iterator[Json]:
+    """Yields the effects, also the hidden ones. A column's reference level, which has only a ``term``, comes first."""
+    references = dict(model["references"])
+    for row in effects(model, with_hidden=True):
+        column, is_contrast, level = row["term"].partition("[T.")
+        if is_contrast and column in references and "]:" not in level:
+            yield {"term": f"{column}[{references.pop(column)}]"}
+        yield row
 
 
 def effect_axis(

@@ -37,9 +37,9 @@ def effect(row: Json, ratio: str | None) -> str:
     return f"{number(estimate, scale)} ({ends[0]} to {ends[1]})"
 
 
-def effects(model: Json) -> list[Json]:
+def effects(model: Json, *, with_hidden: bool = False) -> list[Json]:
     """Returns the rows of a model that can be read as effects. The coefficients of a spline's basis cannot."""
-    return [row for row in _rows(model) if _is_effect(row) and row["estimate"] is not None]
+    return [row for row in _rows(model) if _is_effect(row) and (with_hidden or row["estimate"] is not None)]
 
 
 def _is_effect(row: Json) -> bool:

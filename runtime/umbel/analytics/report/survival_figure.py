@@ -6,8 +6,10 @@ So such a stretch is a straight line, and a dashed one if it is longer than the 
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
@@ -15,9 +17,26 @@ from umbel.analytics.report.model_tables import about_curves, at_risk, survival_
 from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_value
 from umbel.report.charts import nice_ticks
 
-WIDTH, LEFT, RIGHT, TOP, BASE = 820, 170, 790, 12, 352  # the figure's width, and the sides of the plot
+WIDTH, LEFT, RIGHT, TOP, BASE = 840, 190, 810, 12, 352  # the figure's width, and the sides of the plot
 ROW, LONGEST_NAME = 20, 20  # pixels of a line of numbers at risk, and characters of its group's name
+DIGIT = 8  # pixels
+MOST_TICKS = 10
 START: Json = {"time": 0, "survival": 1, "low": 1, "high": 1}
+Group = tuple[str, str, Json]  # a name, a CSS class and a curve
+
+
+@dataclass(frozen=True, slots=True)
+class _Plot:
+    """The axes, which reach from time 0 to ``end``, and from the first of ``shares`` to a survival of 1."""
+
+    end: float
+    shares: Sequence[float]
+
+    def x(self, time: float) -> float:
+        return LEFT + time / self.end * (RIGHT - LEFT - 10)
+
+    def y(self, survival: float) -> float:
+        return TOP + (1 - survival) / (1 - self.shares[0]) * (BASE - TOP)
 
 
 def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
@@ -28,30 +47,78 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
         return
     times = [entry["time"] for entry in drawn[0][2].get("times", ()) if entry["time"]]  # Umbel 0.2 had none
     end = max([*times, *(max(_end(curve), curve["median"] or 0) for _, _, curve in drawn)])
-
-    def x(time: float) -> float:
-        return float(LEFT + time / end * (RIGHT - LEFT - 10))
-
-    ticks = [0, *times] if times else [tick for tick in nice_ticks(0, end, 8) if tick <= end]
-    body = [*_axes(x, ticks, words.label(step["time"])), text(0, BASE + 58, "Number at risk", "start", "ink")]
+    plot, ticks = _Plot(end, _shares([curve for _, _, curve in drawn])), _ticks(times, end)
+    body = list(_axes(plot, ticks, words.label(step["time"])))
     if test := step["logRank"]:
         body.append(
             text(LEFT + 12, BASE - 12, f"Log-rank p = {p_value(test['p'])}".replace("= <", "< "), "start", "ink")
         )
     for name, css, curve in drawn:
-        body += [*_band_and_line(x, css, curve, step), *_marks(x, name, css, curve)]
+        body += [*_band_and_line(plot, css, curve, step), *_marks(plot, name, css, curve)]
     counted = [(name, css, curve) for name, css, curve in groups if curve["rows"]]
-    for at, (name, css, curve) in enumerate(counted):
-        y, short = BASE + 78 + ROW * at, name if len(name) <= LONGEST_NAME else f"{name[:9]}…{name[-10:]}"
-        body.append(text(0, y, short, "start", f"ink tinted {css}"))
-        for entry in ({"time": 0, "atRisk": curve["rows"]}, *(it for it in curve.get("times", ()) if it["time"])):
-            body.append(text(x(entry["time"]), y, at_risk(entry), css="ink"))
-    legend, height = [(name, css) for name, css, _ in drawn], BASE + 66 + ROW * len(counted)
+    places = _places_at_risk(plot, times, counted)
+    body += _numbers_at_risk(plot, places, ticks, counted)
+    legend = [(words.level(step["by"], curve["level"]), css) for _, css, curve in drawn if step["by"]]
     title = "Weighted survival" if step.get("weights") else "Survival"
     title += " with 95% confidence bands" * _has_bands(step)
     event = f"The event is {words.label(step['event'])} = {step['eventLevel']}."
     context = [words.basis(step), event, *about_curves(words, step), *missing_curves(words, step)]
-    yield ReportFigure(title, WIDTH, height, body, legend, _explanation(words), context)
+    notes = [*_about_lines(words, step, plot, drawn), *_about_numbers(words, places, times, counted)]
+    yield ReportFigure(title, WIDTH, BASE + 66 + ROW * len(counted), body, legend, " ".join(notes), context)
+
+
+def _shares(drawn: Sequence[Json]) -> list[float]:
+    """Returns the ticks of the vertical axis. If events are rare, it leaves out what lies far below all bands."""
+    points = [point for curve in drawn for point in (*curve["points"], *_known(curve))]
+    lowest = min([1, *(point[key] for point in points for key in ("survival", "low") if point[key] is not None)])
+    floor = lowest - (1 - lowest) / 6  # with room for the test
+    if not 0.5 < floor < 1 or any(curve["median"] is not None for curve in drawn):
+        return [0, 0.25, 0.5, 0.75, 1]
+    return nice_ticks(floor, 1)
+
+
+def _ticks(times: Sequence[float], end: float) -> list[float]:
+    """Returns evenly spaced ticks along the whole axis, which include the step's ``times`` if possible."""
+    if times and end / times[0] <= MOST_TICKS:
+        ticks = [times[0] * number for number in range(math.floor(end / times[0] + 1e-9) + 1)]
+        if all(_is_among(time, ticks) for time in times):
+            return ticks
+    return [tick for tick in nice_ticks(0, end, 8) if tick <= end * (1 + 1e-9)]
+
+
+def _is_among(time: float, ticks: Sequence[float]) -> bool:
+    return any(math.isclose(time, tick) for tick in ticks)
+
+
+def _at_risk(curve: Json) -> dict[float, str]:
+    entries = (*curve.get("times", ()), {"time": 0, "atRisk": curve["rows"]})
+    return {entry["time"]: at_risk(entry) for entry in entries}
+
+
+def _places_at_risk(plot: _Plot, times: Sequence[float], counted: Sequence[Group]) -> dict[float, float]:
+    """Returns where each time's numbers stand. Those of time 0 can move aside. Others that would touch are left out."""
+    cells = [cell for _, _, curve in counted for cell in _at_risk(curve).values()]
+    width = DIGIT * (1 + max(map(len, [*cells, *(f"{time:.10g}" for time in times)]), default=0))
+    places = {0.0: LEFT - width / 2}
+    for time in times:
+        if plot.x(time) - max(places.values()) >= width:
+            places[time] = plot.x(time)
+    return places | {0.0: min([LEFT, *(place - width for time, place in places.items() if time)])}
+
+
+def _numbers_at_risk(
+    plot: _Plot, places: dict[float, float], ticks: Sequence[float], counted: Sequence[Group]
+) -> Iterator[str]:
+    """Numbers that do not all stand under ticks get their times as a heading."""
+    under_ticks = all(_is_among(time, ticks) and place == plot.x(time) for time, place in places.items())
+    yield text(0, BASE + 58, "Number at risk" + " at time" * (not under_ticks), "start", "ink")
+    for time, place in () if under_ticks else places.items():
+        yield text(place, BASE + 58, f"{time:.10g}")
+    for at, (name, css, curve) in enumerate(counted):
+        y, short = BASE + 78 + ROW * at, name if len(name) <= LONGEST_NAME else f"{name[:9]}…{name[-10:]}"
+        yield text(0, y, short, "start", f"ink tinted {css}")
+        cells = _at_risk(curve)
+        yield from (text(place, y, cells[time], css="ink") for time, place in places.items() if time in cells)
 
 
 def missing_curves(words: Wording, step: Json) -> list[str]:
@@ -66,15 +133,36 @@ def missing_curves(words: Wording, step: Json) -> list[str]:
     return said
 
 
-def _explanation(words: Wording) -> str:
-    if words.least == 1 and not words.is_rounded:
-        return "Ticks mark censored rows. At risk are the rows whose time is later."
-    basis = "The curves are drawn from rounded counts." if words.is_rounded else "The corners of the curves are exact."
-    return (
-        f"{basis} Along a dashed line, only the ends are published, and the band covers every course between them. "
-        f"A curve ends while at least {words.least} {words.unit} are still at risk. {HIDDEN} or ≥ replaces a number "
-        "that would reveal a smaller count. A cross on the 50% line marks a median."
-    )
+def _about_lines(words: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]) -> Iterator[str]:
+    """Explains what is drawn, and nothing else."""
+    coarse = [curve for _, _, curve in drawn if "censoredAt" not in curve]
+    if plot.shares[0]:
+        yield f"The vertical axis begins at {_percent(plot.shares[0])}."
+    if any(curve.get("censoredAt") for _, _, curve in drawn):
+        yield "Ticks mark censored rows."
+    if coarse:
+        basis = "come from rounded counts" if words.is_rounded else "are exact"
+        yield f"Straight lines join the published estimates, which {basis}."
+    if any(_is_gap(curve, step, stretch) for curve in coarse for stretch in pairwise(corners(curve, step))):
+        band = ", and the band covers every course between them" * _has_bands(step)
+        yield f"Along a dashed line, only the ends are published{band}."
+    if coarse and words.least > 1:
+        yield f"A curve ends while at least {words.least} {words.unit} are still at risk."
+    if any(map(_known, coarse)):
+        yield "Squares mark the estimates at fixed times."
+    if any(curve["median"] is not None for curve in coarse):
+        yield "A cross on the 50% line marks a median."
+
+
+def _about_numbers(
+    words: Wording, places: dict[float, float], times: Sequence[float], counted: Sequence[Group]
+) -> Iterator[str]:
+    yield "At risk are the rows whose time is later" + ", rounded to a multiple of five" * words.is_rounded + "."
+    shown = "".join(cell for _, _, curve in counted for time, cell in _at_risk(curve).items() if time in places)
+    if signs := " or ".join(sign for sign in (HIDDEN, "≥") if sign in shown):
+        yield f"{signs} replaces a number that would reveal fewer than {words.least} {words.unit}."
+    if len(places) <= len(times):
+        yield "Numbers at risk that have no room here are in the table of survival at fixed times."
 
 
 def _has_bands(step: Json) -> bool:
@@ -90,19 +178,19 @@ def _end(curve: Json) -> float:
     return float(max([0, *curve.get("censoredAt", ()), *(point["time"] for point in curve["points"] + _known(curve))]))
 
 
-def _y(survival: float) -> float:
-    return BASE - survival * (BASE - TOP)
+def _percent(share: float) -> str:
+    return f"{100 * share:.6g}%"
 
 
-def _axes(x: Callable[[float], float], times: Sequence[float], label: str) -> Iterator[str]:
-    for share in (0, 0.25, 0.5, 0.75, 1):
-        yield line(LEFT - 4, _y(share), RIGHT, _y(share), "grid" if share else "axis")
-        yield text(LEFT - 9, _y(share) + 4, f"{share:.0%}", "end", "ink")
+def _axes(plot: _Plot, times: Sequence[float], label: str) -> Iterator[str]:
+    for at, share in enumerate(plot.shares):
+        yield line(LEFT - 4, plot.y(share), RIGHT, plot.y(share), "grid" if at else "axis")
+        yield text(LEFT - 9, plot.y(share) + 4, _percent(share), "end", "ink")
     for time in times:
-        yield line(x(time), BASE if time else TOP, x(time), BASE + 4, "axis")
-        yield text(x(time), BASE + 19, f"{time:.10g}", css="ink")
-    yield text((LEFT + RIGHT) / 2, BASE + 40, label, css="ink")
-    yield upright(LEFT - 62, _y(0.5), "Survival", "ink")
+        yield line(plot.x(time), BASE if time else TOP, plot.x(time), BASE + 4, "axis")
+        yield text(plot.x(time), BASE + 19, f"{time:.10g}", css="ink")
+    yield text((LEFT + RIGHT) / 2, BASE + 38, label, css="ink")
+    yield upright(LEFT - 62, (TOP + BASE) / 2, "Survival", "ink")
 
 
 def corners(curve: Json, step: Json) -> list[Json]:
@@ -119,34 +207,41 @@ def corners(curve: Json, step: Json) -> list[Json]:
     return [*found, {**points[-1], "time": _end(curve)}]
 
 
-def _band_and_line(x: Callable[[float], float], css: str, curve: Json, step: Json) -> Iterator[str]:
-    def place(point: Json, key: str, at: Json | None = None) -> str:
-        return f"{x((at or point)['time']):.1f},{_y(point[key]):.1f}"
+def _is_gap(curve: Json, step: Json, stretch: tuple[Json, Json]) -> bool:
+    return "censoredAt" not in curve and stretch[1]["time"] - stretch[0]["time"] > 1.001 * step["interval"]
 
-    def is_gap(stretch: tuple[Json, Json]) -> bool:
-        return "censoredAt" not in curve and stretch[1]["time"] - stretch[0]["time"] > 1.001 * step["interval"]
+
+def _band_and_line(plot: _Plot, css: str, curve: Json, step: Json) -> Iterator[str]:
+    def place(point: Json, key: str, at: Json | None = None) -> str:
+        return f"{plot.x((at or point)['time']):.1f},{plot.y(point[key]):.1f}"
 
     stretches, upper, lower = list(pairwise(corners(curve, step))), [place(START, "high")], [place(START, "low")]
     for before, after in stretches if _has_bands(step) else ():
-        gap = is_gap((before, after))
+        gap = _is_gap(curve, step, (before, after))
         upper += [*[place(before, "high", after)] * gap, place(after, "high")]
         lower += [*[place(after, "low", before)] * gap, place(after, "low")]
     if len(upper) > 1:
         yield f'<polygon class="band {css}" points="{" ".join(upper + lower[::-1])}"/>'
-    for gap, run in groupby(stretches, is_gap):
+    for gap, run in groupby(stretches, lambda stretch: _is_gap(curve, step, stretch)):
         starts, ends = zip(*run, strict=True)
         points, dashes = (place(point, "survival") for point in (starts[0], *ends)), ' stroke-dasharray="5 4"' * gap
         yield f'<polyline class="line {css}" points="{" ".join(points)}"{dashes}/>'
 
 
-def _marks(x: Callable[[float], float], name: str, css: str, curve: Json) -> Iterator[str]:
+def _marks(plot: _Plot, name: str, css: str, curve: Json) -> Iterator[str]:
     points: list[Json] = [START, *curve["points"]]
     for time in curve.get("censoredAt", ()):
-        y = _y(points[bisect_right(points, time, key=lambda point: point["time"]) - 1]["survival"])
-        yield line(x(time), y - 4, x(time), y + 4, f"mark {css}")
+        y = plot.y(points[bisect_right(points, time, key=lambda point: point["time"]) - 1]["survival"])
+        yield line(plot.x(time), y - 4, plot.x(time), y + 4, f"mark {css}")
     if curve["median"] is not None and "censoredAt" not in curve:  # coarse steps cross 50% too late, or never
         for slope in (-4, 4):
-            yield line(x(curve["median"]) - 4, _y(0.5) - slope, x(curve["median"]) + 4, _y(0.5) + slope, f"mark {css}")
+            yield line(
+                plot.x(curve["median"]) - 4,
+                plot.y(0.5) - slope,
+                plot.x(curve["median"]) + 4,
+                plot.y(0.5) + slope,
+                f"mark {css}",
+            )
     for entry in () if "censoredAt" in curve else _known(curve):
         tip = f"{name}, {entry['time']:.12g}: {survival_at(entry)}"
-        yield box(x(entry["time"]) - 2.5, _y(entry["survival"]) - 2.5, 5, 5, css, tip)
+        yield box(plot.x(entry["time"]) - 2.5, plot.y(entry["survival"]) - 2.5, 5, 5, css, tip)

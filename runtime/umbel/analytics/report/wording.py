@@ -73,7 +73,10 @@ class Wording:
         """Returns the name of a group. A level that is text needs no column name in front of it."""
         if by is None:
             return "all"
-        return level if isinstance(level, str) else f"{self.label(by)} = {level}"
+        return level if isinstance(level, str) else self.level(by, level)
+
+    def level(self, column: str, level: object) -> str:
+        return f"{self.label(column)} = {level}"
 
     def heading(self, number: int, step: Json) -> str:
         return f"{number}. {step['title'] or HEADINGS[step['step']]}"
