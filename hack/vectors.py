@@ -55,6 +55,7 @@ def vectors() -> dict[str, Any]:
             _message(pb.ServerMessage(task=pb.Task(round=3, committed=pb.Committed(published={"loss": 0.25})))),
             _message(pb.ClientMessage(decline=failed)),
             _message(pb.ClientMessage(hello=pb.Hello(protocol_versions=[1], failure=pb.Failure(reason="Memory")))),
+            _message(pb.UpdateFrame(header=pb.UpdateHeader(round=3, columns=["age", "pressure"]))),
         ],
         "digests": [
             {"data": text.encode().hex(), "xxh3_128": _digest(text)}

@@ -34,6 +34,7 @@ WAITING = ("Starting", "WaitingForSilos", "WaitingForEndpoint", "TooFewSilos", *
 FAILURES = (
     "TooManyAbandoned",
     "PreflightFailed",
+    "ColumnsDiffer",
     "Diverged",
     "StrategyFailed",
     "DeadlineExceeded",

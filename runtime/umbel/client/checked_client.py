@@ -238,7 +238,12 @@ class CheckedClient(UserCodeCaller):
         if done < planned and not self._task.accepts_partial and not self.follows:
             raise Unfinished(f"{done} of {planned} steps were done, and the job takes no partial updates")
         reply = TrainingReply(
-            done, planned, trained.gradients[0], trained.scalars[0], cut_short=bool(trained.cut_short)
+            done,
+            planned,
+            trained.gradients[0],
+            trained.scalars[0],
+            cut_short=bool(trained.cut_short),
+            columns=trained.columns.get(0, ()),
         )
         return reply, trained.states[0]
 

@@ -18,6 +18,7 @@ from umbel.client.protection import Protection
 from umbel.client.session import Member, NotApproved, RefusedError, Timing
 from umbel.client.tasks import TaskRunner
 from umbel.client.usercode.remote import UserCode
+from umbel.sdk.data_names import COLUMNS
 from umbel.tensors import allocator
 from umbel.tensors.layout import LayoutError
 from umbel.wire import umbel_pb2 as pb
@@ -104,6 +105,7 @@ class TrainingMember(Member):
         self._require_same(welcome)
         self._tasks.check_epoch(welcome.epoch)
         self._code.buffer_values = BUFFER_VALUES in welcome.features or self._protection.aggregation.needs_buffer_values
+        self._code.sends_columns = COLUMNS in welcome.features and not self._protection.hides_rows
         self._protection.declares(self._code.examples)
         message = declare(self._code.examples, self._code.receipt, weight)
         message.declare.undebited = self._protection.undebited

@@ -141,6 +141,8 @@ class UserCodeCaller(ABC):
             into.uncorrected[place] = terms.uncorrected
         if progress.partial and not progress.planned:
             into.cut_short.add(place)
+        if progress.columns:
+            into.columns[place] = progress.columns
 
     def pass_on(self, silo: str, progress: Progress) -> None:
         for about, text in progress.remarks:

@@ -21,6 +21,7 @@ from umbel.aggregation.round import AdmittedUpdate, RoundResult
 from umbel.aggregation.single_updates import SingleUpdateStrategy
 from umbel.aggregation.site_weights import FIXED_WEIGHTS, SITE_WEIGHTS
 from umbel.aggregation.strategy import RoundStart, StrategyError, UpdateFacts, weighted
+from umbel.core.columns import CONFLICT, Columns
 from umbel.core.global_model import Accepted, Arrival, GlobalModel
 from umbel.core.host import Host, SavedState, Storage
 from umbel.core.receipts import Receipts
@@ -69,6 +70,7 @@ class Coordinator:
         )
         self.model = model
         self.receipts = Receipts(saved.get("receipts", ()))
+        self.columns = Columns(job, saved)
         self.recorder = Recorder(job, model.strategy.scalars, saved, host.clock(), model.noise)
         self._job = job
         self._settings = state_settings(job)
@@ -92,6 +94,7 @@ class Coordinator:
             "receipts": self.receipts.to_json(),
             "settings": self._settings,
             **({"published": dict(self.recorder.published)} if self.recorder.published else {}),
+            **self.columns.state(),
         }
 
     @property
@@ -123,6 +126,9 @@ class Coordinator:
         Call it when the work that the opening of the round has submitted is done, and not while `Engine.is_early`.
         """
         event, now = arrival.event, self._host.clock()
+        is_due = arrival.columns and not self.engine.check_upload(event.silo, event.epoch, event.round, event.attempt)
+        if is_due and not self.columns.take(event.silo, arrival.columns):
+            self.handle(ev.CannotContinue(reasons.COLUMNS_DIFFER, CONFLICT))
         # The strategy is asked first, since every update that the engine accepts must enter the sum.
         admitted = self._admit(event)
         if admitted is None:

@@ -39,7 +39,7 @@ class Arrival:
     """A reply that has passed the checks. ``buffer_values``: its floating-point buffers are values; older clients send
     differences. ``errors``: what `codecs.decode` has returned. ``batch``: the array of which ``reply`` is a row, if
     there is one; its rows arrive in their order. ``spooled``: the reply if it is in the spool; then ``reply`` is
-    empty."""
+    empty. ``columns``: the names of the model's inputs, if the silo has sent them."""
 
     event: UpdateArrived
     reply: Bytes
@@ -47,6 +47,7 @@ class Arrival:
     errors: float = 0.0
     batch: Bytes | None = None
     spooled: SpooledUpdate | None = None
+    columns: Sequence[str] = ()
 
     def erase(self) -> None:
         """Destroys a reply that does not count."""

@@ -24,6 +24,7 @@ from umbel.manifest.merging import DATA_KEY, PREPARED
 
 KEY: Final = DATA_KEY
 MOST_LISTED: Final = 10
+COLUMNS: Final = "agreed-columns"  # a feature in Welcome, and a key of a model's metadata; see `umbel.core.columns`
 
 
 class DataMismatch(UmbelError, ValueError):
@@ -37,7 +38,8 @@ class DataNames:
     """The features and classes of ``spec.data``, and the result of ``spec.prepare``. `umbel.read_names` returns them.
 
     Attributes:
-        features: The names of the model's input columns, in their order. It is empty if the job declares none.
+        features: The names of the model's input columns, in their order. It is empty if the job declares none,
+            except for a finished model of scikit-learn whose silos had the same columns.
         classes: The names of the classes. A class's number is its position. It is empty if the job declares none.
         prepared_json: `prepared` as JSON text. It is empty if the job has no preparation.
 
@@ -166,7 +168,8 @@ def names_of_file(metadata: Mapping[str, str]) -> DataNames:
         names = value(kind)
         return tuple(names) if isinstance(names, list) and all(isinstance(name, str) for name in names) else ()
 
-    return DataNames(read("features"), read("classes"), metadata[PREPARED] if isinstance(value(PREPARED), dict) else "")
+    prepared = metadata[PREPARED] if isinstance(value(PREPARED), dict) else ""
+    return DataNames(read("features") or read(COLUMNS), read("classes"), prepared)
 
 
 def _is_whole(label: Any) -> bool:

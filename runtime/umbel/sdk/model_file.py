@@ -51,7 +51,7 @@ class ModelFile:
     Attributes:
         arrays: The file's tensors by name.
         frozen: The digests of the frozen weights, whose values are not in the file.
-        names: The features and classes that the job has declared.
+        names: The model's features and classes, as far as the file has them.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:

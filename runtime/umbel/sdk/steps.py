@@ -73,6 +73,7 @@ class Progress:
     miscounted: bool = False  # the last epoch had fewer batches or examples than the user's code was told
     sites: set[Site] = field(default_factory=set)  # the loops that read the batches
     remarks: tuple[Remark, ...] = ()  # for the silo's own people
+    columns: tuple[str, ...] = ()  # the names of the inputs that an adapter has seen the model get
     before_epoch: int = 0  # the steps that were done when the current epoch began
     epochs_left: int = 1  # with the current one
     after_step: Callable[[], object] | None = None  # an algorithm looks at the weights

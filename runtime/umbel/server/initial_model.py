@@ -28,7 +28,7 @@ from umbel.errors import UmbelError
 from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
-from umbel.sdk.data_names import NO_NAMES, DataNames, listed, names_in, names_of_file
+from umbel.sdk.data_names import COLUMNS, NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.server.storage import model_uri, shards
 from umbel.server.storage.tensors import CODES, read_arrays
 from umbel.tensors.frozen import digest
@@ -71,6 +71,7 @@ class LoadedModel:
     files: tuple[Path, ...] = ()
     specs: Mapping[str, tuple[str, Sequence[int]]] = field(default_factory=dict)
     names: DataNames = NO_NAMES  # that the file has stored
+    columns: tuple[str, ...] = ()  # its features, if the silos had agreed on them without a declaration
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -115,6 +116,8 @@ async def initial_model(
 def check_names(found: LoadedModel, job: FederatedJob) -> None:
     """Raises InitialModelError unless the job gives the file's weights the meaning that they were trained with."""
     stored, own = found.names, names_in(job.spec.settings().common)
+    if found.columns and not own.features:  # they are compared with the silos' columns
+        stored = replace(stored, features=())
     for kind in ("features", "classes"):
         if (names := getattr(stored, kind)) and names != getattr(own, kind):
             fault = f"the model of spec.model.initial has the {kind} {listed(names)}"
@@ -159,7 +162,9 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     given = {app.aliases.get(name, name): array for name, array in named.items() if app.aliases.get(name) not in named}
     _check_values(given, app, found.marked)
     if found.marked:
-        return LoadedModel(given, [name for name in found.buffers if name in given], found.frozen)
+        return LoadedModel(
+            given, [name for name in found.buffers if name in given], found.frozen, columns=found.columns
+        )
 
     def of(names: Iterable[str], frozen: Mapping[str, str]) -> LoadedModel:
         arrays = {name: given[name] for name in names if name not in frozen}
@@ -328,7 +333,8 @@ def read_safetensors(path: Path) -> LoadedModel:
     buffers = _buffers(metadata.get("buffers", "[]"), [*arrays, *specs])
     files = [path.parent / file for file in shards.read_index(path).shards] if shards.is_index(path.name) else [path]
     marked, names = "buffers" in metadata, names_of_file(metadata)
-    return LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
+    found = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
+    return replace(found, columns=names.features) if COLUMNS in metadata else found
 
 
 def _read_file(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from umbel.core.columns import first_state
 from umbel.job import FederatedJob
 from umbel.server.initial_model import InitialModelError, LoadedModel, initial_model
 from umbel.server.spool.folder import SpoolFolder
@@ -107,7 +108,7 @@ async def _initial_state(
         Log()("may_not_fit", message=warning)
     model = spool.mapped(down.nbytes) if spool else down.empty()
     down.pack({t.name: arrays[t.name] for t in down.tensors}, model)
-    return StartingState(store, down, down.update_layout(), model, spool=spool)
+    return StartingState(store, down, down.update_layout(), model, state=first_state(initial.columns), spool=spool)
 
 
 def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]) -> LoadedModel:

@@ -84,7 +84,7 @@ def create_simulator(
         _check_dp_sgd(app, plan, job)
     if server.noise is not None:
         complain(NOT_PRIVATE)
-    return Simulator(plan, clients(job), server, store, complain)
+    return Simulator(plan, clients(job), server, store, complain, found.columns)
 
 
 def _check_job(app: Client, plan: SimulationPlan, file: initial_model.LoadedModel | None, made: bool) -> None:

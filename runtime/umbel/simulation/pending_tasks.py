@@ -152,6 +152,7 @@ def _answer_to_json(received: ReceivedReplies, row: int) -> dict[str, Any]:
         "scalars": dict(trained.scalars[row]),
         "gradients": trained.gradients[row],
         "cutShort": row in trained.cut_short,
+        "columns": trained.columns.get(row, ()),
         "failure": trained.failed.get(row),
         "norm": examined.norm,
         "fault": examined.fault,
@@ -165,4 +166,5 @@ def _answer_from_json(work: TaskBatch, data: Mapping[str, Any], arrays: Mapping[
     trained = TrainedBatch(replies, [done], [planned], [data["scalars"]], [data["gradients"]], [state])
     trained.failed = {} if data["failure"] is None else {0: data["failure"]}
     trained.cut_short = {0} if data["cutShort"] else set()
+    trained.columns = {0: data.get("columns", ())}
     return ReceivedReplies(work, trained, replies, [ValueCheck(data["norm"], data["fault"])], [data["codecErrors"]])

@@ -23,6 +23,7 @@ import numpy as np
 from umbel.algorithms.algorithm import Algorithm
 from umbel.client.explanations import refused, too_few_for_results
 from umbel.core.caller import TRAINING_LOSS
+from umbel.core.columns import first_state, model_metadata
 from umbel.core.coordinator import Coordinator
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.host import SavedState, Step, complete
@@ -55,6 +56,7 @@ class Simulator:
 
     Args:
         complain: A function that gets the text of each fault in a client's code.
+        columns: Those of the initial model.
 
     Attributes:
         model: The newest committed model.
@@ -67,6 +69,7 @@ class Simulator:
         server: GlobalModel,
         store: ClientStore,
         complain: Callable[[str], None],
+        columns: Sequence[str] = (),
     ) -> None:
         job, rounds, strategy = plan.job, plan.job.spec.rounds, server.strategy
         self.now = 0.0
@@ -92,7 +95,7 @@ class Simulator:
         self._coordinator_of = partial(
             Coordinator, job, server, self, self, epoch=EPOCH, members=self._members, population=plan.population
         )
-        self._coordinate(None)
+        self._coordinate(first_state(columns))
         self._save: Saver | None = None
         self._tasks: list[do.SendTask] = []
         self._steps: deque[Step] = deque()
@@ -103,7 +106,7 @@ class Simulator:
         self._needs_scalars = bool(strategy.scalars)
         self._buffered = rounds.mode == "Buffered"
 
-    def _coordinate(self, saved: Mapping[str, Any] | None) -> None:
+    def _coordinate(self, saved: Mapping[str, Any]) -> None:
         self._coordinator = self._coordinator_of(saved=saved)
         self._engine, self._feed = self._coordinator.engine, self._coordinator.handle
 
@@ -114,6 +117,11 @@ class Simulator:
     def best(self) -> Mapping[str, Any]:
         """The description of the best model of the released rounds."""
         return self._coordinator.recorder.best
+
+    @property
+    def metadata(self) -> dict[str, str]:
+        """What the model's file has to say about the silos' columns."""
+        return model_metadata(self._coordinator.columns.state())
 
     def run(self, save: Saver | None = None) -> Iterator[RoundRecord]:
         """Yields every released round until the job ends. ``save`` is called when a round is committed."""
@@ -241,7 +249,8 @@ class Simulator:
             place in trained.cut_short,
         )
         self._arriving = trained.states[place]
-        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies)
+        columns = trained.columns.get(place, ())
+        arrival = Arrival(event, received.replies[place], True, received.errors[place], received.replies, None, columns)
         if refusal := self._coordinator.take_update(arrival):
             self._refused(silo, "update", refusal.reason)
 

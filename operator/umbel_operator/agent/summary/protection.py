@@ -12,6 +12,10 @@ from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.summary.parts import Statement
 
 HUB_READS = "The hub gets this silo's updates without noise or masks, and may be able to reconstruct rows from them."
+COLUMN_NAMES = (
+    "If the job trains with scikit-learn and lists no features, the hub's server sees the names of the model's input "
+    "columns. A name can contain a value, such as a category. If enough silos have the same names, the model has them."
+)
 WITH_UPDATE = (
     "Statistics of the data that the model stores, such as a column's mean; the number of training steps; and what the "
     "job's algorithm asks for, such as a loss or a gradient."
@@ -54,6 +58,8 @@ def leaving(terms: JobTerms | None, site: SiteFile, request: ApprovalRequest) ->
         yield Statement("Model updates", f"The changes that this silo's data makes to the model. {noised}{seen}")
         if noise is None:
             yield Statement("With each update", f"{WITH_UPDATE} {seen}")
+        if noise is None and not masks:
+            yield Statement("Names of columns", COLUMN_NAMES)
         if terms is not None and masks and terms.min_cohort < terms.threshold:
             fewest = "this silo's own value" if terms.min_cohort < 2 else f"a sum over only {terms.min_cohort} silos"
             seen += f" If other silos do not report a metric, it can be {fewest}."

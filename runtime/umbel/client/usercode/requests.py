@@ -5,7 +5,7 @@ Layouts and settings are sent once, with `JoinedJob`. Parameters are never sent;
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -100,6 +100,7 @@ class TrainingReply:
     scalars: Mapping[str, float]
     receipt: int = 0
     cut_short: bool = False
+    columns: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,8 +121,8 @@ def load(
 ) -> Any:
     """Returns the model of a job as a fitted estimator or pipeline.
 
-    If the job has declared its features, they are the model's ``feature_names_in_``, so it refuses a DataFrame with
-    other columns or another order.
+    If the job has declared its features, or its silos had the same columns, these are the model's
+    ``feature_names_in_``. So it refuses a DataFrame with other columns or another order.
 
     Args:
         model: The model that the job gave to `federate`. If that is a function which needs the context, call it
@@ -218,6 +218,8 @@ class SklearnClient(Adapter):
             scalers.prepare(model, parameters, ctx._local_parameters, ctx.round)
         check_solver(last, ctx)
         missing_classes.tolerate(last)
+        if not ctx.data.features:
+            columns.watch(model)
         if state.decays(last):
             last.t_ = float(self._state.get(SGD_STEPS, 1))
         metrics: dict[str, float] = {}
@@ -235,6 +237,7 @@ class SklearnClient(Adapter):
             columns.check(model, ctx.data.features)
         if not ctx.data.features and columns.are_named(model, self._examples.as_returned(ctx)):
             ctx._progress.remarks += (columns.BY_POSITION,)
+        ctx._progress.columns = () if ctx.data.features else columns.seen(model)
         if state.decays(fitted := state.parts(model)[-1][1]):
             self._state[SGD_STEPS] = np.asarray(fitted.t_)
         if missing_classes.had_one_class(last):

@@ -1,11 +1,19 @@
-"""Makes an estimator know the declared names of its columns, so that scikit-learn itself refuses any other order."""
+"""Makes an estimator know the declared names of its columns, so that scikit-learn itself refuses any other order.
+
+Without a declaration, it notes the names that the estimator gets, for `umbel.core.columns` to compare. Those of the
+silo's table would not do, since `train` may select or order its columns.
+"""
 
 from __future__ import annotations
 
+import inspect
+import json
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
+from sklearn.preprocessing import FunctionTransformer
 
 from umbel.frameworks.sklearn.fitted_state import parts
 from umbel.sdk.api import Unsupported
@@ -14,9 +22,11 @@ from umbel.sdk.reported_metrics import Remark
 
 BY_POSITION = Remark(
     "columns by position",
-    "the data has named columns, but the job declares none, so the silos' columns are matched by position and nothing "
-    "checks their order; list them in spec.data.features",
+    "the data has named columns, but the job declares none, so the silos' columns are matched by position, and not "
+    "every difference between them is found; list them in spec.data.features",
 )
+SEEN = "_umbel_columns"  # the attribute of a first step that has got a DataFrame
+MOST_BYTES = 32 * 1024  # of all names as JSON; half of what an update's header may have
 
 
 def name(model: Any, features: Sequence[str]) -> None:
@@ -48,6 +58,42 @@ def check(model: Any, features: Sequence[str]) -> None:
             f"spec.data.features: the model was fitted to the columns {listed(found)}, and the job declares "
             f"{listed(features)}; give it ctx.data.select_features(table)"
         )
+
+
+def watch(model: Any) -> None:
+    """Makes the first step note the columns that it gets. `partial_fit` and `transform` would keep no names."""
+    first = _positional_step(model)
+    for method in ("fit", "partial_fit", "fit_transform", "transform"):
+        if hasattr(first, method):
+            noting: Any = partial(_note, first, method, vars(first).get(method))  # a bound method might not unpickle
+            noting.__signature__ = inspect.signature(getattr(first, method))  # scikit-learn looks for `sample_weight`
+            setattr(first, method, noting)
+
+
+def _note(step: Any, method: str, replaced: Any, X: Any, *arguments: Any, **options: Any) -> Any:
+    if is_frame(X):
+        names, before = list(X.columns), getattr(step, SEEN, [])
+        if names != before and set(names) == set(before):
+            raise DataMismatch(f"the model got {listed(before)} and then {listed(names)}; list spec.data.features")
+        setattr(step, SEEN, names)
+    return (replaced or partial(getattr(type(step), method), step))(X, *arguments, **options)
+
+
+def seen(model: Any) -> tuple[str, ...]:
+    """Returns the names of the columns that a watched model has got, or a new one that `train` has fitted. There are
+    none unless they are all text, as in scikit-learn, and fit into an update's header."""
+    first = _positional_step(model)
+    names = list(getattr(first, SEEN, getattr(first, "feature_names_in_", ())))
+    if not all(isinstance(name, str) for name in names) or len(json.dumps(names)) > MOST_BYTES:
+        return ()
+    return tuple(name.encode(errors="replace").decode() for name in names)
+
+
+def _positional_step(model: Any) -> Any:
+    """Returns the first step if it takes its columns by position, and None if it may select them by name."""
+    (_, first), *later = parts(model)
+    packages = ("sklearn.preprocessing.", "sklearn.impute.") if later else ("sklearn.",)
+    return first if type(first).__module__.startswith(packages) and not isinstance(first, FunctionTransformer) else None
 
 
 def are_named(model: Any, batches: Any) -> bool:

@@ -139,7 +139,7 @@ def remarks(model: Any, private: Sequence[str]) -> Iterator[Remark]:
     """Yields a notice for each step of a trained model whose arrays are only the mean of the silos' own."""
     for prefix, step in state.parts(model)[:-1]:
         shared = [name for name, _ in state.of_scaler(step) if not matches(prefix + name, private)]
-        if not shared or "fit" in vars(step) or getattr(step, "strategy", "") == "constant":
+        if not shared or COLLECTED in vars(step) or getattr(step, "strategy", "") == "constant":
             continue
         remedy = "train the pipeline that `train` gets" if statistics_for(step) else state.FITTED
         text = f"{type(step).__name__} gets the mean of what each silo learns, which can be far from the pooled data's"

@@ -240,8 +240,10 @@ class _Progress:
 
     def _write(self, path: Path) -> None:
         """Clients that train alone have no common model."""
-        if not isinstance(self._simulator, LocalBaseline):
-            tensors.write_model(path, self._simulator.layout, self._simulator.model, self._about)
+        simulator = self._simulator
+        if not isinstance(simulator, LocalBaseline):
+            about = self._about | (simulator.metadata if isinstance(simulator, Simulator) else {})
+            tensors.write_model(path, simulator.layout, simulator.model, about)
 
     def _keep_if_best(self, record: RoundRecord) -> None:
         """The simulator still has this round's model."""

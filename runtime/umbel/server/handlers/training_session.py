@@ -16,6 +16,7 @@ from umbel.masking.server_side import aggregation_of
 from umbel.privacy.terms import CENSUS
 from umbel.rounds import events as ev
 from umbel.rounds.attempt import BUDGET_SPENT
+from umbel.sdk.data_names import COLUMNS
 from umbel.server import messages
 from umbel.server.engine_driver import EngineDriver
 from umbel.server.handlers.join_limit import JoinLimit
@@ -94,6 +95,8 @@ class TrainingSession(MemberSession):
             message.welcome.features.append(BUFFER_VALUES)
         if feature := self._driver.coordinator.weights_feature:
             message.welcome.features.append(feature)
+        if self._driver.coordinator.columns.wanted:
+            message.welcome.features.append(COLUMNS)
         if isinstance(strategy, Algorithm):
             message.welcome.algorithm.CopyFrom(messages.algorithm(self._job.spec.strategy.name, strategy))
             message.welcome.max_upload_bytes = self._driver.coordinator.model.query.reply.nbytes

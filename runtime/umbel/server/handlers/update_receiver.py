@@ -156,9 +156,8 @@ class UpdateReceiver:
             self._traffic.compressed += plain - header.length
             self._traffic.residences.append(self._clock() - update.since)
 
-        arrival = Arrival(
-            _arrived(upload.silo, header, examined.norm), update.buffer, header.buffer_values, errors, spooled=spooled
-        )
+        event, columns = _arrived(upload.silo, header, examined.norm), tuple(header.columns)
+        arrival = Arrival(event, update.buffer, header.buffer_values, errors, spooled=spooled, columns=columns)
         await self._driver.ready_for(arrival.event)
         upload.decided = True
         return await self._driver.take_update(arrival, header.receipt, counted)

@@ -28,6 +28,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from umbel.common import files
+from umbel.core.columns import model_metadata
 from umbel.core.global_model import MASTER
 from umbel.errors import UmbelError
 from umbel.server.storage import tensors
@@ -94,7 +95,7 @@ class CheckpointStore:
         read_only: bool = False,
         about: Mapping[str, str] | None = None,
     ) -> None:
-        self._about = about
+        self._about = about or {}
         self.directory = directory
         self._uid = uid
         self._epoch = epoch
@@ -132,7 +133,8 @@ class CheckpointStore:
             self._check_fence()
             shutil.rmtree(temporary, ignore_errors=True)
             temporary.mkdir()
-            digests = {MODEL: tensors.write_model(temporary / MODEL, layout, model, self._about)}
+            about = {**self._about, **model_metadata(state)}
+            digests = {MODEL: tensors.write_model(temporary / MODEL, layout, model, about)}
             for file in (STRATEGY, MASTERS):
                 if arrays := {n: a for n, a in strategy_state.items() if n.startswith(MASTER) == (file == MASTERS)}:
                     digests[file] = tensors.write_arrays(temporary / file, arrays)

@@ -1,0 +1,68 @@
+"""Compares the names of the columns on which the silos have trained, in a job that declares no features.
+
+A model knows its inputs only by position, so the mean of models with different orders is wrong. Nothing is reordered
+here: a conflict fails the job. Names can depend on a silo's rows, as those of `get_dummies` do. So they stay in memory,
+and no message has them, until ``minCohort`` silos have sent the same ones. Then they are stored with the model.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from umbel.job import FederatedJob
+from umbel.sdk.data_names import COLUMNS
+
+INITIAL: Final = "initialColumns"  # in the saved state: those of the file that the job has started from
+CONFLICT: Final = (
+    "a column of the DataFrames has another position in one silo than in another, or than in the initial model; list "
+    "the columns in spec.data.features, which puts them in order"
+)
+
+
+class Columns:
+    """The names that the silos have sent. In ``saved``, `COLUMNS` has the agreed ones, or none if they have differed.
+
+    ``wanted``: whether the job compares names. They would bypass masks and noise, and no device may fail a pool's job.
+    """
+
+    def __init__(self, job: FederatedJob, saved: Mapping[str, Any]) -> None:
+        spec, privacy = job.spec, job.spec.privacy
+        declared = spec.data is not None and spec.data.features
+        self.wanted = not (declared or spec.pool or privacy.secure_aggregation or privacy.differential_privacy)
+        self._least = privacy.min_cohort
+        self._saved = {key: list(saved[key]) for key in (INITIAL, COLUMNS) if key in saved}
+        self._first = tuple(self._saved.get(COLUMNS, ()))
+        self._positions = {name: at for names in self._saved.values() for at, name in enumerate(names)}
+        self._silos: set[str] = set()
+
+    def take(self, silo: str, names: Sequence[str]) -> bool:
+        """Returns False if a name has had another position."""
+        positions = {name: at for at, name in enumerate(names)}
+        if not self.wanted or len(positions) < len(names):
+            return True
+        if any(self._positions.get(name, at) != at for name, at in positions.items()):
+            return False
+        if silo not in self._silos:  # so a silo cannot fill the memory with new names in each round
+            self._silos.add(silo)
+            self._positions |= positions
+        self._first = self._first or tuple(names)
+        if tuple(names) != self._first:
+            self._saved[COLUMNS] = []
+        elif len(self._silos) >= self._least:
+            self._saved.setdefault(COLUMNS, list(names))
+        return True
+
+    def state(self) -> dict[str, list[str]]:
+        return dict(self._saved)
+
+
+def first_state(columns: Sequence[str]) -> dict[str, Any]:
+    """Returns the coordinator's state for a job whose initial model has these columns."""
+    return {INITIAL: list(columns)} if columns else {}
+
+
+def model_metadata(state: Mapping[str, Any]) -> dict[str, str]:
+    """Returns what a model's file says about its columns. ``state``: the coordinator's."""
+    return {COLUMNS: json.dumps(state[COLUMNS])} if state.get(COLUMNS) else {}
