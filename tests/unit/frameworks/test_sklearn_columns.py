@@ -26,7 +26,7 @@ from umbel.rounds.saved_state import SavedState
 from umbel.sdk.data_names import DataMismatch
 from umbel.server.starting_state import starting_state
 from umbel.server.storage import earlier_job
-from umbel.server.storage.checkpoint import CheckpointStore
+from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore
 from umbel.tensors.layout import Layout
 
 pytestmark = pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
@@ -161,11 +161,14 @@ def test_the_initial_models_names_are_compared_but_need_the_silos_to_be_stored_a
     assert model_metadata(columns.state()) == {}
 
 
-def test_a_continued_job_keeps_the_names(tmp_path):
+def test_a_continued_job_keeps_the_names_and_cannot_declare_others(tmp_path):
     layout, columns = Layout.of({"w": np.zeros(1)}, ()), compared()
     assert all(columns.take(silo, NAMES) for silo in "abc")
     earlier, own = (CheckpointStore(tmp_path / name / "checkpoints", name) for name in ("earlier", "own"))
     earlier.save(3, layout.empty(), layout, {}, {"engine": SavedState(committed=3).to_json(), **columns.state()})
+    other = umbel.Job("a:b", data={"features": SWAPPED}).manifest
+    with pytest.raises(CheckpointError, match="was trained on the columns 'age', 'pressure'"):
+        earlier_job.take_over(other, layout, earlier.load(), tmp_path / "earlier", own)
     earlier_job.take_over(umbel.Job("a:b").manifest, layout, earlier.load(), tmp_path / "earlier", own)
     assert features(own.load().info.path.parent) == NAMES
     assert not compared(own.load().state).take("a", SWAPPED)

@@ -150,13 +150,13 @@ def test_an_estimator_is_not_trained_on_another_order(tmp_path: Path, call: str)
         command("simulate", job, "-o", tmp_path / "run")
 
 
-def test_undeclared_columns_get_a_notice(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_undeclared_columns_get_a_notice_even_if_they_agree(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     job = study(
         tmp_path,
-        UNORDERED.replace("examples, classes", "examples, features=2, classes"),
+        CLIENT.replace(SELECTED, 'table[["age", "pressure"]]').replace("examples, cl", "examples, features=2, cl"),
         MANIFEST.replace("    features: [age, pressure]\n", ""),
     )
-    umbel.simulate(job, out=tmp_path / "run")
+    assert umbel.simulate(job, out=tmp_path / "run").outcome == "Complete"
     assert "matched by position" in "".join(capsys.readouterr())
 
 

@@ -15,6 +15,7 @@ from umbel.job import FederatedJob
 from umbel.manifest.changes import state_settings
 from umbel.rounds.saved_state import SavedState
 from umbel.rounds.stopping import EarlyStopping
+from umbel.sdk.data_names import COLUMNS, listed
 from umbel.server.storage import tensors
 from umbel.server.storage.checkpoint import CheckpointError, CheckpointStore, LoadedCheckpoint
 from umbel.server.storage.compatibility import check_compatible
@@ -44,6 +45,10 @@ def take_over(
     if fault := difference(loaded.layout, layout):
         remedy = "use the same model, or start a new job without it"
         raise _refusal(f"job {job.spec.continue_from} has another model: {fault}; {remedy}")
+    agreed, declared = tuple(loaded.state.get(COLUMNS, ())), job.spec.data.features if job.spec.data else ()
+    if agreed and declared and agreed != declared:
+        remedy = "list these in spec.data.features, in this order"
+        raise _refusal(f"job {job.spec.continue_from} was trained on the columns {listed(agreed)}; {remedy}")
     own = store.directory.parent
     for source in (*earlier.glob("history.jsonl"), *earlier.glob("best/model-*")):
         copy = own / source.relative_to(earlier)
