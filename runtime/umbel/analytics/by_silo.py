@@ -15,9 +15,9 @@ from typing import Any
 import numpy as np
 from scipy.special import chdtrc
 
-from umbel.analytics.models.newton import coefficient_table
 from umbel.analytics.report.model_tables import effects
 from umbel.analytics.rounded import describe, models
+from umbel.analytics.rounded.bounds import closest, wald
 from umbel.analytics.rows import Floats, analysis_of, step_of
 from umbel.analytics.thresholds import silo_minimum
 from umbel.core.questions.in_process import run_in_process
@@ -28,16 +28,19 @@ from umbel.tables.table import Table, table_of
 SIGNIFICANT = 0.05  # below this p, the silo that differs most is named
 
 
-def _estimates_in(result: Mapping[str, Any]) -> dict[str, tuple[float, float | None, int | None]]:
-    """Returns the published means or effects of a description or a model, with their standard errors and rows."""
+def _estimates_in(result: Mapping[str, Any]) -> dict[str, tuple[float, float | None, int | None, float]]:
+    """Returns the published means or effects of a result, with their standard errors, rows and steps of rounding."""
     if "coefficients" in result:
-        return {row["term"]: (row["estimate"], row["standardError"], result["rows"]) for row in effects(result)}
+        return {
+            row["term"]: (row["estimate"], row["standardError"], result["rows"], row.get("step", 0))
+            for row in effects(result)
+        }
     found = {}
     for column in () if result.get("weights") else result.get("columns", ()):
         if (summary := column["all"] or {}).get("mean") is not None:
             deviation, rows = summary.get("std"), summary["count"]
             error = deviation / math.sqrt(rows) if rows and deviation is not None else None
-            found[column["name"]] = summary["mean"], summary.get("standardError", error), rows
+            found[column["name"]] = summary["mean"], summary.get("standardError", error), rows, summary.get("step", 0)
     return found
 
 
@@ -48,12 +51,12 @@ class BySiloQuestions:
     def own_estimates(
         self, ctx: QuestionContext, *, step: int, silos: list[str], terms: list[str], references: Mapping[str, Any]
     ) -> dict[str, Any]:
-        """The estimate, standard error and rows of each term, or zeros. ``references``: those of the pooled model."""
+        """The estimate, standard error, rows and step of each term, or zeros. ``references``: the pooled model's."""
         if not ctx.by_silo:
             raise Refusal("NotApproved", "the job has no spec.results.bySilo")
         if silos.count(ctx.silo) != 1:
             raise Refusal("InvalidPayload", "expected the names of the job's silos")
-        result, values = _alone(self, ctx, step), np.zeros((len(silos), len(terms), 3))
+        result, values = _alone(self, ctx, step), np.zeros((len(silos), len(terms), 4))
         # Without the pooled model's reference level, a coefficient of the same name would mean something else.
         own = _estimates_in(result) if result.get("references", {}) == references else {}
         for line, term in zip(values[silos.index(ctx.silo)], terms, strict=True):
@@ -89,8 +92,8 @@ def _alone(app: object, ctx: QuestionContext, index: int) -> dict[str, Any]:
 
 def add_estimates_by_silo(silos: Silos, names: Sequence[str], steps: Sequence[dict[str, Any]]) -> None:
     """Gives ``bySilo`` to each description and model that has published means or effects."""
-    for index, step in enumerate(steps):
-        result = step.get("cox") or step
+    for index, outcome in enumerate(steps):
+        result = outcome.get("cox") or outcome
         if pooled := _estimates_in(result):
             asked = {"silos": list(names), "terms": list(pooled), "references": result.get("references", {})}
             values = silos.sum("own_estimates", step=index, **asked)["values"]
@@ -99,35 +102,37 @@ def add_estimates_by_silo(silos: Silos, names: Sequence[str], steps: Sequence[di
                     "term": term,
                     "all": _row(*pooled[term]),
                     "silos": [
-                        {"silo": name} | (_row(estimate, error, int(rows)) if rows else _row(None, None, None))
-                        for name, (estimate, error, rows) in zip(names, own, strict=True)
+                        {"silo": name} | (_row(estimate, error, int(rows), step) if rows else _row(None, None, None, 0))
+                        for name, (estimate, error, rows, step) in zip(names, own, strict=True)
                     ],
-                    "heterogeneity": heterogeneity(names, own[:, 0], own[:, 1]),
+                    "heterogeneity": heterogeneity(names, own[:, 0], own[:, 1], own[:, 3]),
                 }
                 for term, own in zip(pooled, values.swapaxes(0, 1), strict=True)
             ]
 
 
-def _row(estimate: float | None, error: float | None, rows: int | None) -> dict[str, Any]:
+def _row(estimate: float | None, error: float | None, rows: int | None, step: float) -> dict[str, Any]:
     row = {"rows": rows, "estimate": estimate, "standardError": error, "low": None, "high": None}
     if estimate is not None and error is not None:
-        [interval] = coefficient_table([""], np.array([estimate]), np.array([[error**2]]))
+        interval = wald(estimate, step, error)
         row |= {end: interval[end] for end in ("low", "high")}
     return row
 
 
-def heterogeneity(names: Sequence[str], estimates: Floats, errors: Floats) -> dict[str, Any] | None:
+def heterogeneity(names: Sequence[str], estimates: Floats, errors: Floats, steps: Floats) -> dict[str, Any] | None:
     """Returns Cochran's Q, I² and DerSimonian and Laird's tau², from the estimates whose error is above 0.
 
+    It takes the closest values that round to the estimates, so that rounding adds no heterogeneity.
     ``mostDifferent`` is the silo without which Q is smallest.
     """
     used = np.flatnonzero(errors > 0)
     if len(used) < 2:
         return None
-    values, weights, freedom = estimates[used], errors[used] ** -2.0, len(used) - 1
+    weights, freedom = errors[used] ** -2.0, len(used) - 1
+    values = closest((estimates - steps / 2)[used], (estimates + steps / 2)[used], weights)
 
     def cochran(chosen: Floats) -> float:
-        return float(chosen @ (values - np.average(values, weights=chosen)) ** 2)
+        return float(chosen @ (values - np.average(values, weights=chosen)) ** 2) if np.ptp(values) else 0.0
 
     statistic, without = cochran(weights), weights * (1 - np.eye(len(used)))
     excess, p = max(0.0, statistic - freedom), chdtrc(freedom, statistic)

@@ -54,7 +54,7 @@ def test_the_estimates_are_those_of_each_silo_alone(tmp_path, monkeypatch, run, 
             moved = abs(own.estimate.to_numpy() - np.asarray(estimates)) / errors
             assert (moved < 0.5).all()
             assert (moved.max() > 1e-4) == is_rounded
-            assert own.standardError.to_numpy() == pytest.approx(errors, rel=0.1 if is_rounded else 1e-4)
+            assert own.standardError.to_numpy() == pytest.approx(errors, rel=0.25 if is_rounded else 1e-4)
 
 
 @pytest.mark.filterwarnings("ignore:invalid value")  # statsmodels lets tau² be negative
@@ -63,7 +63,7 @@ def test_heterogeneity_equals_statsmodels(spread):
     random = np.random.default_rng(0)
     estimates, errors = random.normal(0, spread, 7), random.uniform(0.3, 1.5, 7)
     expected = combine_effects(estimates, errors**2, method_re="dl")
-    found = heterogeneity("abcdefgh", np.append(estimates, 0), np.append(errors, 0))
+    found = heterogeneity("abcdefgh", np.append(estimates, 0), np.append(errors, 0), np.zeros(8))
     assert [found[key] for key in ("q", "p", "iSquared", "tauSquared", "degreesOfFreedom")] == pytest.approx(
         [expected.q, expected.test_homogeneity().pvalue, max(0, expected.i2), max(0, expected.tau2), 6]
     )

@@ -63,7 +63,8 @@ def test_a_few_missing_outcomes_do_not_blank_the_others(tmp_path):
     columns = {"arm": {"levels": [0, 1]}, "outcome": {"levels": ["well", "ill"]}}
     [column] = rounded(tmp_path, table, columns, {"describe": {"by": "arm", "tests": True}})["steps"][0]["columns"]
     assert [(group["counts"], group["missing"]) for group in column["groups"]] == [([335, 60], None), ([350, 45], None)]
-    assert column["test"]["statistic"] == pytest.approx(790 * (335 * 45 - 60 * 350) ** 2 / (395**2 * 685 * 105))
+    weakest = 790 * (337 * 47 - 58 * 348) ** 2 / (395**2 * 685 * 105)  # of the tables that round to this one
+    assert 0.9 * weakest < column["test"]["statistic"] <= weakest
 
 
 @pytest.mark.parametrize("values", [[1] * 3, [1e6]], ids=["rare", "outlier"])

@@ -39,12 +39,12 @@ def published(tmp_path, table, columns, *steps):
 
 
 def assert_close(rows, estimates, errors):
-    """Rounding moves an estimate by less than half of its standard error, and that error by less than a tenth."""
+    """Rounding moves an estimate by less than half of its standard error, and raises that by less than a quarter."""
     assert len(rows) == len(estimates)
     for row, estimate, error in zip(rows, estimates, errors, strict=True):
         assert 0 < abs(row["estimate"] - estimate) < error / 2
-        assert row["standardError"] == pytest.approx(error, rel=0.1)
-        assert row["z"] == pytest.approx(row["estimate"] / row["standardError"])
+        assert error < row["standardError"] < 1.25 * error
+        assert row["low"] < estimate - 1.96 * error < estimate + 1.96 * error < row["high"]
 
 
 def assert_described(step, table):
@@ -88,7 +88,8 @@ def test_lung(tmp_path):
         assert max(abs(point["survival"] - exact.predict(point["time"])) for point in found["points"]) < 0.07
         assert abs(found["median"] - exact.median_survival_time_) <= by_sex["interval"] / 2
     test = multivariate_logrank_test(table.time, table.sex, table.died)
-    assert 0 < abs(by_sex["logRank"]["statistic"] ** 0.5 - test.test_statistic**0.5) < 0.3
+    assert test.p_value < by_sex["logRank"]["p"] < 0.01
+    assert max(step["cox"]["coefficients"][0]["p"] for step in (by_sex, adjusted)) < 0.01
     fit = CoxPHFitter().fit(table.dropna(subset="ecog"), "time", "died", strata="silo", formula="sex + age + C(ecog)")
     *shown, lone = adjusted["cox"]["coefficients"]  # one patient has the score 3
     assert_close(shown, fit.params_[:-1], fit.standard_errors_[:-1])
@@ -138,6 +139,9 @@ def test_indo_rct(tmp_path):
     table["y"] = 1 * (table.outcome == "1_yes")
     fit = smf.logit("y ~ rx", table).fit(disp=False)
     assert_close(crude["coefficients"], fit.params, fit.bse)
+    assert max(crude["coefficients"][1]["p"], adjusted["coefficients"][1]["p"]) < 0.05
+    assert baseline["columns"][0]["name"] == "outcome"
+    assert baseline["columns"][0]["test"]["p"] < 0.05
     # Site 3 has two events. Site 4 has none, so its three patients say nothing about the other terms.
     fit = smf.logit("y ~ rx + site + age + risk", table[table.site != "4_Case"]).fit(disp=False)
     shown = {row["term"]: row for row in adjusted["coefficients"] if row["estimate"] is not None}

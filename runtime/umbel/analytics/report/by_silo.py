@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text
 from umbel.analytics.report.figures import LINE, effect_axis
 from umbel.analytics.report.model_tables import HAZARD_RATIO, RATIOS, effect, term, weighting
-from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, number, p_is, p_value, trimmed
 from umbel.report.charts import RIGHT, WIDE
 
 ALL = "all silos"
@@ -35,7 +35,11 @@ def _effect(row: Json, ratio: str | None) -> str:
 
 
 def _measures(found: Json) -> list[str]:
-    measures = number(found["q"], max(1, found["q"])), str(found["degreesOfFreedom"]), p_value(found["p"])
+    measures = (
+        number(found["q"], max(1, found["q"])),
+        str(found["degreesOfFreedom"]),
+        p_value(found["p"], is_bound=True),
+    )
     return [*measures, f"{found['iSquared']:.0%}", number(found["tauSquared"])]
 
 
@@ -65,7 +69,8 @@ def tables(words: Wording, step: Json) -> Iterator[ReportTable]:
     if measures:
         notes = [
             f"Cochran's Q, and DerSimonian and Laird's tau²{' of the logarithm' * bool(ratio)}, from the silos that "
-            "have an interval. If one differs most, check its units and codes first."
+            "have an interval, and the closest values that round to their estimates. If one differs most, check its "
+            "units and codes first."
         ]
         yield ReportTable("Heterogeneity", ["", "Q", "df", "p", "I²", "tau²", "differs most"], measures, notes)
 
@@ -79,8 +84,8 @@ def forests(words: Wording, step: Json) -> Iterator[ReportFigure]:
         if any(row["estimate"] is not None for row in entry["silos"]):
             note = "A square's area grows with the silo's precision. The diamond is the estimate from the pooled rows."
             if found := entry["heterogeneity"]:
-                said = "Heterogeneity: Q = {}, {} df, p = {}, I² = {}, tau² = {}.".format(*_measures(found))
-                note = f"{said.replace('= <', '< ')} {note}"
+                q, freedom, p, share, tau = _measures(found)
+                note = f"Heterogeneity: Q = {q}, {freedom} df, {p_is(p)}, I² = {share}, tau² = {tau}. {note}"
             if any(row["estimate"] is None for row in entry["silos"]):
                 note += f" {_why_hidden(words, step, kind)}"
             height, body = LINE * (len(entry["silos"]) + 2) + 24, list(_forest(entry, ratio, kind))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value, trimmed
+from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, trimmed
 
 QUARTILES = (25, 50, 75)
 TESTS = {"ChiSquared": "Pearson's chi-squared test", "WelchT": "Welch's t test", "WelchAnova": "Welch's ANOVA"}
@@ -31,7 +31,7 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     rows, notes = [["rows", *map(count, sizes)]], []
     for column in step["columns"]:
         label = words.label(column["name"])
-        rows.append([label, *[""] * len(sizes), *_comparison(column)])
+        rows.append([label, *[""] * len(sizes), *_comparison(words, column)])
         if column["all"] is None:
             rows.append([" not released", *[ABSENT] * len(sizes)])
             notes.append(f"{label}: too few silos ({column['silos']}) have {words.silo_minimum} values or more.")
@@ -55,7 +55,7 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     return ReportTable(title, head, rows, [*words.hidden(rows), *notes, *_comparison_notes(words, step)])
 
 
-def _comparison(column: Json) -> Iterator[str]:
+def _comparison(words: Wording, column: Json) -> Iterator[str]:
     """Yields the standardized difference and the p-value, if the result has them."""
     groups = [group for group in column.get("groups", ()) if group["count"] != 0]
     hidden = any(None in (group["count"], *group.get("counts", [group.get("mean")])) for group in groups)
@@ -63,7 +63,7 @@ def _comparison(column: Json) -> Iterator[str]:
     if "smd" in column:
         yield instead if column["smd"] is None else f"{column['smd']:.3f}"
     if "test" in column:
-        yield p_value(column["test"]["p"]) if column["test"] else instead
+        yield words.p(column["test"]["p"]) if column["test"] else instead
 
 
 def _comparison_notes(words: Wording, step: Json) -> Iterator[str]:

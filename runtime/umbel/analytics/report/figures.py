@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.model_tables import MOST_FEATURES, effect, effects, term
-from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count, p_value
+from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 
 LINE = 22  # pixels of a row in a forest plot or a bar chart
@@ -131,7 +131,7 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
             line(x(row["low"]), y, x(row["high"]), y, f"line {color(0)}"),
             box(x(row["estimate"]) - 4, y - 4, 8, 8, color(0), name),
             text(WIDE - 90, y + 4, effect(row, ratio), "end", "ink"),
-            text(WIDE - RIGHT, y + 4, p_value(row["p"]), "end", "ink"),
+            text(WIDE - RIGHT, y + 4, words.p(row["p"]), "end", "ink"),
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
     basis = [words.basis(model)] if "family" in model else []  # a Cox model has its own among the notes

@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Iterator
 
-from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_value
+from umbel.analytics.report.wording import ABSENT, HIDDEN, Json, ReportTable, Wording, count, number, p_is
 
 MODELS = {"Gaussian": "Linear regression", "Binomial": "Logistic regression", "Poisson": "Poisson regression"}
 RATIOS = {"Binomial": "odds ratio", "Poisson": "rate ratio"}
@@ -77,7 +77,7 @@ def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
             HYPOTHESES[test["hypothesis"]],
             number(test["statistic"]),
             str(test["degreesOfFreedom"]),
-            p_value(test["p"]),
+            words.p(test["p"]),
         ]
         for test in model.get("jointTests", ())
     ]
@@ -105,7 +105,7 @@ def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, no
             number(row["estimate"]),
             number(row["standardError"]),
             "" if ratio and not _is_effect(row) else effect(row, ratio),
-            p_value(row["p"]),
+            words.p(row["p"]),
         ]
         if row["estimate"] is not None
         else [term(words, row["term"]), *[HIDDEN] * 4]
@@ -179,8 +179,8 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
             + "."
         )
     if test := step["logRank"]:
-        p = p_value(test["p"]).replace("<", "< ") if test["p"] < 0.001 else f"= {p_value(test['p'])}"
-        notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, p {p}.")
+        p = p_is(words.p(test["p"]))
+        notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, {p}.")
     yield ReportTable(
         "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}", "95% CI"], rows, notes
     )
@@ -200,7 +200,7 @@ def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
     rows = [
         [
             term(words, test["term"]),
-            *([HIDDEN] * 2 if test["p"] is None else [number(test["statistic"]), p_value(test["p"])]),
+            *([HIDDEN] * 2 if test["p"] is None else [number(test["statistic"]), words.p(test["p"])]),
         ]
         for test in cox.get("proportionalHazards", ())
     ]

@@ -14,7 +14,7 @@ from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.model_tables import about_curves, at_risk, survival_at
-from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_value
+from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_is
 from umbel.report.charts import nice_ticks
 
 WIDTH, LEFT, RIGHT, TOP, BASE = 840, 190, 810, 12, 352  # the figure's width, and the sides of the plot
@@ -50,9 +50,7 @@ def curves(words: Wording, step: Json) -> Iterator[ReportFigure]:
     plot, ticks = _Plot(end, _shares([curve for _, _, curve in drawn])), _ticks(times, end)
     body = list(_axes(plot, ticks, words.label(step["time"])))
     if test := step["logRank"]:
-        body.append(
-            text(LEFT + 12, BASE - 12, f"Log-rank p = {p_value(test['p'])}".replace("= <", "< "), "start", "ink")
-        )
+        body.append(text(LEFT + 12, BASE - 12, f"Log-rank {p_is(words.p(test['p']))}", "start", "ink"))
     for name, css, curve in drawn:
         body += [*_band_and_line(plot, css, curve, step), *_marks(plot, name, css, curve)]
     counted = [(name, css, curve) for name, css, curve in groups if curve["rows"]]

@@ -15,7 +15,8 @@ ABSENT = "-"
 CHECKS_OFF = "No count is suppressed: minExamples is 1, which switches the disclosure checks off."
 ROUNDED = (
     "Counts are rounded to multiples of five, so they may not add up, and estimates by a part of their standard error. "
-    "Percentages, intervals and p-values follow from the rounded numbers."
+    "Intervals are widened to contain the exact ones, and p-values are upper bounds, so a borderline result can lose "
+    "its significance."
 )
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
 
@@ -65,6 +66,9 @@ class Wording:
         elif any(step.get("personSilos", 0) < step["silos"] for step in steps):
             said += " Some silos do not identify persons. There, rows were counted."
         return f"{said} {ROUNDED}" if self.is_rounded else said
+
+    def p(self, value: float | None) -> str:
+        return p_value(value, is_bound=self.is_rounded)
 
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
@@ -192,5 +196,12 @@ def trimmed(text: str) -> str:
     return text.rstrip("0").rstrip(".") if "." in text and "e" not in text else text
 
 
-def p_value(value: float | None) -> str:
-    return ABSENT if value is None else "<0.001" if value < 0.001 else f"{value:.3f}"
+def p_value(value: float | None, *, is_bound: bool) -> str:
+    if value is None or value < 0.001:
+        return ABSENT if value is None else "<0.001"
+    return f"≤{math.ceil(round(1000 * value, 6)) / 1000:.3f}" if is_bound else f"{value:.3f}"
+
+
+def p_is(written: str) -> str:
+    """Returns a `p_value` for a sentence, such as ``p < 0.001``."""
+    return f"p = {written}" if written[0].isdigit() else f"p {written[0]} {written[1:]}"

@@ -6,6 +6,7 @@ add up along the curve: at any time, they amount to a few rows.
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Sequence
 from functools import partial
@@ -26,8 +27,9 @@ from umbel.analytics.models.curves import (
 )
 from umbel.analytics.models.overlap import CENSORED, EVENT
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
+from umbel.analytics.rounded.bounds import COUNT_SLACK, widest_band
 from umbel.analytics.rounded.models import cox
-from umbel.analytics.rounded.numbers import rounded_counts, rounded_error, rounded_test, to_five
+from umbel.analytics.rounded.numbers import COUNT_STEP, directed, rounded_counts, rounded_error, rounded_test, to_five
 from umbel.analytics.rounded.weighted_curves import robust_log_rank, robust_variance
 from umbel.analytics.rows import Floats
 from umbel.analytics.suppression import Counts, small
@@ -101,13 +103,14 @@ class _Curve:
         events = to_five(weighed[EVENT].cumsum())
         drops = np.diff(events, prepend=0)
         uncensored = to_five(weighed.sum() - weighed[CENSORED].cumsum() + weighed[CENSORED])
-        self._survival, variance = product_limit(drops, np.maximum(uncensored - events + drops, drops))
+        self._survival, _ = product_limit(drops, np.maximum(uncensored - events + drops, drops))
+        variance = None
         if robust is not None:
-            # It is taken where the rounded curve steps, since its own steps would give the times of single events.
+            # It steps only with the rounded curve, since its own steps would give the times of single events.
             variance = np.zeros(len(robust))
-            for at in np.flatnonzero(drops):
-                variance[at:] = rounded_error(math.sqrt(robust[at]), max(1, self._events[1, at])) ** 2
-        self._band = band(self._survival, variance)
+            for at, end in itertools.pairwise([*np.flatnonzero(drops[: self.last + 1]), self.last + 1]):
+                variance[at:] = rounded_error(math.sqrt(robust[at:end].max()), max(1, self._events[1, at])) ** 2
+        self._band = widest_band(events, uncensored, COUNT_SLACK if robust is None else COUNT_STEP / 2, variance)
 
     def published(self, grid: TimeGrid, tabled: Sequence[int]) -> dict[str, Any]:
         rows = rounded_counts(self._size, self._least)
@@ -125,8 +128,10 @@ class _Curve:
         point["atRisk"] = rounded_counts(self._remaining[:, moment], self._least)
         events = rounded_counts(self._events[:, moment], self._least)
         if events == 0 or (events and self._survival[moment] < 1):  # small weights can round to no event at all
-            curves = (self._survival, *self._band) if self._has_band else (self._survival,)
-            point |= {key: round(float(curve[moment]), DECIMALS) for key, curve in zip(UNKNOWN, curves, strict=False)}
+            point["survival"] = round(float(self._survival[moment]), DECIMALS)
+            if self._has_band:
+                for key, limit, outward in zip(("low", "high"), self._band, (math.floor, math.ceil), strict=True):
+                    point[key] = directed(limit[moment], 10**-DECIMALS, outward) if events else 1.0
         return point
 
     def _median(self, grid: TimeGrid) -> dict[str, float | None]:

@@ -16,14 +16,15 @@ from umbel.analytics.describe.step import PERCENTS, Numbers, correlations, empty
 from umbel.analytics.grid import round_step, snapped
 from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
+from umbel.analytics.rounded.bounds import weakest_test
 from umbel.analytics.rounded.numbers import (
     DIGITS,
+    estimate_step,
     is_dominated,
     mean_step,
     nearest,
     rounded_counts,
     rounded_error,
-    rounded_estimate,
 )
 from umbel.analytics.rounded.weights import weigh
 from umbel.analytics.rows import Floats
@@ -52,6 +53,8 @@ def describe(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, 
         weigh(silos, layout, index, result, least)
     for column in result["columns"] if step.by else ():
         column |= compared(column, tests=bool(step.tests) and not has_repeats(heads))
+        if column.get("test"):
+            column["test"] = weakest_test(column["test"], column["groups"])
     if step.tests and has_repeats(heads):
         result["testsOmitted"] = True
     result["crosstabs"] = [_crosstab(ctx, layout, number, found, heads) for number in range(len(step.crosstabs))]
@@ -106,7 +109,7 @@ def _correlations(ctx: ProgramContext, sums: Mapping[str, Any], hidden: Sequence
     values[list(hidden)] = values[:, list(hidden)] = np.nan
     for pair in map(tuple, np.argwhere(~np.isnan(values))):
         value, persons = values[pair], sums["persons"][pair]
-        values[pair] = np.clip(rounded_estimate(value, (1 - value**2) / math.sqrt(persons), persons), -1, 1)
+        values[pair] = np.clip(nearest(value, estimate_step((1 - value**2) / math.sqrt(persons), persons)), -1, 1)
     return values
 
 
@@ -204,8 +207,8 @@ class _Entry:
             "std": nearest(deviation, step),
             "step": step,
         }
-        # It is clustered by person. With one row for each, it is SD / √n.
-        error = result["std"] / rows * math.sqrt(self.second * persons / max(persons - 1, 1))
+        # It is clustered by person. With one row for each, it is SD / √n, for the largest SD that rounds to ours.
+        error = (result["std"] + step / 2) / rows * math.sqrt(self.second * persons / max(persons - 1, 1))
         result["standardError"] = rounded_error(error, persons) if error > 0 else error
         result["percentiles"] = [
             _percentile(found, step, all(counts[tail][PERSONS] >= least for tail in self._tails(found)))

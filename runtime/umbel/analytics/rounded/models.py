@@ -16,17 +16,19 @@ from umbel.analytics.models import survival as exact_survival
 from umbel.analytics.models.design import Design
 from umbel.analytics.models.fit import fit_of
 from umbel.analytics.models.glm_questions import GlmSpec
-from umbel.analytics.models.newton import INTERCEPT, coefficient_table
+from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import design_of
 from umbel.analytics.persons import PERSONS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
+from umbel.analytics.rounded.bounds import wald
 from umbel.analytics.rounded.numbers import (
     COUNT_STEP,
+    error_step,
+    estimate_step,
     nearest,
     rounded_counts,
     rounded_error,
-    rounded_estimate,
     rounded_test,
     step_above,
 )
@@ -35,7 +37,7 @@ from umbel.analytics.suppression import Counts
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
 from umbel.sdk.questions import ProgramContext, Silos
 
-HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high"))
+HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "step"))
 
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
@@ -52,7 +54,8 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
     fit = fit_of(silos, index, model, unrounded, exact_glm.center_of(found), least)
     result |= terms.rounded(exact.result) | {"clustered": bool(clusters)}
     result |= _rounded_fit(fit, int(persons[ANY]), terms.overall, has_likelihood=not clusters)
-    dispersion = rounded_error(math.sqrt(result["dispersion"]), persons[ANY]) ** 2
+    deviation = math.sqrt(result["dispersion"])
+    dispersion = nearest(deviation, error_step(deviation, persons[ANY])) ** 2
     result |= {"deviance": None, "dispersion": dispersion if model.family == "Gaussian" else 1.0}
     return result | {FITTED: fitted_model(analysis, step, exact.result)}
 
@@ -180,6 +183,6 @@ def _rounded_row(row: dict[str, Any], persons: int) -> dict[str, Any]:
     """Computes the test and the interval from the rounded numbers, so that they add nothing. 0 persons hide the row."""
     if not persons:
         return row | HIDDEN
-    estimate = rounded_estimate(row["estimate"], row["standardError"], persons)
-    error = rounded_error(row["standardError"], persons)
-    return row | coefficient_table([row["term"]], np.array([estimate]), np.array([[error**2]]))[0]
+    step = estimate_step(row["standardError"], persons)
+    estimate, error = nearest(row["estimate"], step), rounded_error(row["standardError"], persons)
+    return row | {"estimate": estimate, "standardError": error, "step": step} | wald(estimate, step, error)

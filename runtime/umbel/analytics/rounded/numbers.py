@@ -7,6 +7,7 @@ of two results mostly shows rounding. It is at least a tenth of the standard err
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -43,13 +44,18 @@ def nearest(value: float, step: float) -> float:
     return snapped(round(value / step) * step if step else value, DIGITS) + 0.0  # never -0.0
 
 
+def directed(value: float, step: float, rounding: Callable[[float], int]) -> float:
+    """``rounding`` is `math.floor` or `math.ceil`."""
+    return snapped(rounding(value / step) * step if step else value, DIGITS) + 0.0
+
+
 def share_of_error(persons: float) -> float:
     """Returns the least step of an estimate that rests on this many persons, in standard errors."""
     return max(0.1, 3 / math.sqrt(persons))
 
 
-def rounded_estimate(value: float, error: float, persons: float) -> float:
-    return nearest(value, step_above(error * share_of_error(persons)))
+def estimate_step(error: float, persons: float) -> float:
+    return step_above(error * share_of_error(persons))
 
 
 def mean_step(unit: float, second: float, fourth: float, floor: float) -> float:
@@ -68,12 +74,18 @@ def is_dominated(second: float, fourth: float) -> bool:
     return bool(second > 0 and fourth > 0.8 * second**2)
 
 
-def rounded_error(error: float, persons: float) -> float:
+def error_step(error: float, persons: float) -> float:
     """A standard error is often 1 over the root of a count, so it is rounded as coarsely as that count."""
-    return nearest(error, step_above(error * min(0.5, max(0.02, COUNT_STEP / 2 / persons))))
+    return step_above(error * min(0.5, max(0.02, COUNT_STEP / 2 / persons)))
+
+
+def rounded_error(error: float, persons: float) -> float:
+    """Rounds up, so that no interval gets narrower."""
+    return directed(error, error_step(error, persons), math.ceil)
 
 
 def rounded_test(test: dict[str, Any], persons: float) -> dict[str, Any]:
-    """Rounds the root of a chi-squared statistic, whose standard error is about 1, and takes p from that."""
-    statistic = snapped(rounded_estimate(math.sqrt(max(test["statistic"], 0)), 1, persons) ** 2, DIGITS)
+    """Rounds the root of a chi-squared statistic, whose standard error is about 1. It rounds down, so p only grows."""
+    root = directed(math.sqrt(max(test["statistic"], 0)), estimate_step(1, persons), math.floor)
+    statistic = snapped(root**2, DIGITS)
     return test | {"statistic": statistic, "p": chdtrc(test["degreesOfFreedom"], statistic)}
