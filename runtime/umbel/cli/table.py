@@ -14,7 +14,6 @@ from umbel.cli.options import Manifest
 from umbel.errors import CliError
 from umbel.manifest.notation import Loader
 from umbel.manifest.read import load
-from umbel.tables.columns import columns_of
 from umbel.tables.errors import TableError
 from umbel.tables.settings import LocalValues, TableSettings
 
@@ -54,7 +53,7 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
         if job is None:
             survey = TableOverview.of_file(path, chosen, rows)
         else:
-            with _opened(path, _columns(job), chosen) as table:
+            with _opened(path, job, chosen) as table:
                 survey = TableOverview.of_table(table, rows)
     except TableError as error:
         raise CliError(error.text) from None
@@ -62,35 +61,17 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
     return 0
 
 
-def _opened(path: Path, columns: Mapping[str, Any], settings: TableSettings) -> Table:
-    """Raises CliError with the faults of all columns: after each, it reads the file again without that column."""
-    from umbel.tables.table import Table
+def _opened(path: Path, job: Path, settings: TableSettings) -> Table:
+    """Raises CliError with all faults of the file."""
+    from umbel.analytics.table_faults import checked_table
 
-    faults: list[str] = []
-    declared = columns_of(columns)
-    while True:
-        try:
-            table = Table.open(path, columns, settings)
-        except TableError as error:
-            faults += [error.text, *(f"{path}: {text}" for text in error.further)]
-            sources = {column.source for column in declared.values() if not column.compute}
-            named = sources & {error.detail, *error.detail.split(", ")}
-            if skipped := [source for source in named if not settings.lacks(source)]:
-                settings = settings.model_copy(update={"not_collected": [*(settings.not_collected or ()), *skipped]})
-                if not all(map(settings.lacks, sources)):
-                    continue
-        else:
-            if not faults:
-                return table
-            table.close()
-        raise CliError("\n".join(dict.fromkeys(faults)))
-
-
-def _columns(path: Path) -> Mapping[str, Any]:
-    analysis = load(path).spec.analysis
+    analysis = load(job).spec.analysis
     if analysis is None:
-        raise CliError(f"{path} has no spec.analysis; leave out --job to see all columns")
-    return dict(analysis.model_dump(mode="json", by_alias=True, exclude_none=True)["columns"])
+        raise CliError(f"{job} has no spec.analysis; leave out --job to see all columns")
+    found = checked_table(path, analysis, settings)
+    if isinstance(found, list):
+        raise CliError("\n".join(found))
+    return found
 
 
 def _settings(path: Path | None, options: Mapping[str, str | None]) -> TableSettings:

@@ -11,6 +11,7 @@ from typing import Any
 from umbel.tables.columns import key, tidy
 from umbel.tables.errors import TableError, not_a_record, quoted
 from umbel.tables.notation import readings
+from umbel.tables.settings import TableSettings
 from umbel.tables.sheets.sheet import stored_places
 from umbel.tables.source import Block, names_in
 from umbel.tables.values import MISSING_KEYS
@@ -32,7 +33,7 @@ class Body:
 
     It takes the rows of one pass in order. ``width`` is the number of cells in a row, and ``named`` is how many of them
     the header covers. ``left`` is the table's `left_margin`. Blocks have the columns ``places``, of which the job
-    reads ``declared``. With ``all_records``, no row is a footnote.
+    reads ``declared``. With the setting `allRecords`, no row is a footnote.
     """
 
     def __init__(
@@ -43,9 +44,10 @@ class Body:
         left: int,
         *,
         declared: Iterable[int],
-        all_records: bool,
+        settings: TableSettings,
     ) -> None:
-        self._declared, self._all_records = {*declared}, all_records
+        self._declared, self._all_records = {*declared}, bool(settings.all_records)
+        self._uneven_row = settings.uneven_row
         self._places, self._width, self._named = places, width, len(header)
         self._header, self._first_key = header, key(header[0])
         self._left = left
@@ -180,8 +182,8 @@ class Body:
             cause = "is a delimiter inside a value not quoted?" if len(row) > self._named else "is the row cut off?"
             if len(row) == self._width == self._named + 1:
                 cause += " If the first cells are row names, add a name for them to the header"
-            text = f"row {number} ends with cell {len(row)}, but there are {self._named} columns; {cause}"
-            raise TableError("TableUnreadable", text)
+            self._uneven_row(f"row {number} ends with cell {len(row)}, but there are {self._named} columns; {cause}")
+            return False
         if key(str(row[0])) != self._first_key:
             return True
         return [*map(key, names_in(row[: self._named]))] != [*map(key, self._header)]

@@ -209,6 +209,10 @@ class TableSettings(BaseModel):
             text = f"`lastRow` is {self.last_row}, but the header is row {header}; count from the top of the file"
             raise TableError("TableUnreadable", text)
 
+    def uneven_row(self, text: str) -> None:
+        """Refuses a row with too few or too many cells. If a subclass returns, the row is skipped."""
+        raise TableError("TableUnreadable", text)
+
     def check_trees(self) -> None:
         if not self.allow_trees:
             text = "this silo does not allow trees on its table; its administrator can set `allowTrees: true`"

@@ -106,7 +106,7 @@ def positions(header: Sequence[str], wanted: Sequence[str]) -> dict[str, int]:
         return {name: first[name] for name in header if name}
     keys = [name.lower() for name in header] if _is_plain(header) else [key(name) for name in header]
     if absent := [name for name in wanted if key(name) not in keys]:
-        raise AbsentColumns(absent, _absent(absent, header, none=len(absent) == len(wanted)))
+        raise AbsentColumns(absent, _absent(absent, header, wanted))
     found = {}
     for name in wanted:
         exact = [index for index, title in enumerate(header) if title == name]
@@ -118,16 +118,17 @@ def positions(header: Sequence[str], wanted: Sequence[str]) -> dict[str, int]:
     return found
 
 
-def _absent(absent: Sequence[str], header: Sequence[str], *, none: bool) -> str:
+def _absent(absent: Sequence[str], header: Sequence[str], wanted: Sequence[str]) -> str:
     text = f"there is no column {', '.join(map(quoted, absent))}"
     by_key = {key(name): name for name in header if name}
     never = "If it was never recorded, list it in `notCollected`"
-    # Names that differ in a number, like apgar1 and apgar5, are different variables.
-    alike = [name for name in by_key if re.findall(r"\d+", name) == re.findall(r"\d+", absent[0])]
-    if close := difflib.get_close_matches(key(absent[0]), alike, 1):
+    # Names that differ in a number, like apgar1 and apgar5, are different variables. So are those already in use.
+    unused = [name for name in by_key if name not in map(key, wanted)]
+    alike = [name for name in unused if re.findall(r"\d+", name) == re.findall(r"\d+", absent[0])]
+    if close := difflib.get_close_matches(key(absent[0]), alike, 1, cutoff=0.75):
         meant = by_key[close[0]]
         return f"{text}; if {quoted(meant)} is meant, set `localNames: {{{absent[0]}: {meant}}}`. {never}"
-    if none:
+    if len(absent) == len(wanted):
         return f"{text}; set `names` if the file has no header, or `localNames` if it has other names"
     shown = ", ".join(map(quoted, list(by_key.values())[:30])) + (", …" if len(by_key) > 30 else "")
     return f"{text}; the table has {shown}; set `localNames` if it has another name there. {never}"

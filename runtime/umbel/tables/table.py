@@ -132,10 +132,10 @@ class Table:
         try:
             source = source_of(self.path, wanted, self.settings)
         except AbsentColumns as error:
-            absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
-            if not absent:
+            if self.settings.person in error.names:
                 text = f"there is no column {self.settings.person!r}; set `person` to the one that identifies a person"
                 raise TableError("PersonMissing", text) from None
+            absent = dict.fromkeys(column.source for name, column in read.items() if local[name] in error.names)
             raise TableError("ColumnMissing", error.text, ", ".join(absent)) from None
         check_mapped_columns(self.settings, source.header)
         if isinstance(source, ReadstatFile):

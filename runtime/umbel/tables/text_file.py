@@ -50,7 +50,7 @@ class TextFile:
 
     def __init__(self, path: Path, wanted: Sequence[str], settings: TableSettings) -> None:
         self._path, self._last_row = path, settings.last_row or sys.maxsize
-        self._is_checked = self._all_records = bool(settings.all_records)
+        self._settings, self._is_checked = settings, bool(settings.all_records)
         self._encoding = settings.encoding or _encoding_of(path)
         with self._open() as file:
             head = _head_of(file)
@@ -123,7 +123,7 @@ class TextFile:
 
     def _body(self, places: dict[str, int]) -> Body:
         declared = self._places.values()
-        return Body(self.header, places, self._width, self._left, declared=declared, all_records=self._all_records)
+        return Body(self.header, places, self._width, self._left, declared=declared, settings=self._settings)
 
     def _records(self, body: Body, places: dict[str, int]) -> Iterator[Block]:
         number = self._rows_above + 1

@@ -157,7 +157,7 @@ class Converter:
             text = stated.isoformat()
         found = date_readings(str(DAY_ZERO) if text == "00:00:00" else text)  # as Excel's formats give that day
         if not found:
-            remedy = "correct it, list it in `missing`, or set `dateFormat`"
+            remedy = "correct it, list it in `missing`, or set `dateFormat` if it has a day and a four-digit year"
             raise _BadCell("NotADate", f"is not a date like 2020-01-31 or 31.01.2020; {remedy}")
         if {*found.values()} <= self._missing_dates:  # a code need not have the column's order of day and month
             return math.nan

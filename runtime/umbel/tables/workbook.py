@@ -39,8 +39,8 @@ class Workbook:
             raise TableError("TableUnreadable", f"the file is damaged, or is no table ({error})") from None
         if not sheet.rows:
             raise TableError("TableUnreadable", f"the sheet {quoted(name)} is empty")
-        self._sheet, self._all_records = sheet, bool(settings.all_records)
-        self._is_checked = self._all_records
+        self._sheet, self._settings = sheet, settings
+        self._is_checked = bool(settings.all_records)
         self._above = 0 if settings.names else find_header(_head_of(sheet), wanted)[1] + 1
         settings.check_last_row(self._above)
         self._end = min(max(sheet.rows) + 1, settings.last_row or max(sheet.rows) + 1)
@@ -139,7 +139,7 @@ class Workbook:
 
     def _body(self, places: dict[str, int]) -> Body:
         header, declared = self.header[: self._width], self._places.values()
-        return Body(header, places, self._width, self._left, declared=declared, all_records=self._all_records)
+        return Body(header, places, self._width, self._left, declared=declared, settings=self._settings)
 
     def _rows(self, start: int) -> Iterator[Numbered]:
         """Yields the rows from the index ``start`` on. One empty row stands for a run of them."""

@@ -92,3 +92,28 @@ def test_a_workbook_that_exhausts_the_memory_gets_a_message(tmp_path, monkeypatc
     monkeypatch.setattr("umbel.tables.workbook._loader_of", exhausted)
     (path := tmp_path / "t.xlsx").write_bytes(b"\xd0\xcf\x11\xe0")
     assert "does not fit into memory" in umbel("table", path, fails=True)
+
+
+STUDY = JOB.replace(
+    "{old: {from: age, above: 50}, ward: {levels: [Süd, Nord]}}",
+    "{days: {}, died: {}, kg: {}, per_kg: {compute: 1 / kg}}",
+).replace("{describe: {}}", "{survival: {time: days, event: died}}, {glm: {formula: died ~ kg, family: Binomial}}")
+
+
+@pytest.mark.parametrize(
+    ("content", "faults"),
+    [
+        ("id,days,died,kg\n1,x,y,z\n,1,1,1\n", ["column days", "column died", "column kg", "row 3, column id"]),
+        ("id,days,kg\n1,5,0\n,1,1\n", ["no column 'died'; the table has", "per_kg needs", "row 3, column id"]),
+        ("id,days,died,kg\n1,x,0,7\n2,1\n3,1,0,y\n", ["row 3 ends with cell 2", "row 2, column days", "row 4, col"]),
+        ("id,days,died,kg\n1,-395,0,70\n2,3,2,80\n", ["step 1 (survival) would fail", "step 2 (glm) would fail"]),
+        ("days,kg\n1,70\n", ["no column 'id'; set `person`", "no column 'died'; the table has"]),
+    ],
+)
+def test_no_fault_hides_another(tmp_path, content, faults):
+    for name, text in ("job.yaml", STUDY), ("t.csv", content), ("t.yaml", "person: id"):
+        (tmp_path / name).write_text(text)
+    options = ["--job", tmp_path / "job.yaml", "--settings", tmp_path / "t.yaml"]
+    said = umbel("table", tmp_path / "t.csv", *options, fails=True).strip().splitlines()
+    assert len(said) == len(faults), said
+    assert all(fault in line for fault, line in zip(faults, said, strict=True)), said
