@@ -26,7 +26,9 @@ Values = NDArray[np.float64]
 MISSING = ("", "NA", "N/A", "#N/A", "#NV", "<NA>", "NaN", "NULL", "\\N", "?", ".")  # not `-` or `none`: often a finding
 MISSING_KEYS = frozenset(text.casefold() for text in MISSING)
 ERROR = re.compile(r"#[A-Z/0]{3,}[!?]")  # of a spreadsheet, like #DIV/0!
-FIRST_YEAR_OF_CODES = 4000  # databases write "not yet" as 9999-12-31, 8888-08-08 or 4712-12-31
+# Databases write "unknown" as 0001-01-01, and "not yet" as 2999-12-31 or 9999-12-31. Historical records, and dates that
+# were shifted to hide identities, lie between.
+REAL_YEARS = range(1000, 2500)
 MOST_FAULTS = 5  # the bad values of one column that are reported
 YES_NO = {**TRUTH, "yes": 1.0, "no": 0.0}
 
@@ -176,8 +178,8 @@ class Converter:
             )
         if date in self._missing_dates:
             return math.nan
-        if date.year >= FIRST_YEAR_OF_CODES:
-            raise _BadCell("NotADate", f"is a code, and not a real date; list '{date}' in `missing`")
+        if date.year not in REAL_YEARS:
+            raise _BadCell("NotADate", f"cannot be a real date; correct it, or list the code '{date}' in `missing`")
         return day_number(date)
 
     def _check_calculated(self, text: str) -> None:

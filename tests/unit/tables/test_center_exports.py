@@ -154,4 +154,6 @@ def test_high_dates_are_read_in_the_calendar_of_sas(tmp_path, display, unit):
 def test_a_code_for_no_date_must_be_declared(tmp_path, cell, code):
     with pytest.raises(TableError) as caught:
         read(written(tmp_path / "t.csv", [["id", "x"], [1, "2020-01-31"], [2, cell]]), {"date": True})
-    assert f"row 3, column x: '{cell}' is a code, and not a real date; list '{code}' in `missing`" in caught.value.text
+    assert (
+        f"row 3, column x: '{cell}' cannot be a real date; correct it, or list the code '{code}'" in caught.value.text
+    )

@@ -72,3 +72,17 @@ def test_a_date_that_does_not_fit_the_format_stays_in_the_silo(tmp_path, text):
 def test_a_format_must_give_a_whole_date(form):
     with pytest.raises(ValidationError, match="must have %Y, %d"):
         TableSettings.model_validate({"dateFormat": form})
+
+
+@pytest.mark.parametrize(("cell", "code"), [("31.12.2999", "2999-12-31"), ("0001-01-01 00:00:00", "0001-01-01")])
+def test_a_year_that_no_record_can_have_must_be_declared(tmp_path, cell, code):
+    with pytest.raises(TableError, match=f"cannot be a real date.*'{code}' in `missing`"):
+        days(tmp_path / "t.csv", ["2020-03-04", cell])
+    found = days(tmp_path / "t.csv", ["2020-03-04", cell], {"missing": [code]})
+    assert found == pytest.approx([DAY, float("nan")], nan_ok=True)
+
+
+def test_a_code_that_could_be_real_is_a_date_until_it_is_declared(tmp_path):
+    assert days(tmp_path / "t.csv", ["1900-01-01"]) == [-25567]
+    found = days(tmp_path / "t.csv", ["1900-01-01"], localValues={"x": {"missing": ["1900-01-01"]}})
+    assert found == pytest.approx([float("nan")], nan_ok=True)
