@@ -63,8 +63,10 @@ def table_command(path: Path, job: Path | None, settings: Path | None, rows: int
 
 def _opened(path: Path, job: Path, settings: TableSettings) -> Table:
     """Raises CliError with all faults of the file."""
-    from umbel.analytics.table_faults import checked_table
-
+    try:
+        from umbel.analytics.table_faults import checked_table
+    except ImportError as error:
+        raise CliError(f"--job needs {error.name}, as every analysis does; run pip install {error.name}") from None
     analysis = load(job).spec.analysis
     if analysis is None:
         raise CliError(f"{job} has no spec.analysis; leave out --job to see all columns")
