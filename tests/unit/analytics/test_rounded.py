@@ -96,6 +96,20 @@ def test_a_term_of_few_rows_is_hidden_with_all_that_compares_to_it(tmp_path, for
     assert "* Suppressed: it rests on fewer than 11 rows" in page("study", result)
 
 
+@pytest.mark.parametrize(
+    ("codes", "intercept"), [((0, 1), True), ((1, 0), False), ((1, 2), False), ((2020, 0.1), False), ((0, -5), True)]
+)
+def test_a_number_with_two_values_is_hidden_like_levels(tmp_path, codes, intercept):
+    """Three of 47 smokers die, which the standard error would give away. Two of the silos have no smoker."""
+    table = cohort().assign(smoker=lambda it: np.where(it.index < 47, codes[1], codes[0]))
+    table.loc[:46, ["died", "silo"]] = [[1, 0]] * 3 + [[0, 0]] * 44
+    steps = [{"glm": {"formula": "died ~ smoker + age", "family": "Binomial"}}]
+    steps.append({"survival": {"time": "days", "event": "died", "formula": "smoker + age"}})
+    logistic, survival = rounded(tmp_path, table, COHORT | {"smoker": {}}, *steps)["steps"]
+    rows = logistic["coefficients"] + survival["cox"]["coefficients"]
+    assert [row["term"] for row in rows if row["estimate"] is not None] == ["Intercept"] * intercept + ["age"] * 2
+
+
 def test_a_lone_row_and_separation_still_refuse_a_model(tmp_path):
     table = cohort().assign(died=lambda it: 1 * (it.cost > 50))
     table.loc[0, "age"] = 9999

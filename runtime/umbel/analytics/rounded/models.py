@@ -19,7 +19,7 @@ from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.newton import INTERCEPT
 from umbel.analytics.models.survey import parameters_of, rows_needed
 from umbel.analytics.models.survival_questions import design_of
-from umbel.analytics.persons import PERSONS
+from umbel.analytics.persons import PERSONS, ROWS
 from umbel.analytics.rounded.basis import has_repeats, rounded_basis
 from umbel.analytics.rounded.bounds import wald
 from umbel.analytics.rounded.numbers import (
@@ -42,7 +42,7 @@ HIDDEN = dict.fromkeys(("estimate", "standardError", "z", "p", "low", "high", "s
 
 def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Glm) -> dict[str, Any]:
     model, least = GlmSpec(analysis, step), ctx.min_examples
-    found, heads = (silos.sum(name, step=index) for name in ("glm_survey", "model_persons"))
+    found, heads = _surveyed(silos, index, "glm_survey")
     result = rounded_basis(silos, ctx, index, heads, rows_needed(model.design, least, intercept=model.intercept))
     persons = heads["outcomes"][PERSONS]
     exact_glm.check_response(model, {"nonzero": persons[NOT_ZERO], "notOne": persons[NOT_ONE]}, least)
@@ -62,7 +62,7 @@ def glm(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
 
 def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step: Survival) -> dict[str, Any]:
     design, least = design_of(analysis, step), ctx.min_examples
-    found, heads = (silos.sum(name, step=index) for name in ("cox_survey", "model_persons"))
+    found, heads = _surveyed(silos, index, "cox_survey")
     result = rounded_basis(silos, ctx, index, heads, rows_needed(design, least, intercept=False))
     exact_survival.check_events(int(heads["outcomes"][PERSONS, NOT_ZERO]), least)
     terms, clustered = _Terms(design, found, heads, least, "Cox"), has_repeats(heads)
@@ -76,6 +76,12 @@ def cox(silos: Silos, ctx: ProgramContext, analysis: Analysis, index: int, step:
         fit, terms.overall, terms.overall, has_likelihood=not clustered
     )
     return result | {"events": rounded_counts(heads["outcomes"][:, NOT_ZERO], least), "clustered": clustered}
+
+
+def _surveyed(silos: Silos, index: int, survey: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    found = silos.sum(survey, step=index)
+    means, sizes = (found[key] / max(1, found["rows"]) for key in ("total", "magnitude"))
+    return found, silos.sum("model_persons", step=index, means=means, scales=np.where(sizes > 0, sizes, 1))
 
 
 def _rounded_fit(fit: Mapping[str, Any], persons: int, rarer: int, *, has_likelihood: bool) -> dict[str, Any]:
@@ -141,12 +147,17 @@ class _Terms:
                     reference, part = int(np.flatnonzero(cells[PERSONS, ANY])[0]), parts.get(name)
                     indices.append([reference] if part is None else [part.index, *[reference] * part.contrast])
                 yield self._heads[f"cells{design.crossings.index(crossing)}"][PERSONS][(slice(None), *np.ix_(*indices))]
-        is_binary, signs = self._found["zeros"] + self._found["ones"] == self._found["rows"], self._heads["signs"]
-        for at in design.with_numbers:  # a number that is 0 or 1 is a level in all but name
+        sides, (sums, squares) = self._heads["sides"], self._heads["powers"]
+        has_two_values = (sides[ROWS, ANY] * squares <= (1 + 1e-9) * sums**2).all(axis=1)
+        for at in design.with_numbers:
             if at == place:
-                yield signs[PERSONS, :, at, 1]
-            if place in (at, None) and is_binary[at]:
-                yield signs[PERSONS, :, at, 0]
+                yield self._heads["nonzero"][PERSONS, :, at]
+                if has_two_values[at]:  # they are levels in all but name, however they are coded
+                    yield sides[PERSONS, :, at]
+            elif place is None and has_two_values[at]:
+                # The intercept is the prediction at 0, which rests on both values unless one of them is 0.
+                side = int(self._found["total"][at] < 0) if self._found["zeros"][at] else slice(None)
+                yield sides[PERSONS, :, at, side]
 
     def check(self, check: ModelCheck, *, weighted: bool) -> None:
         """Raises ProgramError if the published terms fit a few persons."""

@@ -13,7 +13,7 @@ from umbel.analytics.models import glm_questions, survival_questions
 from umbel.analytics.models.glm_questions import GlmSpec
 from umbel.analytics.models.survey import is_complete
 from umbel.analytics.persons import Headcount, by_person
-from umbel.analytics.rows import Batch, Floats, Step, selected, step_of
+from umbel.analytics.rows import Batch, Floats, Step, checked, selected, step_of
 from umbel.analytics.suppression import Counts
 from umbel.analytics.thresholds import is_rounded, silo_minimum
 from umbel.manifest.fields.analysis import Analysis, Glm, Survival
@@ -55,8 +55,12 @@ class RoundedQuestions:
     """The questions about the persons in a model or a curve."""
 
     @question
-    def model_persons(self, ctx: QuestionContext, *, step: int) -> dict[str, Any]:
-        """A `Headcount` by outcome: of all rows, of the design's cells, and of where each parameter is 0 and is not."""
+    def model_persons(self, ctx: QuestionContext, *, step: int, means: Floats, scales: Floats) -> dict[str, Any]:
+        """A `Headcount` by outcome: of all rows, of the design's cells, and of where each parameter is not 0.
+
+        ``sides`` has it for the rows up to each parameter's mean and above it. ``powers`` has their sums of d and d²,
+        where d is the distance from the mean, divided by the scale. They tell whether a side has only one value.
+        """
         check_rounded(ctx)
         analysis, own = step_of(ctx, step, Glm, Survival)
         batches: Iterator[tuple[Batch, int, Floats]]
@@ -69,19 +73,26 @@ class RoundedQuestions:
             design, survey = survival_questions.design_of(analysis, own), survival_questions.cox_surveyed(ctx, step)
             names, rows_of = [own.time, own.event, *design.columns], survival_questions.cox_batches(ctx, analysis, own)
             batches = ((batch, rows, batch[own.event]) for batch, rows, _ in rows_of)
-        total, signs = Headcount(3), Headcount(3, len(design.parameters) + 1, 2)
+        width = len(design.parameters)
+        means, scales = (checked(given, (width,))[:, None] for given in (means, scales))
+        total, nonzero, sides = Headcount(3), Headcount(3, width + 1), Headcount(3, width + 1, 2)
+        powers = np.zeros((2, width + 1, 2))
         cells = [Headcount(3, *design.shape(crossing)) for crossing in design.crossings]
         for batch, rows, response in batches if survey["silos"] else ():
-            nonzero = design.matrix(batch, rows) != 0
+            matrix = design.matrix(batch, rows)
+            distances = (matrix - means) / scales
+            for at in design.with_numbers:
+                powers[:, at] += [np.bincount(distances[at] > 0, distances[at] ** power, 2) for power in (1, 2)]
             for outcome, chosen in zip(OUTCOMES, (True, response != 0, response != 1), strict=True):
                 total.add(batch, outcome, where=chosen)
                 for heads, crossing in zip(cells, design.crossings, strict=True):
                     heads.add(batch, outcome, *(batch[name] for name in crossing), where=chosen)
                 for at in design.with_numbers:
-                    signs.add(batch, outcome, at, nonzero[at], where=chosen)
+                    nonzero.add(batch, outcome, at, where=chosen & (matrix[at] != 0))
+                    sides.add(batch, outcome, at, distances[at] > 0, where=chosen)
         answer = used_rows(ctx, _kept_and_dropped(ctx, analysis, own, names, own.weights), bool(survey["silos"]))
         answer |= {f"cells{number}": heads.counts for number, heads in enumerate(cells)}
-        return answer | {"outcomes": total.counts, "signs": signs.counts}
+        return answer | {"outcomes": total.counts, "nonzero": nonzero.counts, "sides": sides.counts, "powers": powers}
 
     @question
     def lone_persons(
