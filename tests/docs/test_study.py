@@ -33,12 +33,16 @@ def auc_of(model: Path, site: str) -> float:
     return float(roc_auc_score(rows["pockets"] == "deep", scores))
 
 
-def test_the_study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture(autouse=True)
+def study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     files = ("clinics.py", "study.py", "job.yaml", "simulation.yaml")
     for name, text in zip(files, (*on_page("python")[:2], *on_page("yaml")[:2]), strict=True):
         Path(name).write_text(text)
     runpy.run_path("clinics.py")
+
+
+def test_the_study() -> None:
     typed, titles, *shown = on_page("console")[1].splitlines()
     said = [line.split() for line in command(*typed.split()[2:], "--quiet").splitlines()]
     start = said.index(titles.split()) + 1
@@ -51,3 +55,14 @@ def test_the_study(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     reported = dict(re.findall(r"^  (\w\w) +\w+ +\d+ +([\d.]+)", on_page("console")[0], re.MULTILINE))
     for site in SITES:  # a run has the model of its simulation
         assert float(reported[site]) == pytest.approx(auc_of(models[0], site), abs=0.002)
+
+
+def test_a_clinic_with_its_own_names_and_units_gives_the_same_model() -> None:
+    command("simulate", "job.yaml", "--out", "alike", "--quiet")
+    for file in Path("mn").iterdir():
+        rows = pd.read_csv(file)
+        rows.assign(age=12 * rows["age"]).rename(columns={"age": "months"}).to_csv(file, index=False)
+    Path("mn.yaml").write_text(f"localNames: {{age: months}}\nlocalValues: {{age: {{factor: {1 / 12}}}}}")
+    command("simulate", "job.yaml", "--out", "mapped", "--table", "mn=mn.yaml", "--quiet")
+    alike, mapped = (load_file(f"{run}/model.safetensors")["coef_"] for run in ("alike", "mapped"))
+    assert mapped == pytest.approx(alike)

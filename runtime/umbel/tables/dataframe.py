@@ -18,7 +18,7 @@ from umbel.tables.columns import DeclaredColumn
 from umbel.tables.errors import TableError
 
 
-def read_table(ctx: Context | QuestionContext, columns: Mapping[str, Any] | None = None) -> Any:
+def read_table(ctx: Context | QuestionContext, columns: Mapping[str, Any] | None = None, *, file: str = "") -> Any:
     """Reads the silo's table as an analysis would, and returns it as a pandas DataFrame. Needs the extra `tables`.
 
     The file's format is detected, and the site's names, codes and units are mapped to the job's. A column with levels
@@ -29,6 +29,7 @@ def read_table(ctx: Context | QuestionContext, columns: Mapping[str, Any] | None
         ctx: The context of a client or of a question.
         columns: The columns, declared as in ``spec.analysis.columns``. The default is those of the job's analysis, or
             else ``spec.app.config.columns``.
+        file: The table's file, if the dataset is a folder with several. The site's settings apply to each of them.
 
     Raises:
         UmbelError: The columns are not declared correctly, or the table does not fit them.
@@ -53,7 +54,7 @@ def read_table(ctx: Context | QuestionContext, columns: Mapping[str, Any] | None
     declared = _checked(job.get("columns") if columns is None else columns)
     if ctx.dataset.path is None:
         raise TableError("TableUnreadable", f"the dataset {ctx.dataset.name} has no path", "no table is given")
-    with Table.open(ctx.dataset.path, declared, settings) as table:
+    with Table.open(ctx.dataset.path / file, declared, settings) as table:
         found = {}
         for name, column in sorted(table.columns.items()):
             found[name] = _typed(column, np.concatenate([np.empty(0), *(part[name] for part in table.batches([name]))]))

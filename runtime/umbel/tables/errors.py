@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
+from umbel.common.failure import DATA
 from umbel.sdk.questions import Refusal
 
 Reason = Literal[
@@ -33,6 +34,8 @@ class TableError(Refusal):
     ``text`` stays in the silo. ``detail`` goes to the hub with the reason, so it may hold only what the job itself
     says, such as its names for the columns. ``further`` has the texts of other bad values in the same column.
     """
+
+    failure = DATA
 
     def __init__(self, reason: Reason, text: str, detail: str = "") -> None:
         super().__init__(reason, detail, text)

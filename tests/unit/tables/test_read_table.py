@@ -8,6 +8,7 @@ import pandas as pd
 import pytest
 
 import umbel
+from umbel.common.failure import Failure
 
 TEXT = "Größe;sex;seen\n1,5;W;25.01.2020\n1,7;;\n"
 SITE = {"localNames": {"height": "Größe"}, "localValues": {"height": {"factor": 100}, "sex": {"codes": {"W": "f"}}}}
@@ -69,6 +70,16 @@ def test_a_client_and_a_question_get_the_columns_of_the_job(path):
 def test_columns_that_cannot_be_read(path, columns, message):
     with pytest.raises(umbel.UmbelError, match=message):
         umbel.read_table(umbel.QuestionContext(dataset=umbel.Dataset("t", path), table={"columns": ["sex"]}), columns)
+
+
+def test_a_folder_can_have_several_tables_and_a_fault_in_one_is_the_datas(path):
+    (path.parent / "test.csv").write_text("Größe,sex\n2,W\n", "utf-8")
+    ctx = umbel.Context(dataset=umbel.Dataset("t", path.parent, SITE))
+    assert umbel.read_table(ctx, {"height": {}}, file="test.csv").height.tolist() == [200]
+    for file in ("test.csv", "absent.csv"):
+        with pytest.raises(umbel.UmbelError) as raised:
+            umbel.read_table(ctx, {"weight": {}}, file=file)
+        assert Failure.of(raised.value).reason == "Data"
 
 
 @pytest.mark.parametrize("command", ["simulate", pytest.param("run", marks=pytest.mark.process)])
