@@ -30,6 +30,7 @@ READ = (
     "model",
     "output",
     "copying",
+    "preparing",
     "privacy",
     "silos",
 )

@@ -29,6 +29,7 @@ class View:
     reason: str
     message: str
     epsilon: float | None = None  # what is spent of the privacy budget
+    preparing: bool = False  # spec.prepare has no result yet
 
 
 def view_of(state: State, now: float) -> View:

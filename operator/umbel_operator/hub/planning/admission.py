@@ -12,12 +12,14 @@ from dataclasses import dataclass, replace
 
 from umbel.job import FederatedJob
 from umbel.job import Silo as Participant
+from umbel.rounds.reasons import PREPARING
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, seconds, timestamp
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning import server_pod
 from umbel_operator.hub.planning.job_stage import JobStage, has_begun, is_training
 from umbel_operator.hub.planning.observed import Object, Observed, SiloState
+from umbel_operator.hub.planning.quorum import counting, denials, needed
 from umbel_operator.hub.planning.turns import ANYTHING, PLACE, Request, Turn, next_turn
 from umbel_operator.hub.silos.participants import SiloStatus, named
 
@@ -55,13 +57,14 @@ def admission(
     if stage.clients != "Running":
         return None
     clients = {client["spec"]["silo"]: client for client in observed.clients.values()}
-    request = _request(obj, job, silos, observed)
+    quorum = needed(obj, job, observed)
+    request = _request(obj, job, silos, observed, quorum)
     if stage.outcome is not None:  # its clients still fetch the final model
         held = observed.queue.turns.get(request.uid)
         turn = Turn(replace(request, trains=True), "Admitted") if held is None or held.stage == "Admitted" else None
         return JobAdmission(Condition(reasons.ADMITTED, "True", reasons.ADMITTED), turn, True)
     certified = request.admitted or any(client["spec"].get("certificate") for client in clients.values())
-    if (waiting := _approvals(job, silos, clients, request, certified, now)) is not None:
+    if (waiting := _approvals(job, silos, quorum, clients, request, certified, now)) is not None:
         return waiting
     answers = None
     if not certified and job.spec.approval_wait_seconds:
@@ -88,23 +91,27 @@ def while_waiting(stage: JobStage, verdict: JobAdmission | None, obj: Object, ob
 def _approvals(
     job: FederatedJob,
     silos: list[SiloStatus],
+    quorum: int,
     clients: Mapping[str, Object],
     request: Request,
     certified: bool,
     now: float,
 ) -> JobAdmission | None:
-    """Returns the verdict on a job that waits for approvals; None if it does not."""
+    """Returns the verdict on a job that waits for approvals; None if it does not.
+
+    A job whose preparation was denied does not: it needs its server to find out that it has failed.
+    """
     pending = [silo.participant.name for silo in silos if silo.reason in reasons.UNAPPROVED]
     patience = job.spec.approval_wait_seconds
-    if not pending or not patience or request.trains:
+    if not pending or not patience or request.trains or (denials(job, silos) and not request.begun):
         return None
-    counting = {silo.name for silo in job.spec.quorum_silos}
-    approved = sum(silo.member for silo in silos if silo.participant.name in counting)
-    quorum = job.spec.rounds.quorum or 1
+    counted = counting(job, silos)
+    approved = sum(silo.member for silo in counted)
     until = max(_created(clients[name], now) for name in pending) + patience
     waits = f"waits for the approval of {named(pending)}"
-    if approved < quorum <= approved + len(counting.intersection(pending)):
-        message, end = f"{waits}; a round needs {quorum} silos, and {approved} have approved", None
+    if approved < quorum <= approved + sum(silo.reason in reasons.UNAPPROVED for silo in counted):
+        step = "a round" if quorum == (job.spec.rounds.quorum or 1) else "spec.prepare"
+        message, end = f"{waits}; {step} needs {quorum} silos, and {approved} have approved", None
     elif now < until and not (certified and (request.admitted or request.begun)):
         message, end = f"{waits} until {timestamp(until)}; lower spec.approvalWaitSeconds to start sooner", until
     else:
@@ -135,17 +142,17 @@ def _created(obj: Object | None, otherwise: float) -> float:
 # ---- turns
 
 
-def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed) -> Request:
+def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, quorum: int) -> Request:
     status, meta = obj.get("status") or {}, obj["metadata"]
     members = {silo.participant.name: silo for silo in silos if silo.member}
     sites = {name: observed.silos[name] for name in members}
     needs = {name: _needs(silo.participant, sites[name]) for name, silo in members.items()}
+    counted = counting(job, members.values())
     ready, queued, coming = (
-        sum(silo.ready for silo in members.values()),
-        sum(silo.reason == "Queued" for silo in members.values()),
-        sum(silo.reason in ON_ITS_WAY for silo in members.values()),
+        sum(silo.ready for silo in counted),
+        sum(silo.reason == "Queued" for silo in counted),
+        sum(silo.reason in ON_ITS_WAY for silo in counted),
     )
-    quorum = job.spec.rounds.quorum or 1
     return Request(
         names.job_uid(obj),
         (_created(obj, 0.0), meta["namespace"], meta["name"]),
@@ -163,9 +170,9 @@ def _request(obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: 
 
 
 def _trains(obj: Object, observed: Observed) -> bool:
-    """A server that runs and cannot be reached is taken to go on as it did."""
+    """A preparation counts as training. A server that runs and cannot be reached is taken to go on as it did."""
     if observed.server.status is not None or not server_pod.runs(observed.pod):
-        return is_training(observed.server)
+        return is_training(observed.server) or (observed.server.status or {}).get("reason") == PREPARING
     before = observed.queue.turns.get(names.job_uid(obj))
     return before.request.trains if before is not None else _was_admitted(obj, observed)
 

@@ -7,12 +7,14 @@ from typing import Literal
 
 from umbel.job import FederatedJob
 from umbel.manifest.fields.rounds import FINAL_MODEL_ROUNDS, Rounds
-from umbel.rounds.reasons import WAITING_FOR_MEMBERS
+from umbel.rounds.reasons import PREPARATION_FAILED, WAITING_FOR_MEMBERS
 from umbel_operator import names
 from umbel_operator.conditions import Condition, find, is_true, seconds
 from umbel_operator.hub import reasons
 from umbel_operator.hub.planning.observed import Object, Observed, ServerAnswer
+from umbel_operator.hub.planning.quorum import denials
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS, PodState
+from umbel_operator.hub.silos.participants import SiloStatus, named
 
 LINGER_SECONDS = 90.0  # a server waits 60 s for its silos to ask for the final model
 ANSWER_SECONDS = 30.0  # after that it is kept for slow downloads, unless it does not answer for this long
@@ -50,11 +52,13 @@ class JobStage:
     waits: Condition | None = None
 
 
-def job_stage(obj: Object, job: FederatedJob, observed: Observed, pod: PodState, now: float) -> JobStage:
+def job_stage(
+    obj: Object, job: FederatedJob, silos: list[SiloStatus], observed: Observed, pod: PodState, now: float
+) -> JobStage:
     status = obj.get("status") or {}
     suspended = job.spec.suspend
     started = seconds(status["startTime"]) if status.get("startTime") and not _was_kept(obj, observed) else now
-    outcome = recorded_outcome(status) or _reached(obj, observed, pod, now)
+    outcome = recorded_outcome(status) or _reached(obj, observed, pod, now) or _denied(job, silos, observed, now)
     overdue = started + job.spec.active_deadline_seconds + DEADLINE_SLACK
     if outcome is None and not suspended:
         # A complete job does not wait for its deadline, because the exit code is lost when the pod is replaced.
@@ -161,6 +165,14 @@ def _reached(obj: Object, observed: Observed, pod: PodState, now: float) -> JobO
     return None
 
 
+def _denied(job: FederatedJob, silos: list[SiloStatus], observed: Observed, now: float) -> JobOutcome | None:
+    """Ends a job whose preparation would wait in vain. Only the server knows that it has no result yet."""
+    if not (observed.server.status or {}).get("preparing") or not (denied := denials(job, silos)):
+        return None
+    fault = f"spec.prepare: its sums need every silo that trains, but the job was denied in {named(denied)}"
+    return JobOutcome("Failed", PREPARATION_FAILED, f"{fault}; ask why, or start a new job with other silos", now)
+
+
 def has_begun(obj: Object, observed: Observed) -> bool:
     """Whether a server may exist, or a model that would be lost."""
     meta = obj["metadata"]
@@ -184,7 +196,10 @@ def lingers(outcome: JobOutcome, obj: Object, observed: Observed, pod: PodState,
     if find((obj.get("status") or {}).get("conditions"), reasons.SERVER_READY).get("reason") == reasons.ENDED:
         return False  # it was scaled to zero, and a terminating pod may no longer show the exit that was the reason
     answer = (observed.server.status or {}).get("phase")
-    by_itself = outcome.reason == reasons.DEADLINE_EXCEEDED and answer not in ("Complete", "Failed")
+    by_itself = outcome.reason in (reasons.DEADLINE_EXCEEDED, PREPARATION_FAILED) and answer not in (
+        "Complete",
+        "Failed",
+    )
     if by_itself or outcome.reason in ENDED_BY_OPERATOR:
         return False
     # After a crash and a restart, the pod also shows an earlier end, which does not count.

@@ -95,8 +95,8 @@ def _reconciled(obj: Object, observed: Observed, pod: PodState, settings: HubSet
         return JobPlan(again=_until_expired(obj, now))
     if job is None:
         return _with_status(obj, _waiting_status(obj, parsed, reasons.TOO_FEW_SILOS, rest, now))
-    stage = job_stage(obj, job, observed, pod, now)
     silos = _silo_statuses(job, identity, observed, settings)
+    stage = job_stage(obj, job, silos, observed, pod, now)
     verdict = admission(obj, job, silos, observed, stage, now)
     stage = while_waiting(stage, verdict, obj, observed)
     published = (obj.get("status") or {}).get("endpoint") or ""

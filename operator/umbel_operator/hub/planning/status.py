@@ -19,6 +19,7 @@ from umbel_operator.hub.planning.job_stage import SILENT_CAUSES, JobStage, forei
 from umbel_operator.hub.planning.objects import is_terminating
 from umbel_operator.hub.planning.observed import Object, ServerAnswer
 from umbel_operator.hub.planning.plan import RecordEvent
+from umbel_operator.hub.planning.quorum import counting, needed
 from umbel_operator.hub.planning.server_pod import PodState
 from umbel_operator.hub.silos.participants import SiloStatus, summary
 from umbel_operator.hub.silos.waiting import causes
@@ -38,7 +39,7 @@ def build(view: JobView, pod: PodState, waiting: str) -> dict[str, Any]:
     generation = obj["metadata"]["generation"]
     answer = server.status or {}
     rows = silo_table.rows(view)
-    conditions = [*_conditions(job, stage, server, pod, view.silos, waiting, before), *_blocked(view)]
+    conditions = [*_conditions(view, pod, waiting, before), *_blocked(view)]
     conditions += [*_admitted(view), *silo_table.conditions(rows, before)]
     status: dict[str, Any] = {
         "observedGeneration": generation,
@@ -128,17 +129,10 @@ def _worth_telling(condition: Mapping[str, Any], was: Mapping[str, Any]) -> bool
     return condition["reason"] not in quiet and (bool(was) or condition["reason"] != reasons.SOME_NOT_READY)
 
 
-def _conditions(
-    job: FederatedJob,
-    stage: JobStage,
-    server: ServerAnswer,
-    pod: PodState,
-    silos: list[SiloStatus],
-    waiting: str,
-    before: Object,
-) -> Iterable[Condition]:
+def _conditions(view: JobView, pod: PodState, waiting: str, before: Object) -> Iterable[Condition]:
+    job, stage, server, silos = view.job, view.stage, view.observed.server, view.silos
     outcome = stage.outcome
-    yield _progressing(stage, server, pod, waiting, _reachability(job, silos))
+    yield _progressing(stage, server, pod, waiting, _reachability(view))
     if outcome is not None:
         yield Condition(outcome.type, "True", outcome.reason, outcome.message)
     if job.spec.suspend and outcome is None:
@@ -161,9 +155,10 @@ def _conditions(
         yield Condition(reasons.OUTPUT_WRITTEN, kept["status"], kept["reason"], kept["message"])
 
 
-def _reachability(job: FederatedJob, silos: list[SiloStatus]) -> str:
+def _reachability(view: JobView) -> str:
     """Returns a hint for a job that waits although enough clients run. A client is Ready before it has connected."""
-    if sum(silo.ready for silo in silos) < (job.spec.rounds.quorum or 1):
+    job = view.job
+    if sum(silo.ready for silo in counting(job, view.silos)) < needed(view.obj, job, view.observed):
         return ""
     hint = "; enough clients run, so if they stay unconnected, check that they can reach status.endpoint"
     inside = ": with spec.server.expose.type ClusterIP only silos in the hub's cluster can"

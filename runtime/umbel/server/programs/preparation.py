@@ -67,6 +67,7 @@ class PreparationDriver(QuestionDriver):
 
     def view(self) -> View:
         view = replace(super().view(), round=0, attempt=0, total=self._rounds, invited=0, seconds_left=None)
+        view = replace(view, preparing=True)
         if view.phase in ("Training", "Releasing"):
             return replace(view, phase="Gathering", reason=reasons.PREPARING, message="the silos run spec.prepare")
         return view

@@ -193,6 +193,7 @@ class Publication:
             "model": {**self._model, **({"best": self.best} if self.best else {})},
             "output": self._output,
             "copying": copying,
+            **({"preparing": True} if view.preparing else {}),
             "bytes": self._shown.bytes,
             **({"privacy": self._privacy | _spent(view)} if self._privacy else {}),
         }

@@ -1,0 +1,30 @@
+"""Finds out which silos a job needs to go on: its quorum, or before that all the silos of its preparation. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from umbel.job import FederatedJob
+from umbel.manifest.preparation import asks
+from umbel_operator.hub.planning.observed import Object, Observed
+from umbel_operator.hub.silos.participants import SiloStatus
+
+DENIED = "Denied"  # an agent's reason. Unlike a refusal by the site file, it is a decision about this job.
+
+
+def counting(job: FederatedJob, silos: Iterable[SiloStatus]) -> list[SiloStatus]:
+    """Leaves out the test silos of a job that trains."""
+    names = {silo.name for silo in job.spec.quorum_silos}
+    return [silo for silo in silos if silo.participant.name in names]
+
+
+def needed(obj: Object, job: FederatedJob, observed: Observed) -> int:
+    """Returns how many of the `counting` silos. Without a server, only a committed round shows a preparation's end."""
+    answer, begun = observed.server.status, ((obj.get("status") or {}).get("round") or {}).get("number")
+    preparing = asks(job.spec) and (answer.get("preparing") if answer is not None else not begun)
+    return len(job.spec.quorum_silos) if preparing else job.spec.rounds.quorum or 1
+
+
+def denials(job: FederatedJob, silos: Iterable[SiloStatus]) -> list[str]:
+    """Returns the silos of the job's preparation that have denied the job."""
+    return [silo.participant.name for silo in counting(job, silos) if silo.reason == DENIED] if asks(job.spec) else []
