@@ -19,6 +19,7 @@ STRATEGY_FAILED: Final = "StrategyFailed"
 DEADLINE_EXCEEDED: Final = "DeadlineExceeded"
 PREFLIGHT_FAILED: Final = "PreflightFailed"
 COLUMNS_DIFFER: Final = "ColumnsDiffer"
+NOTHING_EVALUATED: Final = "NothingEvaluated"  # in a job without rounds
 PROGRAM_FAILED: Final = "ProgramFailed"
 PREPARATION_FAILED: Final = "PreparationFailed"
 SILO_REFUSED: Final = "SiloRefused"

@@ -129,6 +129,18 @@ def test_total_0_evaluates_the_initial_model_and_ends() -> None:
     assert play.phase == "Complete"
 
 
+@pytest.mark.parametrize("ending", ["declined", "late"])
+def test_total_0_fails_if_no_silo_evaluates(ending: str) -> None:
+    play = Play(job(rounds={"total": 0}, evaluation={"timeoutSeconds": 30}))
+    play.join_all()
+    for silo in ("s0", "s1", "s2", "s3") if ending == "declined" else ():
+        play.decline(silo, evaluation=True)
+    play.wait(30)
+    play.evaluated()
+    assert (play.phase, play.reason) == ("Failed", reasons.NOTHING_EVALUATED)
+    assert play.restart().phase == "Failed"
+
+
 def test_total_0_without_evaluation_ends_at_once() -> None:
     assert kinds(Play(job(rounds={"total": 0}, evaluation={"everyRounds": 0})).done) == ["Finish"]
 

@@ -105,6 +105,12 @@ def test_a_test_silo_changes_no_model_and_the_report_says_if_it_did_not_evaluate
     assert "round 5, without 1 test silo that did not evaluate" in (tmp_path / "5/report.html").read_text()
 
 
+def test_a_job_that_only_evaluates_fails_if_its_only_site_cannot(tmp_path: Path) -> None:
+    job = umbel.Job(client=f"{__name__}:drifting", silos=TEST_SILOS[1:2], rounds=0, results=BY_SILO)
+    run = umbel.simulate(job, out=tmp_path, quiet=True)
+    assert (run.outcome, run.reason.partition(":")[0]) == ("Failed", "NothingEvaluated")
+
+
 def test_a_test_silo_needs_no_training_split() -> None:
     class LightningDataModule:
         """A stand-in, which has no training data. Data modules are recognized by this name."""
