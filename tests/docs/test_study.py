@@ -14,6 +14,8 @@ from safetensors.numpy import load_file
 from sklearn.metrics import roc_auc_score
 from sklearn.preprocessing import StandardScaler
 
+from umbel.report.comparison import AT_HOME
+
 from .text import ROOT, blocks
 
 PAGE = ROOT / "docs/train/study.md"
@@ -46,6 +48,7 @@ def test_the_study() -> None:
     typed, titles, *shown = on_page("console")[1].splitlines()
     said = [line.split() for line in command(*typed.split()[2:], "--quiet").splitlines()]
     start = said.index(titles.split()) + 1
+    assert AT_HOME.split() in said[:start]
     models = [next(Path("comparison", name).glob("*/model.safetensors")) for name in ("gums", "gums-central")]
     models += [next(Path("comparison/gums-local").glob(f"*/silos/{name}/state/model.safetensors")) for name in TRAINING]
     for model, printed, line in zip(models, said[start : start + len(shown)], shown, strict=True):

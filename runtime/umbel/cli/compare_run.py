@@ -15,7 +15,7 @@ from rich.text import Text
 from umbel.cli.simulate_run import simulate_visibly, stop_as_at_ctrl_c
 from umbel.common import exit_codes
 from umbel.manifest.stored import warn_of_changes
-from umbel.report.comparison import caveats, failures, site_table, table
+from umbel.report.comparison import caveats, failures, local_note, site_table, table
 from umbel.report.units import short
 from umbel.runner.directory import RunDirectory
 from umbel.runner.progress import measured
@@ -65,6 +65,8 @@ def _finish(comparing: ComparisonRunner, complete: bool) -> int:
     ended, failed = sum(len(variant.runs) for variant in variants), failures(variants)
     if ended:
         _print_table(*table(variants, comparing.target))
+        for line in local_note(variants):
+            click.echo(line)
         titles, rows = site_table(variants)
         if rows:
             click.echo()

@@ -17,6 +17,7 @@ from umbel.report.comparison import (
     costs,
     curve,
     failures,
+    local_note,
     metric_names,
     site_table,
     spent,
@@ -45,7 +46,7 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
     note = "Mean ± standard deviation over the seeds. Metrics are those of the final models."
     return section(
         "Result",
-        " ".join([note, *caveats(variants)]),
+        " ".join([note, *local_note(variants), *caveats(variants)]),
         [f'<figure class="wide">{html_table(*table(variants, target))}</figure>'],
     )
 
@@ -53,10 +54,7 @@ def _result(variants: Sequence[Variant], target: Target | None) -> str:
 def _sites(variants: Sequence[Variant]) -> Iterator[str]:
     titles, rows = site_table(variants)
     if rows:
-        note = (
-            "Each final model on each silo's held-out data. Judge local training by this table: the one above pools "
-            "each local model's result at home."
-        )
+        note = "Each final model on each silo's held-out data. Judge local training by this table."
         yield section("Models at each site", note, [f'<figure class="wide">{html_table(titles, rows)}</figure>'])
 
 

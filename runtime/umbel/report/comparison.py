@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import statistics
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import accumulate
@@ -17,6 +17,7 @@ from umbel.report.records import Record, headline
 from umbel.report.units import in_bytes, in_grams, in_seconds
 
 MISSING = "–"
+AT_HOME = "The local row measures each silo's model only on that silo's own data, which can flatter training alone."
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +62,7 @@ class Variant:
     metrics: Sequence[str]
     runs: list[ComparedRun] = field(default_factory=list)
     evaluators: Hashable = None
+    test_silos: Collection[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +96,7 @@ def table(variants: Sequence[Variant], target: Target | None) -> tuple[list[str]
 
 def site_table(variants: Sequence[Variant]) -> tuple[list[str], list[list[str]]]:
     """Returns the titles, and a row for each metric and final model with its value at each site. The last column is
-    the unweighted mean over the sites."""
+    the unweighted mean over the sites, with those that only test."""
     models: dict[str, list[Mapping[str, Mapping[str, float]]]] = defaultdict(list)
     for variant in variants:
         for run in variant.runs:
@@ -108,7 +110,13 @@ def site_table(variants: Sequence[Variant]) -> tuple[list[str], list[list[str]]]
             if any(value is not None for run in values for value in run):
                 columns = zip(*([*run, _mean_of_all(run)] for run in values), strict=True)
                 rows.append([model, metric, *(summary(column, number) for column in columns)])
-    return ["model", "metric", *sites, "mean"], rows
+    titles = [f"{site} (test)" if all(site in v.test_silos for v in variants) else site for site in sites]
+    return ["model", "metric", *titles, "mean"], rows
+
+
+def local_note(variants: Sequence[Variant]) -> list[str]:
+    """Returns a line for below the first table, if that has the local baseline."""
+    return [AT_HOME] if any(run.baseline == "local" for variant in variants for run in variant.runs) else []
 
 
 def _mean_of_all(values: Sequence[float | None]) -> float | None:

@@ -44,7 +44,12 @@ class ComparisonRunner:
         self.target = target
         self.folder = _folder(out)
         self.variants = [
-            Variant(name, list(released(prepared.job.spec)), evaluators=evaluators_of(prepared.plans[0]))
+            Variant(
+                name,
+                list(released(prepared.job.spec)),
+                evaluators=evaluators_of(prepared.plans[0]),
+                test_silos=prepared.job.spec.test_silos,
+            )
             for name, prepared in jobs.items()
         ]
         self.wanted = sum(len(prepared.plans) for prepared in jobs.values())
