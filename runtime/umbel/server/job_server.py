@@ -212,7 +212,8 @@ class JobServer:
         await self._driver.run()
         if not self._driver.finished.is_set():
             return
-        self._sessions.silos.store_final(self._options.state, self._driver.view().phase)
+        ended = self._driver.view()
+        self._sessions.silos.store_final(self._options.state, ended.phase, ended.reason)
         await self._export()
         if self._trackers.active:
             await asyncio.to_thread(self._trackers.finish, self._driver.view().phase, self._publication.model_path)

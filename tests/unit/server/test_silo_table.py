@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from umbel.common.failure import Failure
-from umbel.common.silo_rows import SiloRow
+from umbel.common.silo_rows import SiloRow, warnings
 from umbel.server.telemetry.silo_table import EVALUATION, QUESTION, RECOVERED, TRAINING, SiloTable
 
 from .things import SILOS, job
@@ -156,3 +156,12 @@ def test_nothing_is_kept_about_the_devices_of_a_pool() -> None:
     for _ in range(3):
         play(table, "phones/1", failing="phones/3")
     assert (table.rows("Complete"), "phones" in str(table.state())) == ([], False)
+
+
+@pytest.mark.parametrize(
+    ("reason", "blamed"), [("TooFewExamples", False), ("PreparationFailed", False), ("DeadlineExceeded", True)]
+)
+def test_silos_for_which_a_failed_job_did_not_wait_are_not_blamed(reason: str, blamed: bool) -> None:
+    table = SiloTable(job(), {})
+    table.joined(A, 1)
+    assert bool(warnings(table.rows("Failed", reason))) == blamed

@@ -130,7 +130,7 @@ class PreparationServer(ProgramServer):
 
     async def _finish(self, driver: QuestionDriver) -> None:
         if self._saved.outcome != "Complete":
-            self._sessions.silos.store_final(self._state, self._saved.outcome)
+            self._sessions.silos.store_final(self._state, self._saved.outcome, self._saved.reason)
             return await super()._finish(driver)
         self._folder.close(self._saved)
         keep_result(self._state, (self._state / FOLDER / RESULTS / RESULT_FILE).read_text("utf-8"))

@@ -144,7 +144,7 @@ class ProgramServer:
 
     async def _finish(self, driver: QuestionDriver) -> None:
         saved = self._saved
-        self._sessions.silos.store_final(self._options.state, saved.outcome)
+        self._sessions.silos.store_final(self._options.state, saved.outcome, saved.reason)
         self._folder.close(saved)
         self._publication.flush(0)
         if saved.outcome == "Complete":

@@ -185,7 +185,9 @@ class Publication:
             "members": view.members,
             "connected": view.connected,
             "invited": view.invited,
-            **({"silos": [row.as_json() for row in rows]} if (rows := self.silos.rows(view.phase)) else {}),
+            **(
+                {"silos": [row.as_json() for row in rows]} if (rows := self.silos.rows(view.phase, view.reason)) else {}
+            ),
             "secondsToDeadline": None if left is None else round(left, 1),
             "metrics": self._shown.latest,
             "history": self._shown.pooled_rounds(),

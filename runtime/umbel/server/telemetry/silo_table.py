@@ -18,10 +18,12 @@ from umbel.common import files, silo_rows
 from umbel.common.failure import Failure
 from umbel.common.silo_rows import SiloRow
 from umbel.job import FederatedJob
+from umbel.rounds.reasons import PREPARATION_FAILED, TOO_FEW_EXAMPLES
 
 TRAINING, EVALUATION, QUESTION = "training", "evaluation", "question"  # the kinds of tasks
 KEEPS_FAILING = 3  # failed tasks of one kind
 RECOVERED = 10  # good tasks of that kind in a row, after which the count begins again
+AT_ONCE = (TOO_FEW_EXAMPLES, PREPARATION_FAILED)  # one silo can end a job so, while the others are still starting
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,13 +165,15 @@ class SiloTable:
 
     # ---- reading
 
-    def rows(self, phase: str) -> list[SiloRow]:
+    def rows(self, phase: str, reason: str = "") -> list[SiloRow]:
         """The first call with the job's outcome fixes the rows for good."""
         names = [*self._listed, *sorted((self._joined | self._gave_up.keys()).difference(self._listed))]
         if phase not in ("Complete", "Failed"):
             return [self._live_row(name) for name in names]
         if self._final is None:
             self._final = [self._final_row(name, job_failed=phase == "Failed") for name in names]
+            if reason in AT_ONCE:  # there was no round to miss
+                self._final = [replace(row, rounds="") for row in self._final]
         return self._final
 
     def _live_row(self, silo: str) -> SiloRow:
@@ -192,8 +196,8 @@ class SiloTable:
         else:
             (folder / silo_rows.FILE).unlink(missing_ok=True)
 
-    def store_final(self, folder: Path, outcome: str) -> None:
-        if rows := self.rows(outcome):
+    def store_final(self, folder: Path, outcome: str, reason: str = "") -> None:
+        if rows := self.rows(outcome, reason):
             with contextlib.suppress(OSError):  # the status has them too, and a full disk is reported elsewhere
                 files.replace(folder / silo_rows.FILE, silo_rows.as_text(rows).encode(), durable=True)
 
