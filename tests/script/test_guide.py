@@ -18,7 +18,7 @@ PAGE = Path(__file__).parents[2] / "docs/train/scripts.md"
 
 
 def test_the_guide_runs(tmp_path: Path) -> None:
-    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL))
+    blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)))  # the first ones
     (tmp_path / "train.py").write_text(blocks["python"])
     (tmp_path / "job.yaml").write_text(blocks["yaml"])
     np.savetxt(tmp_path / "sample.csv", np.zeros((4, 5)), delimiter=",")

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from numbers import Integral
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
     from umbel.script.run import ScriptRun
     from umbel.sdk.data_names import DataNames
 
-__all__ = ["data", "exchange", "report", "role", "rounds", "steps"]
+__all__ = ["attach", "data", "exchange", "report", "role", "rounds", "steps"]
 
 _Item = TypeVar("_Item")
 
@@ -90,6 +91,45 @@ def rounds(
     if not isinstance(every, int) or every < 1:
         raise ValueError(f"umbel.script.rounds: every is {every!r}; it must be an integer, 1 or more")
     return iter(items) if _run is None else _run.rounds(items, model, examples, keep, every)
+
+
+def attach(
+    trainer: _Item,
+    *,
+    examples: int | None = None,
+    held_out: int | None = None,
+    steps: int | None = None,
+    keep: Sequence[Any] = (),
+) -> _Item:
+    """Federates the trainer's one call of ``fit`` or ``train``, and returns the trainer. Each epoch is a round.
+
+    The weights are exchanged before the validation. Its metrics are reported if the job has their names, after
+    ``val_``, ``val/`` or ``eval_``. Early stopping, plateau schedulers and checkpoints then get the pooled values.
+
+    Args:
+        trainer: A `Trainer` of Lightning or Hugging Face, or a Keras model.
+        examples: The number of this silo's training examples. It is needed only if they cannot be counted, as in a
+            stream, in several loaders, or in a dataset of batches.
+        held_out: The same for the examples of a validation.
+        steps: With Hugging Face, the length of a round. The default is ``eval_steps`` if it evaluates by steps.
+        keep: What has to survive a restart and is not in the trainer's checkpoint, as for `rounds`.
+
+    Example:
+        >>> trainer = object()
+        >>> umbel.script.attach(trainer) is trainer  # outside a job, it is left as it is
+        True
+    """
+    global _run
+    for name, value in (("examples", examples), ("held_out", held_out), ("steps", steps)):
+        if value is not None and (not isinstance(value, Integral) or value < 1):
+            raise ValueError(f"umbel.script.attach: {name} is {value!r}; it must be an integer, 1 or more")
+    if _run is not None:
+        from umbel.script import trainers
+
+        silo, tests = _run.hand_over(), _role == "Evaluate"
+        _run = trainers.TrainerRun(silo, tests=tests, examples=examples, held_out=held_out, steps=steps, keep=keep)
+        trainers.attach(trainer, _run)
+    return trainer
 
 
 def steps(loader: Iterable[_Item]) -> Iterable[_Item]:

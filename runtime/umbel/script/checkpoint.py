@@ -48,7 +48,7 @@ class KeptObjects:
         self._accesses = [_access(kept) for kept in self._keep]
         self.save(LoopPosition(0, 0), lambda part: None)
 
-    def save(self, position: LoopPosition, write: Callable[[bytes], None]) -> None:
+    def save(self, position: LoopPosition, write: Callable[[bytes], object]) -> None:
         """Passes the checkpoint to ``write`` in parts. It may be larger than the model."""
         states = [access.get() for access in self._accesses]
         generators = {name: access.get() for name, access in _generators().items()}

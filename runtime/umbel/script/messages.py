@@ -15,6 +15,7 @@ from umbel.sdk.reported_metrics import Remark
 
 STOP = "stop"  # from the silo: the round is about to close
 MODEL, CORRECTION = "model", "correction"  # from the script: send these tensors, and then None
+CHECKPOINT = "checkpoint"  # the same for what it has saved, which a trainer needs before its first task
 
 
 @dataclass(frozen=True)
@@ -63,6 +64,7 @@ class LoopReached(NamedTuple):
     examples: int
     model: ModelDescription
     place: str
+    has_trainer: bool = False
 
 
 class NamedArray(NamedTuple):

@@ -30,7 +30,8 @@ T = TypeVar("T")
 
 NOTICES = {
     "capped": "the job has ended before the script did; raise spec.rounds.total if it should go on",
-    "resumed": "the script was started again, and has resumed with the objects in `keep`; anything else begins anew",
+    "resumed": "the script was started again, and has resumed with the objects in `keep` and the checkpoint of its "
+    "trainer, if it has one; anything else begins anew",
     "other start": "the script's initial weights are not the job's, so neither are the copies that it has made of "
     "them, such as an EMA; make the model in the same way in every silo, and load a checkpoint in the script too",
     "other weights": "the weights have changed between `exchange` and `report`, so the metrics are not the global "
@@ -94,6 +95,12 @@ class ScriptRun:
             self._looping = False
             self._watching.close()
 
+    def hand_over(self) -> SiloLink:
+        """Returns the link, for the run of a trainer that takes this one's place."""
+        if self.started:
+            raise ScriptError("`attach` is called after the training has begun; a script has one loop or one trainer")
+        return self._silo
+
     def steps(self, loader: Iterable[T]) -> Iterator[T]:
         self._require_loop("steps")
         if not self._round:
@@ -154,9 +161,9 @@ class ScriptRun:
 
     # ---- the start
 
-    def _start(self, examples: int) -> None:
+    def _start(self, examples: int, *, has_trainer: bool = False) -> None:
         self.started, silo, description = True, self._silo, self._weights.description
-        silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack())))
+        silo.answer(LoopReached(examples, description, place_in(traceback.extract_stack()), has_trainer))
         while silo.task.kind == "initial":
             silo.answer(Nothing(), self._weights.get(description.shapes))
 
@@ -176,12 +183,10 @@ class ScriptRun:
 
     def _begin_round(self, last: int) -> bool:
         """Waits for a training. Returns False if the job has ended."""
-        silo = self._silo
-        while silo.task.kind == "evaluate":
-            silo.answer(Nothing())
+        silo, goes_on = self._silo, self._next_training()
         if silo.task.digest != self._loaded:
             self._replace_weights()
-        if silo.task.kind == "finish":
+        if not goes_on:
             return False
         self._round, self._last, self._cut = silo.task.round, last, False
         self._done = self._planned = self._done_before_task = 0
@@ -189,6 +194,12 @@ class ScriptRun:
         if self._is_watched:
             self._weights.watch(silo.task, silo.fetch(CORRECTION), self._watching)
         return True
+
+    def _next_training(self) -> bool:
+        """Passes over the evaluations that the script has not made. Returns False if the job has ended."""
+        while self._silo.task.kind == "evaluate":
+            self._silo.answer(Nothing())
+        return self._silo.task.kind != "finish"
 
     def _replace_weights(self) -> None:
         """Loads the task's model at the top of a round, and says if that undoes something."""
@@ -231,9 +242,7 @@ class ScriptRun:
         if not self._round:  # otherwise the script has left its loop in the middle of a round
             if not self._loaded or self._weights.digest() == self._as_loaded:
                 return
-            while silo.task.kind == "evaluate":
-                silo.answer(Nothing())
-            if silo.task.kind == "finish":
+            if not self._next_training():
                 return self._notice("capped")
             if not silo.task.plain_mean:
                 raise ScriptError(NO_CLOSING)
@@ -251,9 +260,12 @@ class ScriptRun:
             for remark in remarks:
                 silo.send(remark)
             done, planned = steps, planned and max(steps + paused, round(planned * steps / done))
-        self._checkpoints.save(LoopPosition(self._item, self._last, paused, self._closed), silo.send)
+        self._save(paused=paused)
         silo.answer(Trained(metrics, done, planned, paused, corrected), self._weights.get())
         return silo.task.kind == "train" and silo.task.round == self._round
+
+    def _save(self, *, paused: bool) -> None:
+        self._checkpoints.save(LoopPosition(self._item, self._last, paused, self._closed), self._silo.send)
 
     def _load(self) -> None:
         self._weights.set(self._silo.fetch(MODEL))

@@ -20,7 +20,7 @@ from umbel.script.silo_link import SiloLink
 from umbel.sdk import seeding
 from umbel.sdk.api import Unsupported
 
-NO_LOOP = "{} has ended before its first round; loop over `umbel.script.rounds(…)`"
+NO_LOOP = "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer"
 
 
 def main() -> int:
@@ -31,7 +31,7 @@ def main() -> int:
     file, silo = sys.argv[0], SiloLink(connection)
     sys.path[:0] = [os.path.dirname(file), *paths]
     workdir.enter(*directory)
-    script._run = run = EvaluatingRun(silo) if script._role == "Evaluate" else ScriptRun(silo)
+    script._run = EvaluatingRun(silo) if script._role == "Evaluate" else ScriptRun(silo)
     os.register_at_fork(after_in_child=lambda: setattr(script, "_run", None))  # a loader's workers are no silos
     try:
         with seeding.while_importing(seed):  # alike in all silos, so that they make the same model
@@ -42,7 +42,7 @@ def main() -> int:
         if not isinstance(error, SystemExit) or error.code:
             silo.send(_failed(error, os.path.basename(file)))
             return 1
-    if not run.started:
+    if not (run := script._run).started:  # `attach` replaces it
         silo.send(EndedBadly(NO_LOOP.format(os.path.basename(file)), True, CODE, ""))
         return 1
     run.end()

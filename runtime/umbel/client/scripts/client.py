@@ -121,11 +121,15 @@ class ScriptClient(Client):
         if version < self._version:  # the server has gone back to an earlier checkpoint
             self.close()
         ctx._progress.remarks, self._untold = self._untold, ()
+        saved = {SAVED: ctx.state[SAVED]} if self._version < 0 and SAVED in ctx.state else {}
+        if saved and self._process and self._process.started.has_trainer:  # it was started only to count its examples
+            self.close()
         try:
-            process = self._running(ctx)
+            process = self._running(ctx, saved)
             if self._version < 0:
                 _check_layout(process.started, parameters)
-                task = replace(task, saved=ctx.state[SAVED].tobytes() if SAVED in ctx.state else b"")
+            if saved and not process.started.has_trainer:
+                task = replace(task, saved=saved[SAVED].tobytes())
             self._version = version
             task = replace(task, round=ctx.round, digest=digest_of(parameters.items()), plain_mean=_is_plain_mean(ctx))
             task = replace(task, metrics=list(ctx._job.ranges), published=dict(ctx._published))
@@ -135,16 +139,18 @@ class ScriptClient(Client):
             self.close()
             raise
 
-    def _running(self, ctx: Context) -> ScriptProcess:
+    def _running(self, ctx: Context, saved: Mapping[str, Any] | None = None) -> ScriptProcess:
         if self._process is None:
             if self._command.reads_data and ctx.dataset.path is None:
                 remedy = f"give it with --data {ctx.dataset.name}=PATH, or in the site file"
                 raise Unsuitable(f"spec.app.args has {DATA}, but the dataset {ctx.dataset.name} has no path; {remedy}")
-            self._process = self._start(ctx.dataset.path or Path(), ctx, ctx.state_dir)
+            self._process = self._start(ctx.dataset.path or Path(), ctx, ctx.state_dir, saved)
             self._started = self._process.started
         return self._process
 
-    def _start(self, data: Path, ctx: Context, folder: Path | None) -> ScriptProcess:
+    def _start(
+        self, data: Path, ctx: Context, folder: Path | None, saved: Mapping[str, Any] | None = None
+    ) -> ScriptProcess:
         arguments = [word.replace(DATA, str(data.absolute())) for word in self._command.args]
         command = [str(self._folder / self._command.script), *arguments]
         return ScriptProcess(
@@ -155,6 +161,7 @@ class ScriptClient(Client):
             logged=self.logged,
             data=ctx.data,
             role=ctx.role,
+            saved=saved,
         )
 
 

@@ -16,7 +16,7 @@ from typing import Any
 from umbel.client.environment import workdir
 from umbel.common import lifeline
 from umbel.common.failure import CODE, KILLED, MEMORY, describe_end
-from umbel.script.messages import STOP, Answer, EndedBadly, LoopReached, NamedArray, Nothing, ScriptTask
+from umbel.script.messages import CHECKPOINT, STOP, Answer, EndedBadly, LoopReached, NamedArray, Nothing, ScriptTask
 from umbel.sdk.api import ScriptFailed, Unsuitable
 from umbel.sdk.data_names import NO_NAMES, DataNames
 from umbel.sdk.reported_metrics import Remark
@@ -37,6 +37,7 @@ class ScriptProcess:
         logged: Its output goes to a file in that folder.
         data: What `umbel.script.data` returns.
         role: What `umbel.script.role` returns.
+        saved: The checkpoint, by any name, if there is one for a trainer to resume from.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class ScriptProcess:
         logged: bool = False,
         data: DataNames = NO_NAMES,
         role: str = "Train",
+        saved: Mapping[str, Any] | None = None,
     ) -> None:
         self.ended = False
         self.saved = bytearray()  # the checkpoint that came with the last answer
@@ -71,9 +73,8 @@ class ScriptProcess:
             )
         held.callback(self._process.wait)
         held.callback(self._process.kill)
-        started = self._serve(
-            (list(command), list(paths), seed, directory, data, role), {}, lambda *_: None, Progress()
-        )
+        request = (list(command), list(paths), seed, directory, data, role)
+        started = self._serve(request, {CHECKPOINT: saved or {}}, lambda *_: None, Progress())
         assert isinstance(started, LoopReached)
         self.started = started
 

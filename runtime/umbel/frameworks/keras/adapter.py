@@ -21,6 +21,7 @@ from umbel.frameworks.inferred.keras.keras_model import ProcessModel
 from umbel.frameworks.inferred.keras.keras_normalization import IN_EVALUATE, normalizations
 from umbel.frameworks.inferred.keras.keras_optimizers import inner, value_of
 from umbel.frameworks.keras.counts import without_counts
+from umbel.frameworks.keras.names import weights_by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Buffer, Client, Frozen, Unsupported, Update
 from umbel.sdk.context import Context, changed
@@ -125,7 +126,7 @@ def load(model: Loaded, path: str | os.PathLike[str]) -> Loaded:
         >>> round(model.predict_on_batch(np.array([[3.0]])).item(), 1)
         6.0
     """
-    file, weights, frozen = ModelFile(path), _weights(model), _frozen(model)
+    file, weights, frozen = ModelFile(path), weights_by_name(model), _frozen(model)
     shapes = {name: tuple(variable.shape) for name, variable in weights.items()}
     file.check(shapes | {layer.buffer: layer.shape for layer in normalizations(model, weights)}, REMEDY)
     _assign(model, file.arrays)
@@ -159,10 +160,10 @@ class KerasClient(Adapter):
         model = self._model(self._same_context(ctx))
         trained = {id(v) for v in model.trainable_weights}
         frozen = _frozen(model)
-        pooled = [layer for layer in normalizations(model, _weights(model)) if layer.is_shared(ctx)]
+        pooled = [layer for layer in normalizations(model, weights_by_name(model)) if layer.is_shared(ctx)]
         return {
             name: Frozen(value_of(v)) if id(v) in frozen else value_of(v) if id(v) in trained else Buffer(value_of(v))
-            for name, v in _weights(model).items()
+            for name, v in weights_by_name(model).items()
         } | {layer.buffer: Buffer(np.zeros(layer.shape)) for layer in pooled}
 
     def check_job(self, job: Context) -> None:
@@ -170,7 +171,7 @@ class KerasClient(Adapter):
 
     def fit(self, parameters: dict[str, Any], ctx: Context) -> Update:
         model = self._model(ctx := self._same_context(ctx))
-        layers = [] if self._made.has_evaluated else normalizations(model, _weights(model))
+        layers = [] if self._made.has_evaluated else normalizations(model, weights_by_name(model))
         with adapter_state(ctx) as state:
             matters = any(layer.differs_from_own(parameters, state, ctx.round) for layer in layers)
         if matters:
@@ -191,7 +192,7 @@ class KerasClient(Adapter):
         refuse_proximal(ctx)
         model, made, state = self._loaded(parameters, ctx, ctx.round), self._made, self._state
         self._reset(ctx)
-        layers = normalizations(model, _weights(model))
+        layers = normalizations(model, weights_by_name(model))
         state |= {name: np.ones((), np.uint8) for name in made.unpooled}
         with (
             keras_trainable.carried(model, made.trainable, state),
@@ -206,7 +207,7 @@ class KerasClient(Adapter):
                 stack.enter_context(layer.collecting(parameters, state, ctx))
             metrics = self._train_epochs(model, ctx)
         _check_frozen(model, parameters)
-        arrays = {name: value_of(v) for name, v in _weights(model).items() if name in parameters}
+        arrays = {name: value_of(v) for name, v in weights_by_name(model).items() if name in parameters}
         for layer in (layer for layer in layers if layer.buffer in parameters):
             factor = self.num_examples(ctx) / ctx._weight if ctx._weight else 1.0
             arrays[layer.buffer] = layer.contribution(parameters, state, ctx.round, factor)
@@ -241,7 +242,7 @@ class KerasClient(Adapter):
             self._callbacks.restore(state, ctx)
             keras_schedules.restore_count(self._made.optimizer, state)
         model.reset_metrics()
-        layers = normalizations(model, _weights(model))
+        layers = normalizations(model, weights_by_name(model))
         given = {layer: layer.values() for layer in layers if layer.buffer in parameters and layer.is_shared(ctx)}
         self._made.has_evaluated = True
         try:
@@ -286,7 +287,7 @@ class KerasClient(Adapter):
 def _check_frozen(model: Any, parameters: Mapping[str, Any]) -> None:
     """Raises Unsupported if a weight that does not travel can be trained."""
     frozen = _frozen(model)
-    for name, variable in _weights(model).items():
+    for name, variable in weights_by_name(model).items():
         if name not in parameters and id(variable) not in frozen:
             raise Unsupported(
                 f"{name!r} was frozen when the model was made, or is not in the job's; let the factory leave it "
@@ -315,7 +316,7 @@ def _assign(model: Any, arrays: Mapping[str, Any], training_round: int = 0) -> N
     A Normalization layer computes with constants that it has derived from its weights, and compiled functions hold
     these constants too. So both are made again if its weights change.
     """
-    weights = _weights(model)
+    weights = weights_by_name(model)
     layers = normalizations(model, weights)
     before = [layer.values() for layer in layers]
     for layer in layers:
@@ -361,9 +362,3 @@ def _frozen(model: Any) -> set[int]:
     layers = [model, *getattr(model, "_flatten_layers", lambda: ())()]
     made_to_train = [v for layer in layers for v in getattr(layer, "_trainable_variables", ())]
     return {id(v) for v in made_to_train if not v.trainable}
-
-
-def _weights(model: Any) -> dict[str, Any]:
-    """Returns the variables by layer and name, without the model's own name, because Keras numbers models."""
-    named = [(v.path.removeprefix(f"{model.name}/").replace("/", "."), v) for v in model.weights]
-    return {name if i == [n for n, _ in named].index(name) else f"{name}.{i}": v for i, (name, v) in enumerate(named)}

@@ -1,0 +1,46 @@
+"""`umbel.script.attach`: a trainer owns its loop, so its callbacks do what a script's own loop would.
+
+run           the rounds, the pooled metrics and the restart, which all trainers share
+lightning, transformers, keras    the callbacks of each; using one of these modules imports its framework
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable
+from typing import Any
+
+from umbel.script.errors import ScriptError
+from umbel.script.trainers.run import TrainerRun
+
+__all__ = ["TrainerRun", "attach"]
+
+# By the package of a trainer's class: our module for it, and the method that trains.
+KNOWN = {
+    "lightning": ("lightning", "fit"),
+    "pytorch_lightning": ("lightning", "fit"),
+    "transformers": ("transformers", "train"),
+    "keras": ("keras", "fit"),
+}
+KINDS = "the Trainer of Lightning or Hugging Face, or a Keras model"
+
+
+def attach(trainer: Any, run: TrainerRun) -> None:
+    """Wraps the method that trains, of this one object. A callback alone could not pass it a checkpoint."""
+    for kind in type(trainer).__mro__:
+        package = kind.__module__.partition(".")[0]
+        if package in KNOWN and kind.__name__ == "Trainer":  # a base class of Keras' models has this name too
+            break
+    else:
+        raise ScriptError(f"`attach` is given a {type(trainer).__name__}; give it {KINDS}, or use `rounds`")
+    module, method = KNOWN[package]
+    if run.round_steps and module != "transformers":
+        raise ScriptError("`steps` is for Hugging Face; shorten the epochs, by limit_train_batches or steps_per_epoch")
+    federate = importlib.import_module(f"{__name__}.{module}").federate
+    plain: Callable[..., Any] = getattr(trainer, method)
+
+    def federated(*arguments: Any, **named: Any) -> Any:
+        with run.fitting(method):
+            return federate(run, trainer, package, plain, *arguments, **named)
+
+    setattr(trainer, method, federated)

@@ -1,0 +1,140 @@
+"""Makes a round of each epoch of Lightning's `Trainer`.
+
+A callback has no public way to end an epoch so that its validation and its schedulers follow, or to resume at an
+epoch's start. Both use ``trainer.fit_loop``, and the tests of deadlines and restarts fail if that changes.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import math
+from collections.abc import Callable
+from typing import Any
+
+import torch
+
+from umbel.script.errors import ScriptError
+from umbel.script.torch_weights import TorchWeights
+from umbel.script.trainers.run import TrainerRun
+
+STATISTICS = "track_running_stats"  # which Lightning turns off in a frozen BatchNorm
+
+
+def federate(run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any], *given: Any, **named: Any) -> None:
+    call = inspect.signature(fit).bind(*given, **named)
+    if trainer.world_size > 1:
+        raise ScriptError("the Trainer has several ranks, which a script cannot have; set devices=1, or use `federate`")
+    if not (isinstance(trainer.val_check_interval, float) and trainer.val_check_interval == 1):
+        raise ScriptError("val_check_interval would validate the silo's own model; use limit_train_batches instead")
+    base = importlib.import_module(package).Callback  # Lightning has two packages, whose classes do not mix
+    callback = type("UmbelRounds", (LightningTests if run.tests else LightningRounds, base), {})(run)
+    trainer.callbacks.insert(0, callback)
+    try:
+        if run.tests:
+            _test(run, trainer, call.arguments)
+        else:
+            call.arguments.update({"ckpt_path": run.resumed, "weights_only": False} if run.resumed else {})
+            fit(*call.args, **call.kwargs)
+    finally:
+        trainer.callbacks.remove(callback)
+
+
+def _test(run: TrainerRun, trainer: Any, given: dict[str, Any]) -> None:
+    first = given.get("train_dataloaders")
+    datamodule = first if hasattr(first, "val_dataloader") else given.get("datamodule")
+    while True:
+        trainer.validate(given["model"], given.get("val_dataloaders"), datamodule=datamodule, verbose=False)
+        if not (run.started and run.next_test()):
+            return
+
+
+def _countable(loaders: Any) -> Any:
+    return loaders if isinstance(loaders, torch.utils.data.DataLoader) else None
+
+
+class Trainable:
+    """Which layers are trained. Lightning's checkpoint lacks that, so a restart would freeze a fine-tuned backbone."""
+
+    def __init__(self, module: torch.nn.Module) -> None:
+        self._flags: list[tuple[object, str]] = [(weight, "requires_grad") for weight in module.parameters()]
+        self._flags += [(part, STATISTICS) for part in module.modules() if hasattr(part, STATISTICS)]
+
+    def state_dict(self) -> list[bool]:
+        return [getattr(holder, name) for holder, name in self._flags]
+
+    def load_state_dict(self, state: list[bool]) -> None:
+        for (holder, name), value in zip(self._flags, state, strict=True):
+            setattr(holder, name, value)
+
+
+class LightningValidations:
+    def __init__(self, run: TrainerRun) -> None:
+        self._run = run
+
+    def _held_out(self, trainer: Any) -> int:
+        is_whole = isinstance(trainer.limit_val_batches, float) and trainer.limit_val_batches == 1
+        return self._run.count("held_out", _countable(trainer.val_dataloaders) if is_whole else None)
+
+    def on_validation_batch_start(self, trainer: Any, module: Any, batch: Any, index: int, *_: Any, **__: Any) -> None:
+        if index == 0:
+            self._run.check_validated_weights()
+
+
+class LightningTests(LightningValidations):
+    """The callback in a test silo, which calls `validate` for each model."""
+
+    def on_validation_start(self, trainer: Any, module: Any) -> None:
+        if not self._run.started:
+            self._run.start(TorchWeights(module), self._held_out(trainer))
+        self._run.begin_test()
+
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        self._run.pooled(self._held_out(trainer), trainer.callback_metrics)
+
+
+class LightningRounds(LightningValidations):
+    """The first of the trainer's callbacks, so that the others see the global model and the pooled metrics."""
+
+    def on_train_start(self, trainer: Any, module: Any) -> None:
+        deciding = [*trainer.early_stopping_callbacks, *trainer.checkpoint_callbacks]
+        deciding += [config for config in trainer.lr_scheduler_configs if config.reduce_on_plateau]
+        monitored = {getattr(holder, "monitor", None) or "step" for holder in deciding} - {"step", "epoch"}
+        if trainer.val_dataloaders is not None:
+            self._held_out(trainer)  # if it cannot be counted, say so now
+        examples = self._run.count("examples", _countable(trainer.train_dataloader))
+        self._run.start(TorchWeights(module), examples, sorted(monitored), keep=[Trainable(module)])
+
+    def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
+        if self._run.resumed:  # Lightning takes the epoch before the checkpoint for unfinished
+            for loop in (trainer.fit_loop, trainer.fit_loop.epoch_loop, trainer.fit_loop.epoch_loop.val_loop):
+                loop.on_iteration_done()
+        self._validated_after = trainer.val_check_batch
+        batches = trainer.num_training_batches
+        steps = batches if math.isinf(batches) else math.ceil(batches / trainer.accumulate_grad_batches)
+        if trainer.max_steps >= 0 and module.automatic_optimization:
+            steps = min(steps, trainer.max_steps - trainer.global_step)
+        self._run.begin_round(
+            0 if math.isinf(steps) else steps, lambda path: trainer.save_checkpoint(path, weights_only=False)
+        )
+
+    def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        is_last = trainer.is_last_batch or index + 1 == trainer.num_training_batches
+        if (is_last or (index + 1) % trainer.accumulate_grad_batches == 0) and self._run.step() and not is_last:
+            loop = trainer.fit_loop.epoch_loop
+            loop.batch_progress.is_last_batch, trainer.val_check_batch = True, index + 1
+            loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
+
+    def on_validation_start(self, trainer: Any, module: Any) -> None:
+        self._run.end_round()
+
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        if not trainer.sanity_checking:
+            logged = trainer.callback_metrics
+            for key, value in self._run.pooled(self._held_out(trainer), logged).items():
+                logged[key].fill_(value)  # in place, since Lightning fills the dict again whenever it is read
+
+    def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+        self._run.end_round()
+        trainer.val_check_batch = self._validated_after
+        trainer.should_stop = trainer.should_stop or self._run.is_over

@@ -1,0 +1,244 @@
+"""One run of a script whose trainer owns the loop. The trainer's callbacks call the methods of `TrainerRun`.
+
+A trainer can only resume where its own checkpoints do, which is not between a training and its validation. So the
+checkpoint that goes with an update is that of the round's start. After a restart, the trainer repeats that round
+without sending it, and the global model replaces the result. Its callbacks then see the pooled metrics as before.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import shutil
+import sys
+import tarfile
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from io import BytesIO
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from umbel.script.checkpoint import KeptObjects, LoopPosition
+from umbel.script.errors import ScriptError
+from umbel.script.messages import CHECKPOINT, Nothing, Validated
+from umbel.script.run import ScriptRun
+from umbel.script.silo_link import SiloLink
+from umbel.script.weights import Weights
+
+UNSENT = -1  # in place of the number of a round that is repeated after a restart, or begun after the job's end
+PREFIXES = ("val_", "val/", "eval_")
+NO_METRICS = "the validation has none of the job's metrics; log val_loss, or val_NAME for a NAME in spec.metrics"
+NO_CLOSING = (
+    "the trainer has changed the weights at its end, and the job's model lacks that change, since its strategy is no "
+    "plain mean; set spec.model.keep to get the best model"
+)
+
+
+class TrainerRun(ScriptRun):
+    """The `ScriptRun` of `umbel.script.attach`, whose arguments it holds.
+
+    Attributes:
+        tests: The silo has the role Evaluate.
+        resumed: The trainer's checkpoint from before a restart, until its round begins.
+    """
+
+    def __init__(
+        self,
+        silo: SiloLink,
+        *,
+        tests: bool,
+        examples: int | None,
+        held_out: int | None,
+        steps: int | None,
+        keep: Sequence[Any],
+    ) -> None:
+        super().__init__(silo)
+        self.tests, self.round_steps = tests, steps
+        self.resumed: Path | None = None
+        self._counts, self._keep = {"examples": examples, "held_out": held_out}, list(keep)
+        self._folder = Path(".umbel-checkpoint").absolute()  # on the silo's volume, where /tmp may be small
+        self._allowed = self._repeated_steps = math.inf  # the steps of this round, and of the one before a restart
+        self._is_capped = False
+
+    @property
+    def training(self) -> bool:
+        return bool(self._round)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the trainer has to stop after its validation."""
+        return self._is_capped or self._resuming_at.closing
+
+    @contextlib.contextmanager
+    def fitting(self, method: str) -> Iterator[None]:
+        """Surrounds the trainer's one call of ``method``, and adds a closing round if that has changed the weights."""
+        if self.started:
+            raise ScriptError(f"`{method}` is called a second time; put all phases of the training into one call")
+        self._unpack()
+        self._looping = True
+        try:
+            yield
+            if not self.started:
+                raise ScriptError(f"`{method}` has ended before its first batch; the data or the sample is too small")
+            self.end_round()
+        finally:
+            self._looping = False
+            self._watching.close()
+        if self.tests or self._resuming_at.closing:
+            return self._load()
+        if self._loaded and self._weights.digest() != self._as_loaded:
+            if self._next_training() and not self._silo.task.plain_mean:
+                self._silo.remark("unsent", NO_CLOSING)
+            else:
+                self._close({})
+
+    def hand_over(self) -> SiloLink:
+        raise ScriptError("`attach` is called a second time; a script has one trainer")
+
+    def rounds(self, *_: Any) -> Iterator[Any]:
+        raise ScriptError("`rounds` is called after `attach`; a script has one loop or one trainer")
+
+    def end(self) -> None:
+        shutil.rmtree(self._folder, ignore_errors=True)
+        super().end()
+
+    # ---- the start
+
+    def count(self, which: str, data: Any) -> int:
+        """Returns what `attach` was given as ``which``, or else the number of examples in a dataset or a DataLoader."""
+        if given := self._counts[which]:
+            return given
+        torch = sys.modules.get("torch")
+        with contextlib.suppress(TypeError, NotImplementedError):  # it has no length
+            if not (torch and isinstance(data, torch.utils.data.DataLoader)):
+                return len(data)
+            if data.batch_size is not None:  # otherwise its own sampler or dataset makes the batches
+                is_stream = isinstance(data.dataset, torch.utils.data.IterableDataset)
+                return len(data.dataset) if is_stream else min(len(data.dataset), len(data.sampler))
+        kind = "training" if which == "examples" else "held-out"
+        raise ScriptError(f"the {kind} examples cannot be counted; give their number, as in `attach(…, {which}=500)`")
+
+    def start(self, weights: Weights, examples: int, monitored: Iterable[str] = (), keep: Sequence[Any] = ()) -> None:
+        """Waits for the first task. ``monitored``: the metrics from which the trainer decides something."""
+        self._weights, self._kept = weights, KeptObjects([*self._keep, *keep])
+        self._start(examples, has_trainer=True)
+        for key in monitored:
+            if not self._job_name(key):
+                raise ScriptError(
+                    f"the trainer decides by {key}, which is each silo's own, so they would decide differently; "
+                    "monitor val_loss, or val_NAME for a NAME in spec.metrics (eval_NAME with Hugging Face)"
+                )
+
+    # ---- a round
+
+    def begin_round(self, planned: int, save: Callable[[Path], object] = lambda path: None) -> None:
+        """Waits for a training of ``planned`` steps, or 0 if unknown. ``save`` writes the trainer's checkpoint."""
+        self._exchanged = self._reported = False
+        if self.resumed:
+            self._kept.restore((self._folder / "kept").read_bytes())
+            self._round, self._allowed, self.resumed = UNSENT, self._repeated_steps, None
+            self._notice("resumed")
+        elif self._begin_round(0):
+            shutil.rmtree(self._folder, ignore_errors=True)
+            self._folder.mkdir()
+            with (self._folder / "kept").open("wb") as file:
+                self._kept.save(LoopPosition(0, 0), file.write)
+            save(self._folder / "trainer")
+        else:  # no trainer can be stopped here, so it makes one step, which the global model replaces
+            self._round, self._allowed, self._is_capped = UNSENT, 1, True
+            self._notice("capped")
+        self._done, self._planned, self._cut = 0, planned, False
+        if self._round != UNSENT:
+            self._allowed = self._allowed_steps()
+
+    def step(self) -> bool:
+        """Counts a step, and pauses at the deadline. Returns whether the rest of the round has to be left out."""
+        self._done += 1
+        if self._done == self._planned or self._cut:
+            return False
+        if self._round == UNSENT:
+            self._cut = self._done >= self._allowed
+        elif (self._done >= self._allowed or self._silo.is_stopped()) and self._pause():
+            self._allowed = self._allowed_steps()
+        return self._cut
+
+    def end_round(self) -> None:
+        """Exchanges the weights, unless that has been done."""
+        if self._round:
+            self._cut, self._exchanged = self._cut or self._round == UNSENT, True
+            self._end_round({})
+
+    def exchange(self, metrics: Mapping[str, Any]) -> None:
+        if self._looping or not self.started:
+            raise ScriptError("`exchange` is called before the trainer's end; `attach` exchanges by itself until then")
+        if not self.tests:
+            self._close(self._declared("exchange", metrics))
+
+    # ---- its validation
+
+    def next_test(self) -> bool:
+        """In a test silo, answers the last task if the validation has not. Returns whether another model waits."""
+        if not self._reported:
+            self._answer_evaluations(Nothing())
+        return self._silo.task.kind == "evaluate"
+
+    def begin_test(self) -> None:
+        self._exchanged, self._reported = True, False
+        self._load()
+
+    def check_validated_weights(self) -> None:
+        """Call it at a validation's first batch. A callback may have swapped in its average for just that time."""
+        if self._exchanged and not self._reported and self._weights.digest() != self._as_loaded:
+            self._reported = True
+            self._notice("other weights")
+            self._answer_evaluations(Nothing())
+
+    def pooled(self, examples: int, logged: Mapping[str, Any]) -> dict[str, float]:
+        """Reports those of a trainer's metrics that the job has. Returns their pooled values, by the same keys."""
+        names = {key: name for key in logged if (name := self._job_name(key))}
+        if not names:
+            if not self._reported:
+                self._silo.remark("no metrics", NO_METRICS)
+            return {}
+        values = self.report(examples, {name: logged[key] for key, name in names.items()})
+        return {key: values[name] for key, name in names.items()}
+
+    def report(self, examples: int, metrics: Mapping[str, Any]) -> dict[str, float]:
+        """Only the first validation after an exchange is sent. A trainer has others, such as a sanity check."""
+        if self._exchanged and not self._reported and (self._looping or self._closed):
+            return super().report(examples, metrics)
+        return {name: self._silo.task.published.get(name, math.nan) for name in metrics}
+
+    def _answer_evaluations(self, answer: Validated | Nothing) -> None:
+        if not self.tests:
+            super()._answer_evaluations(answer)
+        elif self._silo.task.kind == "evaluate":  # the next one is that of another model
+            self._silo.answer(answer)
+
+    def _job_name(self, key: str) -> str:
+        name = next((key.removeprefix(prefix) for prefix in PREFIXES if key.startswith(prefix)), "")
+        return name if name in self._silo.task.metrics else ""
+
+    def remark(self, about: str, text: str) -> None:
+        self._silo.remark(about, text)
+
+    # ---- the checkpoint: a tar file with `trainer`, `kept` and `position`
+
+    def _save(self, *, paused: bool) -> None:
+        self._folder.mkdir(exist_ok=True)
+        position = {"steps": self._done if paused else None, "closing": self._closed}
+        (self._folder / "position").write_text(json.dumps(position))
+        stream: Any = SimpleNamespace(write=self._silo.send)
+        with tarfile.open(fileobj=stream, mode="w|", bufsize=2**20) as archive:
+            archive.add(self._folder, ".")
+
+    def _unpack(self) -> None:
+        shutil.rmtree(self._folder, ignore_errors=True)
+        for _, saved in self._silo.fetch(CHECKPOINT):
+            with tarfile.open(fileobj=BytesIO(saved)) as archive:  # type: ignore[arg-type]
+                archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 has added it
+                archive.extractall(self._folder)
+            position = json.loads((self._folder / "position").read_text())
+            self._repeated_steps = position["steps"] or math.inf
+            self._resuming_at, self.resumed = LoopPosition(0, 0, closing=position["closing"]), self._folder / "trainer"

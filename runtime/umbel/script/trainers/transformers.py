@@ -1,0 +1,133 @@
+"""Makes a round of each epoch of Hugging Face's `Trainer`, or of a number of its steps.
+
+The checkpoint comes from the private ``_save_checkpoint``, and the test of restarts fails if that changes. The public
+``control.should_save`` would change which of the script's own checkpoints is the best one, and which are deleted.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from transformers.trainer_callback import TrainerCallback
+from transformers.trainer_utils import TrainOutput
+
+from umbel.script.errors import ScriptError
+from umbel.script.torch_weights import TorchWeights
+from umbel.script.trainers.run import TrainerRun
+from umbel.sdk.loaders import length_of
+
+
+def federate(
+    run: TrainerRun,
+    trainer: Any,
+    package: str,
+    train: Callable[..., Any],
+    resume_from_checkpoint: Any = None,
+    *given: Any,
+    **named: Any,
+) -> Any:
+    if trainer.args.world_size > 1:
+        raise ScriptError("the Trainer has several ranks, which a script cannot have; use `federate` with `parallel`")
+    if isinstance(trainer.eval_dataset, dict):
+        raise ScriptError("eval_dataset is a dict, but a silo reports one validation; give the Trainer one dataset")
+    if run.tests:
+        return _test(run, trainer)
+    if run.resumed:
+        resume_from_checkpoint = str(next(run.resumed.iterdir()))
+        trainer.args.restore_callback_states_from_checkpoint = True
+    first = TransformersRounds(run, trainer)
+    trainer.callback_handler.callbacks.insert(0, first)
+    trainer.add_callback(last := TransformersExchange(run, first))
+    try:
+        return train(resume_from_checkpoint, *given, **named)
+    finally:
+        trainer.remove_callback(first)
+        trainer.remove_callback(last)
+
+
+def _test(run: TrainerRun, trainer: Any) -> Any:
+    run.start(TorchWeights(trainer.model), held_out := run.count("held_out", trainer.eval_dataset))
+    while True:
+        run.begin_test()
+        run.pooled(held_out, trainer.evaluate())
+        if not run.next_test():
+            return TrainOutput(0, math.nan, {})
+
+
+class TransformersRounds(TrainerCallback):  # type: ignore[misc]
+    """The first of the trainer's callbacks, so that the others see the pooled metrics.
+
+    Attributes:
+        last_step: The ``global_step`` with which the round ends.
+    """
+
+    def __init__(self, run: TrainerRun, trainer: Any) -> None:
+        self._run, self._trainer = run, trainer
+        self.last_step = self._steps = 0
+
+    def on_train_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        run, trainer = self._run, self._trainer
+        self._steps = run.round_steps or (state.eval_steps if args.eval_strategy == "steps" else 0)
+        if args.eval_strategy != "no":
+            if self._steps and (args.eval_strategy != "steps" or state.eval_steps % self._steps):
+                remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._steps}"
+                raise ScriptError(f"the Trainer would evaluate the silo's own model within a round; {remedy}")
+            run.count("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
+        best = args.metric_for_best_model
+        monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
+        run.start(TorchWeights(trainer.model), run.count("examples", trainer.train_dataset), monitored)
+
+    def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
+        if self._run.training:
+            return
+        steps = self._steps or math.ceil((length_of(train_dataloader) or 0) / args.gradient_accumulation_steps)
+        end = state.global_step + steps - state.global_step % steps if steps else state.max_steps
+        self.last_step = min(end, state.max_steps)
+        self._run.begin_round(self.last_step - state.global_step if steps else 0, self._save)
+
+    on_step_begin = on_epoch_begin
+
+    def on_step_end(self, args: Any, state: Any, control: Any, train_dataloader: Any = None, **_: Any) -> None:
+        if not self._run.step():
+            return
+        control.should_epoch_stop = not self._steps
+        if self._steps or length_of(train_dataloader):  # the trainer evaluates, saves and resumes by its step
+            if "metrics" not in inspect.signature((scheduler := self._trainer.lr_scheduler).step).parameters:
+                for _step in range(state.global_step, self.last_step):
+                    scheduler.step()
+            state.global_step = self.last_step
+
+    def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        if not self._steps:
+            self._run.end_round()
+            control.should_training_stop |= self._run.is_over
+
+    def on_evaluate(self, args: Any, state: Any, control: Any, metrics: Any, **_: Any) -> None:
+        if self.last_step:  # otherwise it is that of eval_on_start
+            metrics.update(self._run.pooled(self._run.count("held_out", self._trainer.eval_dataset), metrics))
+
+    def _save(self, path: Path) -> None:
+        trainer, own = self._trainer, self._trainer.args
+        trainer.args = copy.copy(own)
+        vars(trainer.args).update(output_dir=str(path), save_strategy="no", save_only_model=False, push_to_hub=False)
+        try:
+            trainer._save_checkpoint(trainer.model_wrapped, None)
+        finally:
+            trainer.args = own
+
+
+class TransformersExchange(TrainerCallback):  # type: ignore[misc]
+    """The last of the trainer's callbacks, so that the others have finished their step with the silo's own weights."""
+
+    def __init__(self, run: TrainerRun, rounds: TransformersRounds) -> None:
+        self._run, self._rounds = run, rounds
+
+    def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        if state.global_step >= self._rounds.last_step or control.should_training_stop:
+            self._run.end_round()
+            control.should_training_stop |= self._run.is_over

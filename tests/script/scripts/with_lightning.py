@@ -1,0 +1,73 @@
+"""A Lightning script with the features that are named on its command line. It dies once if its data says so."""
+
+import os
+import sys
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch.utils.data import DataLoader
+
+from umbel import script
+
+data, features = Path(sys.argv[1]), set(sys.argv[2:])
+if "old-package" in features:
+    import pytorch_lightning as pl
+else:
+    import lightning.pytorch as pl
+rates = []
+
+
+class Regressor(pl.LightningModule):
+    def __init__(self):
+        super().__init__()
+        self.backbone = torch.nn.Sequential(torch.nn.Linear(3, 8), torch.nn.Tanh(), torch.nn.Dropout(0.1))
+        self.head = torch.nn.Linear(8, 1)
+
+    def training_step(self, batch):
+        return (self.head(self.backbone(batch[:, :3])) - batch[:, 3:]).square().mean()
+
+    def validation_step(self, batch):
+        self.log_dict({"val_loss": (loss := self.training_step(batch)), "val_other": loss})
+
+    def on_train_epoch_start(self):
+        rates.append(self.optimizers().param_groups[0]["lr"])
+        if self.current_epoch == 2 and (data / "dies").exists():
+            (data / "dies").unlink()
+            os._exit(9)
+
+    def configure_optimizers(self):
+        optimizer = torch.optim.Adam([weight for weight in self.parameters() if weight.requires_grad], 0.1)
+        if "plateau" in features:
+            scheduler = torch.optim.lr_scheduler.ReduceLROnPlateau(optimizer, factor=0.5, patience=0)
+        else:
+            scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+        return {"optimizer": optimizer, "lr_scheduler": {"scheduler": scheduler, "monitor": "val_loss"}}
+
+
+torch.set_num_threads(1)
+torch.manual_seed(0)
+train, held_out = torch.from_numpy(np.load(data / "rows.npy")).float().chunk(2)
+callbacks = {
+    "stopping": pl.callbacks.EarlyStopping("val_loss", patience=3, check_on_train_epoch_end=False),
+    "own-metric": pl.callbacks.EarlyStopping("val_other"),
+    "finetuning": pl.callbacks.BackboneFinetuning(2),
+    "swa": pl.callbacks.StochasticWeightAveraging(0.05, swa_epoch_start=3, annealing_epochs=2),
+    "ema": pl.callbacks.WeightAveraging(avg_fn=torch.optim.swa_utils.get_ema_avg_fn(0.9)),
+}
+settings = {
+    "accumulation": {"accumulate_grad_batches": 3, "max_steps": 9},
+    "rare-validation": {"check_val_every_n_epoch": 2},
+    "inner-validation": {"val_check_interval": 0.5},
+    "uncounted": {"limit_val_batches": 1},
+}
+quiet = dict.fromkeys(("logger", "enable_checkpointing", "enable_progress_bar", "enable_model_summary"), False)
+trainer = pl.Trainer(
+    max_epochs=6,
+    callbacks=[callback for name, callback in callbacks.items() if name in features],
+    **{key: value for name in features for key, value in settings.get(name, {}).items()},
+    **quiet,
+)
+script.attach(trainer)
+trainer.fit(module := Regressor(), DataLoader(train, 8, shuffle=True), DataLoader(held_out, 12))
+np.savez("result.npz", rates=rates, **{name: tensor.numpy() for name, tensor in module.state_dict().items()})

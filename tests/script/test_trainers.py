@@ -1,0 +1,245 @@
+"""`script.attach` with Lightning, Hugging Face and Keras, against the plain runs of the same scripts.
+
+A process needs seconds to import one of these. So there is one whole job, and for the other cases the script runs in
+the test's process, where `PlayedSilo` stands in for the silo and the server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import pytest
+
+from umbel import script
+from umbel.script.errors import ScriptError
+from umbel.script.messages import CHECKPOINT, MODEL, LoopReached, ScriptTask, Trained, Validated
+from umbel.script.run import ScriptRun
+from umbel.script.weights import digest_of
+
+from .study import Study, outcomes, result
+
+pytestmark = [pytest.mark.frameworks, pytest.mark.filterwarnings("ignore")]  # the frameworks' own warnings
+
+FRAMEWORKS = ["lightning", "transformers", "keras"]
+
+
+class Killed(BaseException):
+    pass
+
+
+class PlayedSilo:
+    """A `SiloLink` to a job with only this silo. Each round is committed and evaluated.
+
+    Args:
+        published: The pooled loss of each round. Without it, that is the silo's own.
+        shares: By round, the part of its steps for which the silo has time.
+        kills: The rounds after whose commit the script is started again.
+        task: Fields for each task.
+    """
+
+    def __init__(
+        self,
+        total: int = 99,
+        published: Callable[[int], float] | None = None,
+        shares: dict[int, float] | None = None,
+        kills: Iterable[int] = (),
+        **task: Any,
+    ) -> None:
+        self._total, self._published, self._shares, self._kills = total, published, shares or {}, set(kills)
+        self._next = ScriptTask(round=1, metrics=["loss"], **{"kind": "train", "plain_mean": True, **task})
+        self.model: dict[str, Any] = {}
+        self.steps: list[tuple[int, int]] = []
+        self.losses: list[float] = []
+        self.remarks: set[str] = set()
+        self.counts: set[int] = set()
+        self._saved = self._parts = b""
+
+    def play(self, study: Study, framework: str, features: str) -> dict[str, np.ndarray]:
+        while True:
+            self.task = ScriptTask("initial")
+            try:
+                with mock.patch.object(script, "_run", ScriptRun(self)):  # type: ignore[arg-type]
+                    return alone(study, framework, features)
+            except Killed:
+                continue
+
+    def answer(self, answer: Any, tensors: Iterable[tuple[str, Any]] = ()) -> None:
+        task, sent = self._next, {name: np.array(array) for name, array in tensors}
+        self.model = sent or self.model
+        if isinstance(answer, LoopReached | Validated):
+            self.counts.add(answer.examples)
+        if isinstance(answer, Trained):
+            self.steps.append((answer.done, answer.planned))
+            task, self._saved, self._parts = replace(task, kind="evaluate"), self._parts, b""
+        elif self.task.kind == "evaluate":
+            if isinstance(answer, Validated):
+                self.losses.append(answer.metrics["loss"])
+                loss = self._published(task.round) if self._published else self.losses[-1]
+                task = replace(task, published={"loss": loss})
+            task = replace(task, kind="train" if task.round < self._total else "finish", round=task.round + 1)
+        self._next = replace(task, digest=digest_of(self.model.items()), share=self._shares.get(task.round, 1.0))
+        self.task = self._next if self.model else self.task
+        if isinstance(answer, Trained) and task.round in self._kills:
+            raise Killed
+
+    def fetch(self, which: str) -> Iterator[tuple[str, Any]]:
+        return iter({MODEL: self.model, CHECKPOINT: {"": self._saved} if self._saved else {}}.get(which, {}).items())
+
+    def send(self, message: Any) -> None:
+        self._parts += message if isinstance(message, bytes) else b""
+
+    def remark(self, about: str, text: str) -> None:
+        self.remarks.add(about)
+
+    def is_stopped(self) -> bool:
+        return False
+
+
+def alone(study: Study, framework: str, features: str) -> dict[str, np.ndarray]:
+    return study.alone(f"with_{framework}.py", "{data}", *features.split())
+
+
+def assert_equal(model: dict[str, Any], expected: dict[str, Any], atol: float = 0.0) -> None:
+    assert model.keys() - {"rates"} == expected.keys() - {"rates"}
+    for name in model.keys() - {"rates"}:
+        np.testing.assert_allclose(model[name], expected[name], rtol=0, atol=atol, err_msg=name)
+
+
+@pytest.fixture
+def study(tmp_path: Path) -> Study:
+    return Study(tmp_path, [1])  # 32 examples in 4 batches, and 32 that are held out
+
+
+@pytest.mark.parametrize(
+    ("framework", "features", "rounds", "kills"),
+    [
+        ("lightning", "plateau stopping", 4, (1, 2, 3)),
+        ("lightning", "finetuning rare-validation", 6, (2, 4, 5)),
+        ("lightning", "accumulation old-package", 5, (2, 3, 5)),
+        ("lightning", "swa", 7, (7,)),
+        ("transformers", "plateau stopping", 5, (1, 2, 4, 5)),
+        ("transformers", "steps best", 7, (2, 4, 5)),
+        ("transformers", "accumulation", 6, (3,)),
+        ("keras", "plateau stopping split", 5, (3, 5)),
+    ],
+)
+def test_a_trainer_equals_its_plain_run_also_with_restarts(
+    study: Study, framework: str, features: str, rounds: int, kills: tuple[int, ...]
+) -> None:
+    plain = alone(study, framework, features)
+    for silo in (PlayedSilo(), PlayedSilo(kills=kills)):
+        assert_equal(silo.play(study, framework, features), plain)
+        assert_equal(silo.model, plain)
+        assert (len(silo.steps), silo.counts) == (rounds, {32})
+        assert silo.remarks <= {"resumed"}
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_a_trainer_decides_from_the_pooled_loss(study: Study, framework: str) -> None:
+    """It is best in round 2. So each later round halves the rate, and the third of them is the last."""
+    silo = PlayedSilo(published=lambda round_: 1.0 + abs(round_ - 2))
+    own = silo.play(study, framework, "plateau stopping")
+    assert own["rates"] == pytest.approx([0.1, 0.1, 0.1, 0.05, 0.025])
+    assert silo.losses[1] > silo.losses[0]
+
+
+@pytest.mark.parametrize(
+    ("framework", "features", "steps", "rates"),
+    [
+        ("lightning", "", [4, 2, 4, 1, 4, 4], 0.1 / 2 ** np.arange(6)),
+        ("transformers", "", [4, 2, 4, 1, 4, 4], 0.1 * (1 - np.arange(6) / 6)),
+        ("transformers", "steps", [3, 2, 3, 1, 3, 2], None),
+        ("keras", "", [4, 2, 4, 1, 4, 4], [0.1] * 6),
+    ],
+)
+def test_a_deadline_shortens_only_its_round(
+    study: Study, framework: str, features: str, steps: list[int], rates: Any
+) -> None:
+    steady, restarted = (PlayedSilo(shares={2: 0.5, 4: 0.25}, kills=kills) for kills in ((), (2,)))
+    own = steady.play(study, framework, features)
+    restarted.play(study, framework, features)
+    for silo in (steady, restarted):
+        assert ([done for done, _ in silo.steps], len(silo.losses)) == (steps, 6)
+        assert silo.steps[1][1] == steps[0]
+    if rates is not None:
+        assert own["rates"] == pytest.approx(rates)
+        assert_equal(restarted.model, steady.model)
+
+
+@pytest.mark.parametrize(("framework", "features"), [*((name, "") for name in FRAMEWORKS), ("transformers", "steps")])
+def test_the_cap_ends_the_training_with_the_global_model(study: Study, framework: str, features: str) -> None:
+    silo = PlayedSilo(total=2)
+    assert_equal(silo.play(study, framework, features), silo.model)
+    assert (len(silo.steps), silo.remarks) == (2, {"capped"})
+
+
+@pytest.mark.parametrize("framework", ["lightning", "keras"])
+def test_the_validation_of_an_average_is_not_sent(study: Study, framework: str) -> None:
+    silo = PlayedSilo(plain_mean=False)
+    silo.play(study, framework, "ema")
+    assert (silo.losses, len(silo.steps)) == ([], 6)  # and there is no closing round
+    assert silo.remarks >= {"other weights", "unsent"}
+
+
+@pytest.mark.parametrize("framework", ["lightning", "transformers"])
+def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: str) -> None:
+    models = []
+    for total, mu in ((1, 0.0), (2, 0.0), (1, 50.0), (2, 50.0)):
+        silo = PlayedSilo(total, strategy="FedProx", parameters={"mu": mu}, watched=True)
+        silo.play(study, framework, "")
+        assert silo.steps == [(4, 4)] * total
+        models.append(np.concatenate([array.ravel() for array in silo.model.values()]))
+    assert np.linalg.norm(models[3] - models[2]) < 0.7 * np.linalg.norm(models[1] - models[0])
+
+
+@pytest.mark.parametrize(
+    ("framework", "features", "said"),
+    [
+        ("lightning", "own-metric", "decides by val_other, which is each silo's own"),
+        ("transformers", "own-metric", "decides by eval_other"),
+        ("keras", "own-metric", "decides by loss"),
+        ("lightning", "inner-validation", "val_check_interval would validate the silo's own model"),
+        ("transformers", "inner-validation", "eval_steps to a multiple of 3"),
+        ("lightning", "uncounted", "held-out examples cannot be counted"),
+        ("keras", "uncounted", "held-out examples cannot be counted"),
+        ("keras", "adapted", "'scale' is adapted to each silo's own data"),
+    ],
+)
+def test_a_mistake_is_refused_before_any_training(study: Study, framework: str, features: str, said: str) -> None:
+    with pytest.raises(ScriptError, match=said):
+        (silo := PlayedSilo()).play(study, framework, features)
+    assert not silo.steps
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_a_test_silo_validates_each_model_as_a_training_silo_does(study: Study, framework: str) -> None:
+    (trains := PlayedSilo(total=1)).play(study, framework, "")
+    tests = PlayedSilo(total=1, kind="evaluate")
+    tests.model = trains.model
+    with mock.patch.object(script, "_role", "Evaluate"):
+        assert_equal(tests.play(study, framework, ""), trains.model)
+    assert (tests.steps, tests.counts, tests.losses) == ([], {32}, pytest.approx(trains.losses))
+
+
+def test_only_a_trainer_can_be_attached() -> None:
+    with mock.patch.object(script, "_run", ScriptRun(PlayedSilo())):  # type: ignore[arg-type]
+        with pytest.raises(ScriptError, match="is given a dict; give it the Trainer"):
+            script.attach({})
+        with pytest.raises(ScriptError, match="a second time"):
+            script.attach({})
+
+
+def test_a_job_with_a_restart_and_a_test_silo(tmp_path: Path) -> None:
+    study, framework, features = Study(tmp_path, [1, 1]), "keras", "plateau stopping"
+    plain = alone(study, framework, features)
+    study.mark("silo-1", "dies")
+    silos = ["silo-1", {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}]
+    run = study.simulate(f"with_{framework}.py", "{data}", *features.split(), silos=silos)
+    assert (run.outcome, outcomes(run).count("Abandoned")) == ("Complete", 1)
+    for model in (run.model, *(result(run.path / "silos" / silo) for silo in study.data)):
+        assert_equal(model, plain, atol=1e-4)
