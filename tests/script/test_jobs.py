@@ -94,6 +94,16 @@ def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) 
         (["--auc"], {}, r"linear.py, line \d+, in <module>: `report` is given auc, which the job lacks"),
         ([], {"strategy": "FedProx"}, "spec.app.script: FedProx needs a torch module"),
         (["--rate=1.5", "--best"], {"strategy": "FedAvgM"}, "`exchange` after the loop needs a plain mean"),
+        (
+            ["--rate=-0.01", "--epochs=2", "--best"],
+            {"compression": {"updates": "Int4"}},
+            "without TopK or Int4; remove it",
+        ),
+        (
+            ["--rate=-0.01", "--epochs=2", "--best"],
+            {"compression": {"model": "Int4"}},
+            "without TopK or Int4; remove it",
+        ),
         (["--slip=late error"], {"rounds": 4}, r"linear.py raised KeyError: 'no such file' \(linear.py, line \d+"),
         ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),
     ],

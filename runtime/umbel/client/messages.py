@@ -12,7 +12,7 @@ from umbel.aggregation.query import ALGORITHMS
 from umbel.client.running_task import Reply, RunningTask
 from umbel.client.usercode.requests import DeclinedReply, EvaluationReply, Result, TaskRequest
 from umbel.core.task_batch import JoinedJob
-from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS
+from umbel.tensors.codecs import CODECS, ENCODED_MODELS, INT4, INT8_TENSORS, MODEL_DIFFERENCES
 from umbel.tensors.frozen import patterns
 from umbel.tensors.layout import DTYPES, HALF_PRECISION, Layout, LayoutError, Tensor
 from umbel.wire import umbel_pb2 as pb
@@ -79,6 +79,7 @@ def job(welcome: pb.Welcome) -> JoinedJob:
         max_abs=welcome.max_abs,
         weight=welcome.weight,
         single_updates=welcome.single_updates,
+        model_differences=MODEL_DIFFERENCES in welcome.features,
     )
 
 

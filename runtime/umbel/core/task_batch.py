@@ -25,7 +25,7 @@ class JoinedJob:
 
     ``local_parameters`` has patterns for the names of parameters that stay in the silo. ``ranges`` has the range of
     each metric that the server uses. Older servers send neither ``ranges`` nor ``max_abs``. ``codec`` is the codec of
-    updates.
+    updates. ``model_differences`` is true if the model changes only by 4-bit differences.
 
     If the algorithm has client-side logic, ``algorithm`` is its name, ``parameters`` are its settings, and
     ``broadcasts`` and ``replies`` name its vectors. ``single_updates`` is true if the strategy picks among single
@@ -51,6 +51,7 @@ class JoinedJob:
     weight: int = 0
     weights: Mapping[str, int] = field(default_factory=dict)
     single_updates: bool = False
+    model_differences: bool = False
 
     @cached_property
     def query(self) -> Query:
@@ -60,6 +61,11 @@ class JoinedJob:
     def whole_replies(self) -> bool:
         """Whether a reply is more than the trained model minus the received one, which needs no memory of its own."""
         return bool(self.algorithm) or self.codec == codecs.TOPK
+
+    @property
+    def keeps_residuals(self) -> bool:
+        """Whether a codec leaves a part of each round's change for later rounds."""
+        return self.codec in (codecs.TOPK, codecs.INT4) or self.model_differences
 
     @property
     def reply_bytes(self) -> int:

@@ -41,8 +41,8 @@ NOTICES = {
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
 }
 NO_CLOSING = (
-    "`exchange` after the loop needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK; "
-    "remove it, and set spec.model.keep to get the best model"
+    "`exchange` after the loop needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK or "
+    "Int4; remove it, and set spec.model.keep to get the best model"
 )
 UNPUBLISHED = (
     "`report` returns NaN for {0}, since the job has published no value yet; check spec.evaluation.everyRounds, and "

@@ -36,6 +36,7 @@ BFLOAT16, INT8, TOPK = "bfloat16", "int8", "topk"
 INT8_TENSORS = "int8-tensors"  # also the feature in Hello of clients that know it
 INT4 = "int4"  # also the feature in Hello of clients that know it, in both directions
 CODECS = (BFLOAT16, INT8, TOPK, INT8_TENSORS, INT4)  # names in the protocol
+MODEL_DIFFERENCES = "model-differences"  # the feature in Welcome of a job whose model changes in int4
 ENCODED_MODELS = "encoded-models"  # the feature in Hello of clients that can decode a model
 BLOCK = 1024
 FEWEST = 8  # values in a block: fewer would take more bytes than before

@@ -21,7 +21,6 @@ from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Uns
 from umbel.sdk.context import Context
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress
-from umbel.tensors.codecs import TOPK
 
 SAVED = "umbel/script"  # the checkpoint's name in ctx.state
 
@@ -177,7 +176,7 @@ def _is_watched(ctx: Context) -> bool:
 def _is_plain_mean(ctx: Context) -> bool:
     """Whether the next model is the weighted mean of the silos' weights."""
     whole_step = ctx.strategy_parameters.get("serverLearningRate", 1) == 1
-    return rules.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and ctx._job.codec != TOPK
+    return rules.has(ctx.strategy, Trait.PLAIN_MEAN) and whole_step and not ctx._job.keeps_residuals
 
 
 def _check_layout(started: LoopReached, parameters: Mapping[str, Any]) -> None:

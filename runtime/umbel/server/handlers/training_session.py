@@ -103,6 +103,8 @@ class TrainingSession(MemberSession):
         aggregation_of(self._job).complete_welcome(message.welcome, self._driver.coordinator.model)
         if message.welcome.update_codec in zstd.COMPRESSIBLE:
             message.welcome.features.append(zstd.FEATURE)
+        if self._job.spec.compression.model == "Int4":
+            message.welcome.features.append(codecs.MODEL_DIFFERENCES)
         if self._driver.preflights.due():
             message.welcome.preflight.CopyFrom(self._driver.preflight(self._silo))
         return message
