@@ -80,10 +80,14 @@ def _times(quantity: str, factor: int) -> str:
 
 
 def over_in_all(client: FederatedClient, pods: Pods) -> str | None:
-    """Returns the first resource whose total is above the site's ceiling for one client; None if there is none."""
-    totals = allocation(client, pods).in_all()
-    gpus = {name: totals[GPU] for name in effective(client, pods)["limits"] if name.endswith("/gpu")}
-    found = sorted((totals | gpus).items())
+    """Returns the first resource whose total is above the site's ceiling for one client; None if there is none.
+
+    Slurm gives its GPUs whatever vendor a job names. So a vendor without a ceiling is held to those of the others.
+    """
+    totals, limits = allocation(client, pods).in_all(), effective(client, pods)["limits"]
+    gpus, limited = totals.pop(GPU), [name for name in pods.ceilings if name.endswith("/gpu")]
+    named = [name for name in limited if _whole(limits.get(name))]
+    found = sorted((totals | dict.fromkeys(named or limited, gpus)).items())
     return next((name for name, amount in found if name in pods.ceilings and amount > parse(pods.ceilings[name])), None)
 
 

@@ -46,6 +46,8 @@ def asking(**limits: Any) -> FederatedClient:
         ({GPU: 4}, {TASKS: 4, GPU: 2}, GPU),
         ({"amd.com/gpu": 4}, {TASKS: 4, "amd.com/gpu": 1}, None),
         ({"amd.com/gpu": 4}, {TASKS: 4, "amd.com/gpu": 2}, "amd.com/gpu"),
+        ({"amd.com/gpu": 4}, {TASKS: 4, GPU: 2}, "amd.com/gpu"),
+        ({"amd.com/gpu": 4, GPU: 0}, {TASKS: 4, "amd.com/gpu": 1}, None),
         ({NODES: 1}, {TASKS: 2}, NODES),
         ({NODES: 1}, {TASKS: 2, NODES: 1}, None),
         ({TASKS: 2}, {NODES: 3}, TASKS),
