@@ -169,7 +169,8 @@ class TaskRunner:
         request.job_uid, request.model_version, request.codec = self._code.job_uid, version, codec
         began, missing = clock(), len(into) - request.offset
         received = await link.connection.get_model(request, into)
-        self._upload_time.downloaded(missing, clock() - began)
+        if 2 * missing >= len(into):  # the time for a small rest is mostly latency
+            self._upload_time.downloaded(missing, clock() - began)
         if received.hex() != digest:
             raise TransportError("the received model is not the announced one", retry=True)
 

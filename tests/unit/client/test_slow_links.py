@@ -13,6 +13,7 @@ from umbel.client import explanations
 from umbel.client.upload_time import UploadTime
 from umbel.tensors import codecs
 from umbel.wire import umbel_pb2 as pb
+from umbel.wire.transport import TransportError
 
 from .fakes import FakeConnection, FakeServer
 from .test_session import running
@@ -116,3 +117,20 @@ async def test_a_difference_is_used_only_if_it_gives_the_announced_model(tmp_pat
         session.say(server.task(2, phase=pb.EVALUATE, model_difference=offer))
         assert (await server.evaluations.get()).metrics["loss"] == 56
     assert asked[1:] == fetched
+
+
+async def test_the_last_bytes_of_a_download_do_not_count_as_the_speed_of_the_link(tmp_path, monkeypatch):
+    server, measured, whole = FakeServer({"w": np.zeros(8, np.float32)}), [], FakeConnection.get_model
+
+    async def get_model(self, request, into):
+        if not request.offset:
+            request.offset = len(into) - 1
+            raise TransportError("broken off", retry=True)
+        return await whole(self, request, into)
+
+    monkeypatch.setattr(FakeConnection, "get_model", get_model)
+    monkeypatch.setattr(UploadTime, "downloaded", lambda self, length, seconds: measured.append(length))
+    async with running(Still(), server, tmp_path):
+        (await server.joined()).say(server.task(1, phase=pb.EVALUATE))
+        await server.evaluations.get()
+    assert (server.fetches, measured) == (1, [])
