@@ -47,6 +47,10 @@ NO_STEP = (
     "scale has fallen: make it once, or lower its init_scale. Without one, check that `train` trains the model it gets"
 )
 STAYS = "stays in the silo: DP-SGD releases only metrics to which spec.metrics gives a min and a max"
+NARROWED = (
+    "came back from training in half precision, but the job's model is wider, so small updates are lost; train in the "
+    "job's type, or convert the file of spec.model.initial to that of your model"
+)
 PRIVATE_GRADIENT = (
     "a private tensor in `Update.from_gradients` is kept as it is given; give its new value, and not its gradient"
 )
@@ -157,6 +161,8 @@ class UserCodeCaller(ABC):
         metrics = {} if self.job.noise else self.measured(silo, "fit", update.metrics)
         private = silo_state.private(state) if state else state
         kept = self._copy.take(update, private)
+        if self._copy.narrowed:
+            self.remark(silo, MODEL, f"{self._copy.narrowed!r} {NARROWED}", NARROWED)
         if context._progress.nothing_done:
             raise Unfinished(NOTHING)
         if update.gradients:

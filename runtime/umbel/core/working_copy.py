@@ -37,6 +37,7 @@ class WorkingCopy:
         self.model = model
         self._working = working
         self._views = down.views(working)
+        self.narrowed = ""  # a weight that `take` has got in half precision, although the model has it in a wider type
         self._given: dict[str, Array] = {}  # the views that the user's code has got
         self._floats = [(region, region.of(working)) for region in down.regions if region.dtype in FLOATS]
 
@@ -66,6 +67,9 @@ class WorkingCopy:
             except LayoutError as error:
                 raise ReturnError(str(error)) from error
             self._require_finite()
+            if not (update.gradients or self.narrowed):
+                wide = (t.name for t in self.down.tensors if not t.buffer and t.dtype in ("float32", "float64"))
+                self.narrowed = next((name for name in wide if arrays[name].dtype.itemsize == 2), "")
             return _merge(private, kept)
 
     def _copy_if_exact(self, returned: object) -> bool:

@@ -58,7 +58,7 @@ class LoadedModel:
     ``dtypes``: the job's types where they may differ from the file's, by name. ``in_file_precision``: the model with
     the file's own tensors and types, as 0.2.0 read it. ``files``: where the arrays are from. ``specs``: what the app
     says of its shared and frozen tensors. If the job starts from a file, the app's ``arrays`` are only those that its
-    library has converted from that file.
+    library has converted from that file. ``warning``: says what the app does not use of the file.
     """
 
     arrays: Mapping[str, Array]
@@ -72,6 +72,7 @@ class LoadedModel:
     specs: Mapping[str, tuple[str, Sequence[int]]] = field(default_factory=dict)
     names: DataNames = NO_NAMES  # that the file has stored
     columns: tuple[str, ...] = ()  # its features, if the silos had agreed on them without a declaration
+    warning: str = ""
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -110,7 +111,9 @@ async def initial_model(
         except InitialModelError as error:
             print(f"umbel: {without_app(found, job, str(error))}", file=sys.stderr)
             return found
-        return fitted(found, app)
+        if (model := fitted(found, app)).warning:
+            print(f"umbel: {model.warning}", file=sys.stderr)
+        return model
 
 
 def check_names(found: LoadedModel, job: FederatedJob) -> None:
@@ -177,7 +180,18 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
 
     in_both, dtypes = given.keys() & app.frozen.keys(), {name: dtype for name, (dtype, _) in app.specs.items()}
     model = of((name for name in given if name in app.specs), same(convert=True))
-    return replace(model, dtypes=dtypes, in_file_precision=of(given, same(convert=False)))
+    return replace(model, dtypes=dtypes, in_file_precision=of(given, same(convert=False)), warning=_unused(given, app))
+
+
+def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
+    """A checkpoint with more layers than the model fits too, so people have to know what is left over. It counts
+    values, because a library may have renamed and joined the tensors."""
+    names = [name for name in given if name not in app.specs]
+    count = sum(given[name].size for name in names) - sum(array.size for array in app.arrays.values())
+    if count <= 0:
+        return ""
+    example = "" if app.arrays else f", such as those of {names[0]!r}"
+    return f"{model_uri.INITIAL}: {count:,} of its values are not used{example}; check that it is of the same model"
 
 
 def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) -> None:
@@ -195,6 +209,8 @@ def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) ->
             fault = f"has shape {array.shape}, but {tuple(shape)} in the model; {remedy} in your code"
         elif marked and dtype in HALVES and array.dtype.name != dtype:
             fault = f"is {array.dtype}, but {dtype} in the model; convert it, or remove the file's metadata `buffers`"
+        elif is_float(np.dtype(dtype)) and not is_float(array.dtype) and name not in app.buffers:
+            fault = f"is {array.dtype}, but {dtype} in the model; name a checkpoint that is not quantized"
         elif dtype == "float16" and array.size and _largest(array) > float(np.finfo(np.float16).max):
             fault = "has values that are too large for the model's float16; use bfloat16 or float32"
         else:

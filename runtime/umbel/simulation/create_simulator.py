@@ -122,6 +122,7 @@ def _federated(job: JoinedJob, plan: SimulationPlan, server: GlobalModel) -> Joi
         broadcasts=server.query.broadcasts,
         replies=server.query.replies,
         codec=codecs.named(spec.compression.updates),
+        model_differences=spec.compression.model == "Int4",
         max_abs=spec.limits.max_abs,
         weight=int(server.strategy.uniform),
         weights=dict(server.weights or {}),
@@ -163,7 +164,9 @@ def _from_checkpoint(
         except initial.JobRefused as error:
             raise ClientError(str(error)) from None
     of_app = initial_model.LoadedModel(converted, made.buffers, made.frozen, aliases=made.aliases, specs=made.specs)
-    return initial_model.fitted(found, of_app), made.arrays
+    if (found := initial_model.fitted(found, of_app)).warning:
+        complain(found.warning)
+    return found, made.arrays
 
 
 def _made(app: Client, plan: SimulationPlan) -> initial.InitialModel:

@@ -53,10 +53,18 @@ def manifest(folder: Path, module: str, code: str, rounds: int = 1) -> Path:
     return folder / "job.yaml"
 
 
-def test_a_wider_file_with_a_surplus_tensor_loses_no_update(tmp_path: Path) -> None:
+def test_a_wider_file_with_a_surplus_tensor_loses_no_update(tmp_path: Path, capsys) -> None:
     save_file({"w": np.ones(1, "float32"), "mask": np.ones(4, "float32")}, tmp_path / "model.safetensors")
-    run = umbel.simulate(manifest(tmp_path, "one_moves", ONE_SILO_MOVES, 12), out=tmp_path / "run", quiet=True)
+    run = umbel.simulate(manifest(tmp_path, "one_moves", ONE_SILO_MOVES, 12), out=tmp_path / "run")
+    assert "4 of its values are not used, such as those of 'mask'" in " ".join("".join(capsys.readouterr()).split())
     assert {name: (a.dtype.name, a.tolist()) for name, a in run.model.items()} == {"w": ("bfloat16", [1 + 4 * 2**-7])}
+
+
+def test_a_silo_says_if_it_trains_a_wider_model_in_half_precision(tmp_path: Path, capsys) -> None:
+    """Without `initial`, as for a file that lists its buffers, the server takes the file's types."""
+    save_file({"w": np.ones(1, "float32")}, tmp_path / "model.safetensors")
+    umbel.simulate(manifest(tmp_path, "narrows", ONE_SILO_MOVES.replace("initial", "unused")), out=tmp_path / "run")
+    assert "'w' came back from training in half precision" in " ".join("".join(capsys.readouterr()).split())
 
 
 def test_a_frozen_tensor_is_recognized_in_the_type_of_the_app() -> None:
@@ -72,6 +80,7 @@ def test_a_frozen_tensor_is_recognized_in_the_type_of_the_app() -> None:
         ({"v": np.ones(2)}, False, r"lacks 1 of the model's 1 tensors, such as 'w' \(it has 'v'\); name a checkpoint"),
         ({"w": np.ones(3)}, False, r"'w' has shape \(3,\), but \(2,\) in the model"),
         ({"w": np.array([0, -1e5])}, False, "'w' has values that are too large for the model's float16"),
+        ({"w": np.ones(2, "int8"), "scale": np.ones(1)}, False, "'w' is int8, but float16 in the model; .* quantized"),
         ({"w": np.ones(2)}, True, "'w' is float64, but float16 in the model"),
     ],
 )
@@ -102,6 +111,7 @@ async def test_transformers_renames_the_tensors_of_its_own_checkpoint(tmp_path: 
     assert stored.keys() != right.keys()
     found = await initial_model(resolve(load(path)), [str(tmp_path)])
     assert {name: array.tolist() for name, array in found.arrays.items()} == right
+    assert not found.warning
 
     save_file({n: a for n, a in stored.items() if n != "classifier.bias"}, tmp_path / "model.safetensors")
     with pytest.raises(umbel.UmbelError, match=r"lacks 1 of .* such as 'classifier\.bias'"):
