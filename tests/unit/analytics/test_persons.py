@@ -145,7 +145,16 @@ def test_a_silo_without_identifiers_counts_rows(tmp_path):
     clusters = pd.factorize(table.id.where(table.silo > 0, table.index.astype(str)))[0]
     fit = smf.ols("y ~ x", table).fit(cov_type="cluster", cov_kwds={"groups": clusters})
     assert result["steps"][0]["coefficients"][1]["standardError"] == pytest.approx(fit.bse.x)
-    assert "Some silos do not identify persons" in page("visits", result)
+    said = " ".join(text(result).split())
+    assert "Some silos do not identify persons" in said
+    assert "About 600 rows, from" in said
+    assert "clustered by person only in the 2 of 3 silos with identifiers" in said
+
+
+def test_a_quartile_of_few_persons_is_explained(tmp_path):
+    result = rounded(tmp_path, visits(36), COLUMNS, {"describe": {"columns": ["x"]}}, person="id")
+    assert "[<" in text(result)
+    assert "With < or ≥, a percentile is only bounded" in text(result)
 
 
 def test_one_row_for_each_person_changes_no_number(tmp_path):

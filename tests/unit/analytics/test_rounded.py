@@ -110,6 +110,14 @@ def test_a_number_with_two_values_is_hidden_like_levels(tmp_path, codes, interce
     assert [row["term"] for row in rows if row["estimate"] is not None] == ["Intercept"] * intercept + ["age"] * 2
 
 
+def test_the_notes_explain_a_separated_level_and_a_count_of_ten(tmp_path):
+    table = cohort().assign(died=lambda it: it.died * (it.stage != "III"))
+    result = rounded(tmp_path, table, COHORT, {"glm": {"formula": "died ~ stage", "family": "Binomial"}})
+    assert result["steps"][0]["coefficients"][2]["estimate"] is None
+    assert "separation by a level" in text(result)
+    assert "A count that is shown as 10 is at least 11." in " ".join(text(result).split())
+
+
 def test_a_lone_row_and_separation_still_refuse_a_model(tmp_path):
     table = cohort().assign(died=lambda it: 1 * (it.cost > 50))
     table.loc[0, "age"] = 9999

@@ -47,6 +47,8 @@ def _baseline(words: Wording, step: Json) -> ReportTable:
     elif any("levels" not in column and column["all"] for column in step["columns"]):
         size = f" of at least {words.least} rows" if words.least > 1 else ""
         notes.append(f"Percentiles are estimated within intervals{size} (see result.json).")
+    if any(sign in cell for row in rows for cell in row[1 : 1 + len(sizes)] for sign in ("[<", ", ≥")):
+        notes.append("With < or ≥, a percentile is only bounded, because too few values lie beyond it to say more.")
     head = ["", "all", *(words.group(step["by"], group["level"]) for group in groups)]
     head += [name for key, name in COMPARISONS.items() if any(key in column for column in step["columns"])]
     rows = [row + [""] * (len(head) - len(row)) for row in rows]

@@ -90,7 +90,9 @@ def weighting(words: Wording, model: Json) -> Iterator[str]:
     if model.get("weights"):
         yield f"Weighted by {words.label(model['weights'])}."
     if model.get("clustered"):
-        yield "Standard errors are clustered by person."
+        known, silos = model["personSilos"], model["silos"]
+        only = f" only in the {known} of {silos} silos with identifiers. Elsewhere, rows are taken for independent"
+        yield f"Standard errors are clustered by person{only * (known < silos)}."
     elif model.get("robust"):
         yield f"Robust standard errors ({'HC0' if 'family' in model else 'Lin and Wei'})."
     elif model.get("weights"):
@@ -112,6 +114,8 @@ def _coefficients(words: Wording, title: str, model: Json, ratio: str | None, no
         for row in _rows(model)
     ]
     notes = [*notes, *words.hidden(rows)]
+    if ratio and any(HIDDEN in row[1:] for row in rows):
+        notes.append("That includes separation by a level: if its rows all have the same outcome, no estimate exists.")
     for spline in model.get("splines", ()):
         shown = (
             "its effects at the knots" if spline["effects"] else "the coefficients of its basis, which are no effects"

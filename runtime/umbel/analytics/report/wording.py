@@ -65,7 +65,11 @@ class Wording:
             said += " Rows were counted, and not persons: a person with several rows counts several times."
         elif any(step.get("personSilos", 0) < step["silos"] for step in steps):
             said += " Some silos do not identify persons. There, rows were counted."
-        return f"{said} {ROUNDED}" if self.is_rounded else said
+        if not self.is_rounded:
+            return said
+        shown = 5 * round(self.least / 5)
+        below = f" A count that is shown as {shown} is at least {self.least}." * (0 < shown < self.least)
+        return f"{said} {ROUNDED}{below}"
 
     def p(self, value: float | None) -> str:
         return p_value(value, is_bound=self.is_rounded)
@@ -120,7 +124,7 @@ class Wording:
         rows = f"At least {step['rowsAtLeast']:,}" if step["rows"] is None else f"{step['rows']:,}"
         where = f" where {step['where']}" if step.get("where") else ""
         absent = self.result["silos"] - step["silos"]
-        persons = f" of {step['persons']:,} persons" if "persons" in step else ""
+        persons = f" of {step['persons']:,} persons" if step.get("personSilos") == step["silos"] else ""
         rows = f"About {rows}" if self.is_rounded else rows
         said = [f"{rows} rows{persons}{where}, from {step['silos']} of {self.result['silos']} silos."]
         if absent:
