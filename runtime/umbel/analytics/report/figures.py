@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.model_tables import MOST_FEATURES, effect, effects, term
-from umbel.analytics.report.wording import HIDDEN, Json, ReportTable, Wording, count
+from umbel.analytics.report.wording import HIDDEN, WIDENED, Json, ReportTable, Wording, count
 from umbel.report.charts import BOTTOM, HEIGHT, LEFT, RIGHT, TOP, WIDE, WIDTH, Frame, nice_ticks, thin
 
 LINE = 22  # pixels of a row in a forest plot or a bar chart
@@ -135,7 +135,7 @@ def forest(words: Wording, model: Json, ratio: str | None, table: ReportTable) -
         ]
     caption = f"{(ratio or 'coefficient').capitalize()}s"
     basis = [words.basis(model)] if "family" in model else []  # a Cox model has its own among the notes
-    context = [f"{table.title}.", *basis, *table.notes, "The estimates are rounded." * words.is_rounded]
+    context = [f"{table.title}.", *basis, *table.notes, f"The estimates are rounded. {WIDENED}" * words.is_rounded]
     yield ReportFigure(caption, WIDE, bottom + 24, body, context=context)
 
 

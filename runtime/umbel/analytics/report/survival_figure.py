@@ -14,7 +14,7 @@ from itertools import groupby, pairwise
 
 from umbel.analytics.report.drawing import ReportFigure, box, color, line, text, upright
 from umbel.analytics.report.model_tables import about_curves, at_risk, survival_at
-from umbel.analytics.report.wording import HIDDEN, Json, Wording, p_is
+from umbel.analytics.report.wording import HIDDEN, WIDENED, Json, Wording, p_is
 from umbel.report.charts import nice_ticks
 
 WIDTH, LEFT, RIGHT, TOP, BASE = 840, 190, 810, 12, 352  # the figure's width, and the sides of the plot
@@ -141,6 +141,8 @@ def _about_lines(words: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]
     if coarse:
         basis = "come from rounded counts" if words.is_rounded else "are exact"
         yield f"Straight lines join the published estimates, which {basis}."
+    if words.is_rounded and _has_bands(step):
+        yield WIDENED
     if any(_is_gap(curve, step, stretch) for curve in coarse for stretch in pairwise(corners(curve, step))):
         band = ", and the band covers every course between them" * _has_bands(step)
         yield f"Along a dashed line, only the ends are published{band}."

@@ -18,6 +18,7 @@ ROUNDED = (
     "Intervals are widened to contain the exact ones, and p-values are upper bounds, so a borderline result can lose "
     "its significance."
 )
+WIDENED = "Intervals and p-values allow for the rounding."
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
 
 
