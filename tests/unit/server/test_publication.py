@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from umbel.aggregation.release import Floors, Rounding
+from umbel.core.questions.engine import ProgramProgress, QuestionEngine
+from umbel.server.programs.preparation import PreparationDriver
 from umbel.server.released_rounds import ROUNDS_KEPT
 from umbel.server.storage.checkpoint import CheckpointInfo
 
@@ -79,6 +81,14 @@ def test_counts_of_the_open_round_are_not_in_the_status(stage: Stage) -> None:
         *("members", "connected", "invited", "secondsToDeadline", "metrics", "history", "model", "output", "bytes"),
         *("copying", "curve"),
     }
+
+
+def test_a_preparation_that_waits_for_its_silos_is_told_from_a_round_that_does(stage: Stage) -> None:
+    """The driver is only looked at, so it needs no sessions and no folder."""
+    engine = QuestionEngine(job().spec, ProgramProgress(), 0.0, listed=True)
+    driver = PreparationDriver(engine, 1, None, stage.traffic, lambda: None, folder=None, rounds=3)
+    status = stage.publication.status(driver.view())
+    assert (status["phase"], status["preparing"]) == ("Gathering", True)
 
 
 # ---- when the state file cannot take the values
