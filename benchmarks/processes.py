@@ -113,7 +113,7 @@ class Server:
 
 def start(arguments: Sequence[str], log: Path, runtime: Path | None = None, **more: str) -> subprocess.Popen[bytes]:
     single = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "MALLOC_ARENA_MAX": "2"}
-    path = os.pathsep.join(str(it) for it in (runtime, HERE) if it)
+    path = os.pathsep.join(str(it) for it in (runtime, HERE, os.environ.get("PYTHONPATH")) if it)
     environment = {**os.environ, "PYTHONPATH": path, **single, **more}
     command = [sys.executable, "-m", "umbel", *arguments]
     with log.open("wb") as errors:
