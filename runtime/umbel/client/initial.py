@@ -54,7 +54,8 @@ class InitialModel(NamedTuple):
 
     ``arrays``: all arrays but the frozen ones, of which ``frozen`` has the digests and ``frozen_bytes`` the size.
     ``aliases``: for each name of a tied tensor that is left out, the name that stands for it. ``private``: all names of
-    the private tensors. ``specs``: the type and the shape of each shared or frozen tensor.
+    the private tensors. ``specs``: the type and the shape of each shared or frozen tensor. ``tied``: the groups of
+    names for one such tensor.
     """
 
     arrays: dict[str, Array]
@@ -64,6 +65,11 @@ class InitialModel(NamedTuple):
     aliases: dict[str, str]
     private: frozenset[str]
     specs: dict[str, tuple[str, tuple[int, ...]]]
+    tied: Sequence[Sequence[str]] = ()
+
+    @property
+    def all_names(self) -> list[str]:
+        return sorted({*self.specs, *self.aliases, *self.private})
 
 
 def make(
@@ -83,6 +89,7 @@ def make(
     aliases = _aliases(returned, patterns)
     private = frozenset(name for name in returned if matches(str(aliases.get(name, name)), patterns))
     _check_memory(returned, private)
+    tied = [names for names in returned.tied if private.isdisjoint(names)] if isinstance(returned, Tensors) else []
     returned = {name: value for name, value in returned.items() if name not in aliases}
     still = {n: as_array(v.array) for n, v in returned.items() if isinstance(v, Frozen) and not matches(n, patterns)}
     arrays = {name: _array(name, value) for name, value in returned.items() if name not in still}
@@ -92,14 +99,16 @@ def make(
     frozen_bytes = sum({array.ctypes.data: array.nbytes for array in still.values()}.values())
     frozen = {name: digest(array) for name, array in still.items()}
     specs = {name: (a.dtype.name, a.shape) for name, a in (arrays | still).items() if name not in private}
-    return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs)
+    return InitialModel(arrays, buffers, frozen, frozen_bytes, aliases, private, specs, tied)
 
 
-def converted(app: Client, files: Sequence[Path]) -> dict[str, Array]:
-    """Returns the tensors that the app's library finds in a checkpoint under other names. Call it after `make`. Raises
-    JobRefused."""
+def converted(app: Client, files: Sequence[Path]) -> dict[str, Array] | None:
+    """Returns the tensors that the app's library finds in a checkpoint under other names, or None if no library reads
+    it. Call it after `make`. Raises JobRefused."""
     try:
-        return app.converted(files) if isinstance(app, Adapter) else {}
+        return app.converted(files) if files and isinstance(app, Adapter) else None
+    except Unsupported as error:
+        raise JobRefused(f"spec.model.initial.uri: {error}") from None
     except Exception as error:  # each library has its own exceptions
         fault = f"the model's library cannot load it ({described(error)})"
         raise JobRefused(
@@ -242,7 +251,9 @@ def main(arguments: list[str] | None = None) -> int:
             "aliases": made.aliases,
         }
         if given.checkpoint:
-            arrays, said["umbel.specs"] = converted(app, given.checkpoint), made.specs
+            by_library = converted(app, given.checkpoint)
+            arrays, names = by_library or {}, made.all_names if by_library is None else []
+            said |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}
         write_tensors(given.out, arrays, {name: json.dumps(value) for name, value in said.items()})
     except JobRefused as error:
         return _refused(str(error), exit_codes.MISCONFIGURED)

@@ -31,6 +31,7 @@ from umbel.manifest.traits import Trait
 from umbel.sdk.data_names import COLUMNS, NO_NAMES, DataNames, listed, names_in, names_of_file
 from umbel.server.storage import model_uri, shards
 from umbel.server.storage.tensors import CODES, read_arrays
+from umbel.tensors.checkpoint_names import more_layers, untied, without_prefix
 from umbel.tensors.frozen import digest
 from umbel.tensors.layout import DTYPES, HALVES, WRAPPERS, Array, Layout, is_float
 from umbel.wire import forks
@@ -58,7 +59,8 @@ class LoadedModel:
     ``dtypes``: the job's types where they may differ from the file's, by name. ``in_file_precision``: the model with
     the file's own tensors and types, as 0.2.0 read it. ``files``: where the arrays are from. ``specs``: what the app
     says of its shared and frozen tensors. If the job starts from a file, the app's ``arrays`` are only those that its
-    library has converted from that file. ``warning``: says what the app does not use of the file.
+    library has converted from that file. ``warning``: says what the app does not use of the file. ``tied``: the app's
+    groups of names for one tensor. ``all_names``: the app's, private ones too; empty if its library has compared them.
     """
 
     arrays: Mapping[str, Array]
@@ -73,6 +75,8 @@ class LoadedModel:
     names: DataNames = NO_NAMES  # that the file has stored
     columns: tuple[str, ...] = ()  # its features, if the silos had agreed on them without a declaration
     warning: str = ""
+    tied: Sequence[Sequence[str]] = ()
+    all_names: Sequence[str] = ()
 
     def layout(self, names: Iterable[str]) -> Layout:
         """Returns the job's layout of these tensors. Packing converts them, so no second model is held in memory."""
@@ -161,9 +165,11 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     if app is None:
         return found
     converted = {} if found.marked else app.arrays
-    named = _without_prefix({**found.arrays, **converted}, set(app.specs), app.aliases)
+    named = without_prefix({**found.arrays, **converted}, set(app.specs), app.aliases)
     given = {app.aliases.get(name, name): array for name, array in named.items() if app.aliases.get(name) not in named}
     _check_values(given, app, found.marked)
+    if fault := untied(named, app.tied) or more_layers(named, app.all_names):
+        raise InitialModelError(f"{model_uri.INITIAL}: {fault}")
     if found.marked:
         return LoadedModel(
             given, [name for name in found.buffers if name in given], found.frozen, columns=found.columns
@@ -184,8 +190,7 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
 
 
 def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
-    """A checkpoint with more layers than the model fits too, so people have to know what is left over. It counts
-    values, because a library may have renamed and joined the tensors."""
+    """Says what is left over. It counts values, because a library may have renamed and joined the tensors."""
     names = [name for name in given if name not in app.specs]
     count = sum(given[name].size for name in names) - sum(array.size for array in app.arrays.values())
     if count <= 0:
@@ -216,17 +221,6 @@ def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) ->
         else:
             continue
         raise InitialModelError(f"{model_uri.INITIAL}: {name!r} {fault}")
-
-
-def _without_prefix(arrays: Mapping[str, Array], names: set[str], aliases: Mapping[str, str]) -> Mapping[str, Array]:
-    """Returns the arrays with the app's names, if the file's names differ only by a prefix that all have. Wrappers add
-    one, such as ``module.`` or ``_orig_mod.``."""
-    parts = min(arrays, default="").split(".")
-    for prefix in ("".join(f"{part}." for part in parts[:length]) for length in range(len(parts))):
-        short = {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
-        if len(short) == len(arrays) and names <= {aliases.get(name, name) for name in short}:
-            return short
-    return arrays
 
 
 @contextlib.contextmanager
@@ -350,6 +344,7 @@ def read_safetensors(path: Path) -> LoadedModel:
     files = [path.parent / file for file in shards.read_index(path).shards] if shards.is_index(path.name) else [path]
     marked, names = "buffers" in metadata, names_of_file(metadata)
     found = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
+    found = replace(found, **{key: json.loads(metadata.get(f"umbel.{key}", "[]")) for key in ("tied", "all_names")})
     return replace(found, columns=names.features) if COLUMNS in metadata else found
 
 

@@ -160,10 +160,11 @@ def _from_checkpoint(
         if fault := difference(found.frozen, made.frozen):  # a real silo checks this
             raise ClientError(f"spec.model.initial: {fault}")
         try:
-            converted = initial.converted(app, found.files)
+            converted = initial.converted(app, () if found.marked else found.files)
         except initial.JobRefused as error:
             raise ClientError(str(error)) from None
-    of_app = initial_model.LoadedModel(converted, made.buffers, made.frozen, aliases=made.aliases, specs=made.specs)
+    of_app = initial_model.LoadedModel(converted or {}, made.buffers, made.frozen, aliases=made.aliases)
+    of_app = replace(of_app, specs=made.specs, tied=made.tied, all_names=made.all_names if converted is None else ())
     if (found := initial_model.fitted(found, of_app)).warning:
         complain(found.warning)
     return found, made.arrays

@@ -43,11 +43,37 @@ def network():
 
 app = umbel.torch.federate(network, lambda model, batches: None, None, lambda ctx: (20 * [[0]], None))
 """
+LANGUAGE = """
+import umbel
+from transformers import GPT2Config, GPT2LMHeadModel
+
+def network(layers=1, tied=True):
+    sizes = dict(n_embd=4, n_head=1, vocab_size=5, n_positions=4, bos_token_id=0, eos_token_id=0)
+    return GPT2LMHeadModel(GPT2Config(n_layer=layers, tie_word_embeddings=tied, **sizes))
+
+app = umbel.torch.federate(lambda: network(), lambda model, batches: None, None, lambda ctx: (20 * [[0]], None))
+"""
+TIED = """
+import umbel
+from umbel.sdk.api import Frozen, Tensors
+import numpy as np
+
+class App(umbel.Client):
+    def initial(self, ctx):
+        one = np.ones(2)
+        made = Tensors({"0.w": one, "1.w": one, "0.f": Frozen(one), "1.f": Frozen(one), "2.w": np.ones(2)})
+        made.tied, made.addresses = [("0.w", "1.w"), ("0.f", "1.f")], {}
+        return made
+
+    num_examples = fit = None
+
+app = App()
+"""
 
 
-def manifest(folder: Path, module: str, code: str, rounds: int = 1) -> Path:
+def manifest(folder: Path, module: str, code: str, rounds: int = 1, **more: Any) -> Path:
     (folder / f"{module}.py").write_text(code)
-    model = {"initial": {"from": "Checkpoint", "uri": str(folder / "model.safetensors")}}
+    model = {"initial": {"from": "Checkpoint", "uri": str(folder / "model.safetensors")}, **more}
     job = umbel.Job(f"{module}:app", rounds=rounds, evaluation={"everyRounds": 0}, model=model)
     (folder / "job.yaml").write_text(job.yaml())
     return folder / "job.yaml"
@@ -97,6 +123,39 @@ def test_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_path: Path, 
     with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
         model_size(resolve(load(path)), tmp_path)
     with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
+        umbel.simulate(path, out=tmp_path / "run", quiet=True)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("changed", "fault"),
+    [
+        ("1.w", r"different values for '0\.w' and '1\.w', which your model ties; untie"),
+        ("1.f", r"different values for '0\.f' and '1\.f'"),
+        ("3.w", r"more layers than your model, such as that of '3\.w'"),
+        ("2.w", ""),  # private
+        ("3.mask", ""),
+    ],
+)
+async def test_a_server_compares_ties_and_layers(tmp_path: Path, changed: str, fault: str) -> None:
+    arrays = {name: np.ones(2) for name in ("0.w", "1.w", "0.f", "1.f")} | {changed: np.zeros(2)}
+    save_file(arrays, tmp_path / "model.safetensors")
+    job = resolve(load(manifest(tmp_path, "ties", TIED, localParameters=["2.*"])))
+    if fault:
+        with pytest.raises(InitialModelError, match=fault):
+            await initial_model(job, [str(tmp_path)])
+    else:
+        assert list((await initial_model(job, [str(tmp_path)])).arrays) == ["0.w"]
+
+
+@pytest.mark.frameworks
+@pytest.mark.parametrize("prefix", ["", "transformer."], ids=["same names", "renamed"])
+@pytest.mark.parametrize(("other", "fault"), [({"tied": False}, "different values"), ({"layers": 2}, "more layers")])
+def test_another_model_of_transformers_is_refused(tmp_path: Path, prefix: str, other: Any, fault: str) -> None:
+    path = manifest(tmp_path, "language", LANGUAGE)
+    stored = runpy.run_path(str(tmp_path / "language.py"))["network"](**other).state_dict()
+    save_file({name.removeprefix(prefix): t.numpy() for name, t in stored.items()}, tmp_path / "model.safetensors")
+    with pytest.raises(umbel.UmbelError, match=rf"spec\.model\.initial\.uri: has {fault}"):
         umbel.simulate(path, out=tmp_path / "run", quiet=True)
 
 

@@ -138,9 +138,10 @@ class Adapter(Client):
     def check_job(self, job: Context) -> None:
         """Raises Unsupported if this adapter cannot train in rounds with a context like ``job``. It makes no model."""
 
-    def converted(self, files: Sequence[Path]) -> dict[str, Any]:
-        """Returns the tensors that the framework finds in a checkpoint under other names. It follows `initial`."""
-        return {}
+    def converted(self, files: Sequence[Path]) -> dict[str, Any] | None:
+        """Returns the tensors that the framework finds in a checkpoint under other names, or None if it does not read
+        checkpoints. It follows `initial`. Raises Unsupported."""
+        return None
 
     def check_model(self, job: Context, zeros: Collection[str] | None = None) -> None:
         """Raises Unsupported if the model that `initial` has just made cannot be trained in such rounds. There is no

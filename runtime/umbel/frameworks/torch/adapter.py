@@ -145,7 +145,7 @@ class TorchClient(Adapter):
     def initial(self, ctx: Context) -> dict[str, Any]:
         return self._module(self._same_context(ctx)).initial(views=ctx._only_initial)
 
-    def converted(self, files: Sequence[Path]) -> dict[str, Any]:
+    def converted(self, files: Sequence[Path]) -> dict[str, Any] | None:
         return pretrained.converted(self._made[0].module, files)
 
     def check_dp_sgd(self, ctx: Context) -> str:

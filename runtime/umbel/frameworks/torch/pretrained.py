@@ -11,20 +11,25 @@ import torch
 from safetensors.torch import load_file
 
 from umbel.frameworks.torch.tensors import as_sent, by_plain_name, names_by_tensor
+from umbel.sdk.api import Unsupported
+from umbel.tensors.checkpoint_names import more_layers
 
 
-def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any]:
+def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any] | None:
     """Returns the values that `from_pretrained` finds in the files for tensors which have another name there.
 
-    Values that are only renamed stay mapped from their file, and take no memory.
+    Values that are only renamed stay mapped from their file, and take no memory. Returns None for a module that is not
+    of transformers. Raises Unsupported for layers that neither the module nor the library expects.
     """
     library = sys.modules.get("transformers.modeling_utils")
     model: Any = getattr(module, "_orig_mod", module)
     if library is None or not isinstance(model, library.PreTrainedModel):
-        return {}
+        return None
     stored = {name: tensor for file in files for name, tensor in load_file(file).items()}
-    lacking = [names[0] for names in names_by_tensor(by_plain_name(model)) if stored.keys().isdisjoint(names)]
-    if not lacking:
+    own = by_plain_name(model)
+    groups = list(names_by_tensor(own))
+    lacking = [names[0] for names in groups if stored.keys().isdisjoint(names)]
+    if not (lacking or more_layers(stored, own)):
         return {}
     types = {tensor.dtype for tensor in stored.values() if tensor.is_floating_point()}
     loaded, found = type(model).from_pretrained(
@@ -35,6 +40,12 @@ def converted(module: torch.nn.Module, files: Sequence[Path]) -> dict[str, Any]:
         ignore_mismatched_sizes=True,
         output_loading_info=True,
     )
+    prefix, unexpected = f"{model.base_model_prefix}.", found["unexpected_keys"]  # which may lack it, or have it
+    if fault := more_layers({n.removeprefix(prefix) for n in unexpected}, {n.removeprefix(prefix) for n in own}):
+        raise Unsupported(fault)
     made_up = {*found["missing_keys"], *(name for name, *_ in found["mismatched_keys"])}
     values = by_plain_name(loaded)
+    for names in groups:  # if the library has untied them, the caller has to see all values
+        if len({values[name].data_ptr() for name in names if name in values}) > 1:
+            lacking += [name for name in names if name not in stored]
     return {name: as_sent(values[name]) for name in lacking if name in values and name not in made_up}
