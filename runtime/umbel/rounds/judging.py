@@ -22,7 +22,8 @@ def closing(state: State, evaluation: EvaluationAttempt) -> do.CloseEvaluation:
 
 def conclude(state: State, evaluation: EvaluationAttempt, event: ev.Evaluated) -> do.Finish | None:
     """Take in the released metrics. Returns how the job ends because of them; None if it goes on."""
-    if not state.terms.total and not evaluation.counted and not evaluation.tested:
+    only_evaluates = not state.terms.total and not state.saved.committed  # a total of 0 also ends a training
+    if only_evaluates and not evaluation.counted and not evaluation.tested:
         fault = f"the job only evaluates, but none of {evaluation.invited} silos has evaluated the model"
         remedy = "check their held-out data, the client's `evaluate` and spec.evaluation.timeoutSeconds"
         return do.Finish("Failed", reasons.NOTHING_EVALUATED, f"{fault}; {remedy}")

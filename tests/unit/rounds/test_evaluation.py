@@ -141,6 +141,14 @@ def test_total_0_fails_if_no_silo_evaluates(ending: str) -> None:
     assert play.restart().phase == "Failed"
 
 
+def test_a_training_that_is_ended_by_total_0_is_complete_even_if_no_silo_evaluates() -> None:
+    play = committed(job(rounds={"total": 9}, evaluation={"timeoutSeconds": 30}))
+    play.tell(ev.TermsChanged({"total": 0}))
+    play.wait(30)
+    play.evaluated()
+    assert play.phase == "Complete"
+
+
 def test_total_0_without_evaluation_ends_at_once() -> None:
     assert kinds(Play(job(rounds={"total": 0}, evaluation={"everyRounds": 0})).done) == ["Finish"]
 
