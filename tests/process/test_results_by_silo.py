@@ -47,3 +47,17 @@ def test_results_by_silo_reach_the_history_and_the_report_but_no_log(tmp_path: P
     assert "bySilo" not in next(run.rglob("server.log")).read_text()
     own = own_metrics.parse((run / "silos/west/state" / own_metrics.FILE).read_bytes())
     assert [(it.metrics["loss"], it.pooled["loss"]) for it in own] == [(9, pytest.approx(11 / 3)), (7.5, 3.5)]
+
+
+def test_a_model_that_one_new_site_has_tested_counts_as_evaluated(tmp_path: Path) -> None:
+    shutil.copy(site_clients.__file__, tmp_path / "client.py")
+    spec = {
+        "app": {"client": "client:app"},
+        "results": {"bySilo": True},
+        "silos": [{"name": "east", "dataset": "d", "role": "Evaluate"}],
+        "rounds": {"total": 0},
+    }
+    manifest = {"apiVersion": "umbel.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
+    (tmp_path / "job.yaml").write_text(json.dumps(manifest))
+    said = commands.umbel("run", tmp_path / "job.yaml", "--out", tmp_path / "run")
+    assert "Complete: 0 rounds, evaluated in the test silos" in said

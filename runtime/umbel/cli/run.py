@@ -214,13 +214,14 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
         click.echo(warning, err=True)
     if job.spec.app.program:
         return print_result(run, job)
+    with_silos = records.read(run.history) if job.spec.results.by_silo or job.spec.test_silos else []
     if result.outcome == "Complete":
-        click.echo(f"Complete{_ending(result)}")
+        click.echo(f"Complete{_ending(result, with_silos)}")
         if result.status is not None and result.status.reason in (STOP_CONDITION_MET, BUDGET_SPENT):
             click.echo(f"ended before round {result.status.total}, because {result.status.message}")
     else:
         click.echo(f"Failed: {result.reason}", err=True)
-    for line in by_silo_lines(records.read(run.history)) if job.spec.results.by_silo or job.spec.test_silos else ():
+    for line in by_silo_lines(with_silos):
         click.echo(line)
     if written.model:
         click.echo(f"model   {short(run.model)}")
@@ -232,9 +233,9 @@ def _finish(run: RunDirectory, job: FederatedJob, result: RunResult) -> int:
     return exit_codes.DONE if result.outcome == "Complete" else exit_codes.FAILED
 
 
-def _ending(result: RunResult) -> str:
+def _ending(result: RunResult, with_silos: list[records.Record]) -> str:
     """Returns the number of rounds and the metrics of the final model, as in ``: 20 rounds, accuracy 0.95, loss
-    0.21``."""
+    0.21``. ``with_silos``: the history with results by silo, which the status leaves out."""
     if result.status is None:
         return ""
-    return f": {measured(result.status.round, result.status.history)}"
+    return f": {measured(result.status.round, with_silos or result.status.history)}"
