@@ -21,6 +21,8 @@ class Echo(umbel.Client):
         size = (
             1000 * int(ctx.config["kilobytes"]) if "kilobytes" in ctx.config else 10**6 * int(ctx.config["megabytes"])
         )
+        if not size:  # the job starts from a file, whose tensors count
+            raise umbel.Unsupported("set megabytes or kilobytes")
         each = size // 4 // tensors
         return {f"layer.{i:03d}": np.zeros(each, np.float32) for i in range(tensors)}
 

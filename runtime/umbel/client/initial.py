@@ -8,8 +8,10 @@ weights, and the number of bytes that stay in the silos. The process has no acce
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
+import resource
 import sys
 import threading
 import traceback
@@ -222,7 +224,8 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--local-parameters", type=json.loads, default=[])
     parser.add_argument("--training", type=_config, help="the strategy and the rounds, for `check_job`")
     parser.add_argument("--optional", action="store_true", help="write nothing if the client has no `initial`")
-    parser.add_argument("--checkpoint", type=Path, nargs="+", help="write only the values converted from these files")
+    parser.add_argument("--checkpoint", type=Path, nargs="*", help="write only the values converted from these files")
+    parser.add_argument("--memory", type=int, help="the bytes beyond which allocations fail")
     parser.add_argument("--out", type=Path, required=True)
     return parser.parse_args(arguments)
 
@@ -231,6 +234,9 @@ def main(arguments: list[str] | None = None) -> int:
     """Returns the exit code. A fault is in the last line of stderr, after the traceback if the user's code raised."""
     given = _parse(arguments)
     breakpoints.refuse()
+    if given.memory:
+        with contextlib.suppress(ValueError):  # the limit is lower already
+            resource.setrlimit(resource.RLIMIT_DATA, (given.memory, given.memory))
     if workdir.is_read_only():
         workdir.enter(str(given.out.parent))
     try:
@@ -239,7 +245,7 @@ def main(arguments: list[str] | None = None) -> int:
         check = partial(check_job, app, given.training, given.seed, given.config, given.local_parameters)
         if given.training:
             check(made=False)  # a job that starts from a file goes on if `initial` fails
-        made = make(app, given.seed, given.config, given.local_parameters, views=bool(given.checkpoint))
+        made = make(app, given.seed, given.config, given.local_parameters, views=given.checkpoint is not None)
         if given.training:
             check(made=True)
         arrays, buffers = without_private(made.arrays, made.buffers, given.local_parameters)
@@ -250,7 +256,7 @@ def main(arguments: list[str] | None = None) -> int:
             "stays": private + made.frozen_bytes,
             "aliases": made.aliases,
         }
-        if given.checkpoint:
+        if given.checkpoint is not None:
             by_library = converted(app, given.checkpoint)
             arrays, names = by_library or {}, made.all_names if by_library is None else []
             said |= {"umbel.specs": made.specs, "umbel.tied": made.tied, "umbel.all_names": names}

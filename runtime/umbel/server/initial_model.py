@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import io
 import json
+import math
 import os
 import sys
 import tempfile
@@ -18,7 +19,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from safetensors import SafetensorError, safe_open
 
 from umbel.aggregation.accumulator import BLOCK
 from umbel.aggregation.checks import is_finite
@@ -29,16 +29,16 @@ from umbel.job import FederatedJob
 from umbel.manifest import rules
 from umbel.manifest.traits import Trait
 from umbel.sdk.data_names import COLUMNS, NO_NAMES, DataNames, listed, names_in, names_of_file
-from umbel.server.storage import model_uri, shards
-from umbel.server.storage.tensors import CODES, read_arrays
+from umbel.server.storage import model_files, model_uri, shards
+from umbel.sizing.job import PROCESS_BYTES
+from umbel.sizing.machine import container_limit
 from umbel.tensors.checkpoint_names import more_layers, untied, without_prefix
 from umbel.tensors.frozen import digest
-from umbel.tensors.layout import DTYPES, HALVES, WRAPPERS, Array, Layout, is_float
+from umbel.tensors.layout import WRAPPERS, Array, Layout, is_float
 from umbel.wire import forks
 from umbel.wire.spawn import Command, spawn
 
 INITIAL_SECONDS = 600
-READABLE = tuple(CODES[name] for name in DTYPES)  # safetensors' names of the types that a model may have
 
 
 class InitialModelError(UmbelError):
@@ -106,10 +106,11 @@ async def initial_model(
         return made
     with opened(str(initial.uri), folders, temporary) as found:
         check_names(found, job)
-        if not (check or needs_app(found, job)):  # its framework may not fit into the server's memory
+        memory = math.inf if check or needs_app(found, job) else _spare_memory(job)
+        if memory <= 0:
             return found
         try:
-            app = await from_app(job, paths, temporary, found)
+            app = await from_app(job, paths, temporary, found, memory)
         except UnfitClient:
             raise
         except InitialModelError as error:
@@ -139,13 +140,19 @@ def needs_app(found: LoadedModel, job: FederatedJob) -> bool:
     return not found.marked or bool(job.spec.model.local_parameters)
 
 
+def _spare_memory(job: FederatedJob) -> float:
+    """Returns the bytes for an `initial` that the job can do without. Beyond its limit, the whole container would be
+    killed. With the spool there are none, because such a server must not hold the model."""
+    return 0 if job.spec.server.spool else container_limit() - PROCESS_BYTES
+
+
 def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
     """Returns the warning for a job that starts from a file although `initial` has failed. Raises InitialModelError if
     its result could be wrong: only the plain mean treats weights and buffers alike."""
     if "spec.model.localParameters" in fault:
         raise InitialModelError(fault)
     if found.marked:
-        return f"{fault}; the file of spec.model.initial is used as it is"
+        return f"{fault}; the file of spec.model.initial is used as it is, and is not compared with your model"
     unknown = (
         f"{fault}; so the buffers in the file of spec.model.initial are unknown: let `initial` work without network, "
         "data and GPU, or name them in the file's metadata `buffers`, as a JSON list"
@@ -159,8 +166,8 @@ def without_app(found: LoadedModel, job: FederatedJob, fault: str) -> str:
 def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     """Returns the app's tensors with the file's values, and without the frozen weights that every silo has.
 
-    A file that names its buffers declares the job's tensors itself, so it is only checked. If the app has no `initial`,
-    the file is used as it is. Raises InitialModelError.
+    A file that names its buffers says itself which tensors are buffers or frozen. If the app has no `initial`, the
+    file is used as it is. Raises InitialModelError.
     """
     if app is None:
         return found
@@ -171,9 +178,7 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     if fault := untied(named, app.tied) or more_layers(named, app.all_names):
         raise InitialModelError(f"{model_uri.INITIAL}: {fault}")
     if found.marked:
-        return LoadedModel(
-            given, [name for name in found.buffers if name in given], found.frozen, columns=found.columns
-        )
+        return _in_types_of(app, found, given)
 
     def of(names: Iterable[str], frozen: Mapping[str, str]) -> LoadedModel:
         arrays = {name: given[name] for name in names if name not in frozen}
@@ -187,6 +192,21 @@ def fitted(found: LoadedModel, app: LoadedModel | None) -> LoadedModel:
     in_both, dtypes = given.keys() & app.frozen.keys(), {name: dtype for name, (dtype, _) in app.specs.items()}
     model = of((name for name in given if name in app.specs), same(convert=True))
     return replace(model, dtypes=dtypes, in_file_precision=of(given, same(convert=False)), warning=_unused(given, app))
+
+
+def _in_types_of(app: LoadedModel, found: LoadedModel, given: Mapping[str, Array]) -> LoadedModel:
+    """Fits a file that names its buffers. Those of older versions have the prefixes of wrappers in their names."""
+    specs = {name: app.specs.get(name) or app.specs.get(WRAPPERS.sub("", name)) for name in given}
+    own = {name: spec[0] for name, spec in specs.items() if spec}
+    dtypes = {name: dtype for name, dtype in own.items() if is_float(np.dtype(dtype)) and is_float(given[name].dtype)}
+
+    def of(arrays: Mapping[str, Array], **more: Any) -> LoadedModel:
+        buffers = [name for name in found.buffers if name in arrays]
+        return LoadedModel(arrays, buffers, found.frozen, columns=found.columns, **more)
+
+    warning = _unused({name: array for name, array in given.items() if name not in own}, replace(app, arrays={}))
+    earlier = of(given, in_file_precision=found)
+    return of({name: given[name] for name in own}, dtypes=dtypes, in_file_precision=earlier, warning=warning)
 
 
 def _unused(given: Mapping[str, Array], app: LoadedModel) -> str:
@@ -212,8 +232,6 @@ def _check_values(given: Mapping[str, Array], app: LoadedModel, marked: bool) ->
         (dtype, shape), array = app.specs[name], values[name]
         if array.shape != tuple(shape):
             fault = f"has shape {array.shape}, but {tuple(shape)} in the model; {remedy} in your code"
-        elif marked and dtype in HALVES and array.dtype.name != dtype:
-            fault = f"is {array.dtype}, but {dtype} in the model; convert it, or remove the file's metadata `buffers`"
         elif is_float(np.dtype(dtype)) and not is_float(array.dtype) and name not in app.buffers:
             fault = f"is {array.dtype}, but {dtype} in the model; name a checkpoint that is not quantized"
         elif dtype == "float16" and array.size and _largest(array) > float(np.finfo(np.float16).max):
@@ -250,11 +268,16 @@ def _scratch_in(folder: Path | None) -> tempfile.TemporaryDirectory[str]:
 
 
 async def from_app(
-    job: FederatedJob, paths: list[str], temporary: Path | None = None, file: LoadedModel | None = None
+    job: FederatedJob,
+    paths: list[str],
+    temporary: Path | None = None,
+    file: LoadedModel | None = None,
+    memory: float = math.inf,
 ) -> LoadedModel | None:
     """Run the app's `initial` in a child process. Raises InitialModelError.
 
     ``file``: the model with which the job starts. Then the result is None if the app has no `initial`.
+    ``memory``: the bytes beyond which the child's allocations fail.
     """
     with _scratch_in(temporary) as scratch:
         out = Path(scratch) / "initial.safetensors"
@@ -272,7 +295,13 @@ async def from_app(
             *("--training", f"@{training}"),
         ]
         if file is not None:
-            arguments += ["--optional", "--checkpoint", *(str(path.absolute()) for path in file.files)]
+            arguments += [
+                "--optional",
+                "--checkpoint",
+                *(str(path.absolute()) for path in file.files if not file.marked),
+            ]
+        if math.isfinite(memory):
+            arguments += ["--memory", str(int(memory))]
         code, stderr = await _run_initial(arguments)
         if code != 0:
             kind = UnfitClient if code == exit_codes.MISCONFIGURED else InitialModelError
@@ -333,7 +362,7 @@ def read_safetensors(path: Path) -> LoadedModel:
 
     Raises ValueError if they cannot be a model.
     """
-    arrays, metadata = _read_shards(path) if shards.is_index(path.name) else _read_file(path)
+    arrays, metadata = model_files.read(path)
     with np.errstate(over="ignore", invalid="ignore"):
         for name, array in arrays.items():
             blocks = (array.reshape(-1)[start : start + BLOCK] for start in range(0, array.size, BLOCK))
@@ -346,35 +375,6 @@ def read_safetensors(path: Path) -> LoadedModel:
     found = LoadedModel(arrays, buffers, frozen, marked, aliases, files=tuple(files), specs=specs, names=names)
     found = replace(found, **{key: json.loads(metadata.get(f"umbel.{key}", "[]")) for key in ("tied", "all_names")})
     return replace(found, columns=names.features) if COLUMNS in metadata else found
-
-
-def _read_file(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:
-    """Returns the tensors and the metadata."""
-    try:
-        with safe_open(str(path), framework="numpy") as file:
-            metadata = file.metadata() or {}
-            codes = {name: file.get_slice(name).get_dtype() for name in file.keys()}  # noqa: SIM118
-    except SafetensorError as error:
-        raise ValueError(model_uri.no_safetensors(path, error)) from None
-    for name, code in codes.items():
-        if code not in READABLE:
-            raise ValueError(f"tensor {name!r} is {code}; convert it to F32, or to one of {', '.join(READABLE)}")
-    return read_arrays(path, mapped=True), metadata
-
-
-def _read_shards(path: Path) -> tuple[dict[str, Array], Mapping[str, str]]:
-    """Returns the tensors of all shards, and the metadata of their index."""
-    index, arrays = shards.read_index(path), dict[str, Array]()
-    for file, names in index.shards.items():
-        try:
-            found, _ = _read_file(path.parent / file)
-        except ValueError as error:
-            raise ValueError(f"the shard {file!r}: {error}") from None
-        if differing := sorted(found.keys() ^ set(names)):
-            fault = f"{path.name} and the shard {file!r} disagree on whether it holds {differing[0]!r}"
-            raise ValueError(f"{fault}; use the index and the shards of one checkpoint")
-        arrays |= found
-    return arrays, index.metadata
 
 
 def _buffers(text: str, names: list[str]) -> list[str]:

@@ -117,10 +117,12 @@ def _in_precision_of(earlier: Layout, initial: LoadedModel, local: Iterable[str]
     def fits(model: LoadedModel) -> bool:
         return not earlier_job.difference(earlier, model.layout(_without_local(model.arrays, local)))
 
-    if initial.in_file_precision is None or fits(initial) or not fits(initial.in_file_precision):
-        return initial
-    print(f"umbel: {STAYS_HALF}", file=sys.stderr)
-    return initial.in_file_precision
+    model: LoadedModel | None = initial
+    while model is not None and not fits(model):
+        model = model.in_file_precision
+    if model is not None and model is not initial:
+        print(f"umbel: {STAYS_HALF}", file=sys.stderr)
+    return model or initial
 
 
 def _without_local(arrays: Mapping[str, Array], local: Iterable[str]) -> dict[str, Array]:

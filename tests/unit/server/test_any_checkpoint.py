@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import runpy
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -87,7 +89,7 @@ def test_a_wider_file_with_a_surplus_tensor_loses_no_update(tmp_path: Path, caps
 
 
 def test_a_silo_says_if_it_trains_a_wider_model_in_half_precision(tmp_path: Path, capsys) -> None:
-    """Without `initial`, as for a file that lists its buffers, the server takes the file's types."""
+    """Without `initial`, the server takes the file's types."""
     save_file({"w": np.ones(1, "float32")}, tmp_path / "model.safetensors")
     umbel.simulate(manifest(tmp_path, "narrows", ONE_SILO_MOVES.replace("initial", "unused")), out=tmp_path / "run")
     assert "'w' came back from training in half precision" in " ".join("".join(capsys.readouterr()).split())
@@ -107,7 +109,7 @@ def test_a_frozen_tensor_is_recognized_in_the_type_of_the_app() -> None:
         ({"w": np.ones(3)}, False, r"'w' has shape \(3,\), but \(2,\) in the model"),
         ({"w": np.array([0, -1e5])}, False, "'w' has values that are too large for the model's float16"),
         ({"w": np.ones(2, "int8"), "scale": np.ones(1)}, False, "'w' is int8, but float16 in the model; .* quantized"),
-        ({"w": np.ones(2)}, True, "'w' is float64, but float16 in the model"),
+        ({"w": np.ones(3)}, True, r"'w' has shape \(3,\)"),
     ],
 )
 def test_what_cannot_be_matched_is_refused(arrays: Any, marked: bool, fault: str) -> None:
@@ -117,13 +119,43 @@ def test_what_cannot_be_matched_is_refused(arrays: Any, marked: bool, fault: str
 
 @pytest.mark.process
 @pytest.mark.parametrize("metadata", [None, {"buffers": "[]"}])
-def test_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_path: Path, metadata: Any) -> None:
+def test_a_server_a_dry_run_and_a_simulation_refuse_another_architecture(tmp_path: Path, metadata: Any) -> None:
     save_file({"other": np.ones(1, "bfloat16")}, tmp_path / "model.safetensors", metadata)
     path = manifest(tmp_path, "another_kind", ONE_SILO_MOVES)
+    with pytest.raises(InitialModelError, match="lacks 1 of the model's 1 tensors"):
+        asyncio.run(initial_model(resolve(load(path)), [str(tmp_path)]))
     with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
         model_size(resolve(load(path)), tmp_path)
     with pytest.raises(CliError, match="lacks 1 of the model's 1 tensors"):
         umbel.simulate(path, out=tmp_path / "run", quiet=True)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("more", "spool", "dtype"),
+    [
+        ("", False, "bfloat16"),
+        ("", True, "float32"),
+        pytest.param(
+            "np.empty(2**31, 'uint8')",
+            False,
+            "float32",
+            marks=pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_DATA"),
+        ),
+    ],
+)
+async def test_a_result_gets_the_types_of_an_app_that_the_server_can_afford(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any, more: str, spool: bool, dtype: str
+) -> None:
+    monkeypatch.setattr("umbel.server.initial_model.container_limit", lambda: 2**31)
+    monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
+    save_file({"w": np.ones(1, "float32")}, tmp_path / "model.safetensors", {"buffers": "[]"})
+    job = resolve(load(manifest(tmp_path, "affords", ONE_SILO_MOVES + more)))
+    server = job.spec.server.model_copy(update={"spool": "Encrypted" if spool else None})
+    job = job.model_copy(update={"spec": job.spec.model_copy(update={"server": server})})
+    found = await initial_model(job, [str(tmp_path)])
+    assert [tensor.dtype for tensor in found.layout(found.arrays).tensors] == [dtype]
+    assert ("is not compared with your model" in capsys.readouterr().err) == bool(more)
 
 
 @pytest.mark.process
