@@ -113,6 +113,7 @@ def run_command(
     paths = preflight.dataset_paths(data, loaded)
     rules = preflight.eligibility_files(eligibility, loaded)
     preflight.check_silo(silo, loaded)
+    preflight.check_ranks(ranks or 1, loaded)
     settings = tables.from_options(loaded, table, names)
     warn_of_changes(job)
     if dry_run:

@@ -11,6 +11,7 @@ from pathlib import Path
 from umbel.client.eligibility.read import read_rules
 from umbel.errors import CliError
 from umbel.job import FederatedJob, load, resolve
+from umbel.manifest.protection import DP_SGD
 from umbel.manifest.read import with_rounds
 
 
@@ -103,6 +104,14 @@ def check_silo(name: str, job: FederatedJob) -> None:
     known = {silo.name for silo in job.spec.silos}
     if name and name not in known:
         raise CliError(f"--silo {name}: no silo has this name; the manifest has {_listed(known)}")
+
+
+def check_ranks(ranks: int, job: FederatedJob) -> None:
+    """Raises CliError if the job cannot train with so many ranks in each silo."""
+    if ranks > 1 and job.spec.rounds.total and DP_SGD.holds(job.spec):
+        raise CliError(
+            f"--ranks {ranks}: DP-SGD (spec.privacy.differentialPrivacy) runs in one process; omit the option"
+        )
 
 
 def check_rules(files: Iterable[Path]) -> None:
