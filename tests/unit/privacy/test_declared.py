@@ -109,6 +109,20 @@ class Words(nn.Module):
         return self.head(hidden.mean(1))
 
 
+class Transposed(nn.Module):
+    """Has layers that call `torch.addmm`, as GPT-2's Conv1D does. One weight also serves a linear layer."""
+
+    def __init__(self):
+        super().__init__()
+        self.up, self.down = nn.Parameter(torch.randn(3, 40) / 2), nn.Parameter(torch.randn(40, 5) / 6)
+        self.bias = nn.Parameter(torch.randn(40))
+
+    def forward(self, x):
+        hidden = torch.addmm(self.bias, x.view(-1, 3), self.up).tanh()
+        scores = torch.addmm(self.bias[:5], hidden, self.down)[:, :3] + nn.functional.linear(hidden, self.up)
+        return scores.view(len(x), 2, 3).mean(1)
+
+
 def mixing(model, batch):
     """Would let each example change all others, if it ever saw them."""
     scores = model(batch[0] - batch[0].mean(0).flip(0))
@@ -120,6 +134,8 @@ CASES = {
     "factors of tied weights": {"model": lambda: Words(tied=True)},
     "factors and a penalty": {"model": Words, "loss": lambda m, it: classifying(m, it) + m.mix.weight.square().sum()},
     "factors and a loss that mixes": {"model": Words, "loss": mixing},
+    "transposed factors": {"model": Transposed},
+    "transposed factors and a loss that mixes": {"model": Transposed, "loss": mixing},
     "plain": {},
     "LSTM": {"model": lambda: Sequences(nn.LSTM(2, 2, batch_first=True), lambda layer, x: layer(x)[0][:, -1])},
     "packed": {"model": lambda: Sequences(nn.GRU(2, 2, batch_first=True), packed)},
@@ -179,6 +195,7 @@ def test_a_step_is_the_sum_of_clipped_gradients_and_neighbors_differ_by_the_boun
     ("case", "vectorized"),
     [
         ("factors", True),
+        ("transposed factors", True),
         ("factors of tied weights", True),
         ("factors and a penalty", True),
         ("attention", True),
@@ -196,6 +213,9 @@ def test_no_gradient_of_a_wide_layer_is_built_for_an_example():
     module, batch = Words(), [part[:1] for part in DATA.tensors]
     plan = factors.plan_of(lambda: classifying(module, batch), list(module.parameters()), [])
     assert plan.weights == {module.words.weight, module.mix.weight, module.head.weight}
+    other = Transposed()
+    plan = factors.plan_of(lambda: classifying(other, batch), list(other.parameters()), [])
+    assert plan.weights == {other.up, other.down}
 
 
 def test_terms_that_cancel_cannot_hide_a_norm():

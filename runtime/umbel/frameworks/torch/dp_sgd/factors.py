@@ -26,12 +26,13 @@ EMBEDDING = ("input", "weight", "padding_idx", "max_norm", "norm_type", "scale_g
 @dataclass(frozen=True, eq=False)
 class LayerCall:
     """One use of a weight by one example. ``output``: zeros like its result. ``padding``: an embedding's row that is
-    not trained."""
+    not trained. ``transposed``: the weight has a row for each input, as in `torch.addmm` and so in GPT-2's Conv1D."""
 
     weight: Tensor
     embeds: bool
     padding: int | None
     output: Tensor
+    transposed: bool = False
 
     @property
     def positions(self) -> int:
@@ -52,17 +53,23 @@ class Taps(TorchFunctionMode):  # type: ignore[misc]
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         embeds, kwargs = func is functional.embedding, kwargs or {}
-        if not (embeds or func is functional.linear) or len(args) < 2 or id(args[1]) not in self._weights:
+        transposed = func is torch.addmm and not kwargs and len(args) == 3 and isinstance(args[0], Tensor)
+        at = 2 if transposed else 1  # the place of the weight, which follows the input
+        if (
+            not (embeds or transposed or func is functional.linear)
+            or len(args) < 2
+            or id(args[at]) not in self._weights
+        ):
             return func(*args, **kwargs)
         options = dict(zip(EMBEDDING, args, strict=False)) | kwargs if embeds else {}
-        if args[1].dim() != 2 or options.get("max_norm") is not None or options.get("scale_grad_by_freq"):
+        if args[at].dim() != 2 or options.get("max_norm") is not None or options.get("scale_grad_by_freq"):
             return func(*args, **kwargs)
-        output = func(args[0], args[1].detach(), *args[2:], **kwargs)
+        output = func(*args[:at], args[at].detach(), *args[at + 1 :], **kwargs)
         zeros = torch.zeros_like(output) if self._added is None else self._added[len(self.calls)]
         if (zeros.shape, zeros.dtype) != (output.shape, output.dtype):
             raise RuntimeError("the layers are not called as in the trial")
-        self.calls.append(LayerCall(args[1], embeds, options.get("padding_idx"), zeros))
-        self.inputs.append(args[0].detach().clone())  # the model may go on to change it in place
+        self.calls.append(LayerCall(args[at], embeds, options.get("padding_idx"), zeros, transposed))
+        self.inputs.append(args[at - 1].detach().clone())  # the model may go on to change it in place
         return output + (zeros.clone().requires_grad_() if self._added is None else zeros)
 
 
@@ -120,6 +127,8 @@ class Factors:
             wide, rows = torch.promote_types(call.weight.dtype, torch.float32), (len(given), call.positions)
             inputs.append(given.reshape(rows) if call.embeds else given.reshape(*rows, -1).to(wide))
             at_outputs.append(gradient.reshape(*rows, -1).to(wide))
+            if call.transposed:
+                inputs[-1], at_outputs[-1] = at_outputs[-1], inputs[-1]
             if call.padding is not None:
                 at_outputs[-1] = at_outputs[-1] * (inputs[-1] != call.padding % len(call.weight))[..., None]
         return cls(torch.cat(inputs, 1), torch.cat(at_outputs, 1))
