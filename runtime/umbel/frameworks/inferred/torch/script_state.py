@@ -35,6 +35,7 @@ FROZEN = "frozen-by-train"  # in the silo's state: the names that the last call 
 OF_FRAMEWORKS = (  # attributes that torch, accelerate and Lightning set themselves
     *("training", "_flat_weights", "_flat_weight_refs", "_is_accelerate_prepared", "_trainer", "_device", "_dtype"),
     *("_current_fx_name", "_metric_attributes", "_param_requires_grad_state", "_hparams", "_hparams_initial"),
+    *("_has_rebuilt_buckets", "require_forward_param_sync", "require_backward_grad_sync", "_lazy_init_ran"),  # DDP
 )
 BY_ROUND = "compute it from ctx.round"
 
