@@ -15,6 +15,7 @@ from statsmodels.stats.oneway import anova_oneway
 
 from umbel.analytics.describe.comparison import compared
 from umbel.analytics.report import page, text
+from umbel.analytics.report.wording import p_value
 from umbel.analytics.rounded.bounds import weakest_test
 from umbel.analytics.rounded.numbers import nearest, to_five
 
@@ -100,3 +101,22 @@ def test_counts_that_round_apart_do_not_make_a_trial_significant(tmp_path):
     assert all(own["low"] < 0 for own in effects)
     assert "1 df, p ≤ 0." in text(result)
     assert "Log-rank p ≤ 0." in page("trial", result)
+
+
+@pytest.mark.parametrize(
+    ("bound", "written"),
+    [(0.0004, "<0.001"), (0.0501, "≤0.051"), (0.0995, "≤0.10"), (0.311, "≤0.32"), (0.99, "≤0.99"), (0.991, "n.s.")],
+)
+def test_a_bound_of_p_is_written_rounded_up(bound, written):
+    assert p_value(bound, is_bound=True) == written
+
+
+def test_equal_arms_are_reported_as_not_significant(tmp_path):
+    arm = pd.DataFrame({"days": np.arange(1, 121), "died": np.arange(120) % 2, "silo": np.arange(120) % 3, "age": 0})
+    table = pd.concat([arm.assign(arm=0), arm.assign(arm=1)], ignore_index=True)
+    steps = {"describe": {"by": "arm", "columns": ["died"], "tests": True}}, {"survival": SURVIVAL | {"formula": "arm"}}
+    result = rounded(tmp_path, table, COLUMNS, *steps)
+    assert sum(line.endswith("   n.s.") for line in text(result).splitlines()) == 3  # with proportional hazards
+    assert "Log-rank test: chi-squared at least 0, 1 df, not significant." in text(result)
+    assert "Log-rank not significant" in page("trial", result)
+    assert "≤1" not in page("trial", result)

@@ -95,6 +95,9 @@ def test_lung(tmp_path):
     assert_close(shown, fit.params_[:-1], fit.standard_errors_[:-1])
     assert set(lone.values()) == {"ecog[T.3]", None}
     assert adjusted["cox"]["jointTests"][0]["p"] is None
+    notes = next(tmp_path.rglob("notes.txt")).read_text("utf-8")
+    assert "Joint Wald tests\n* Suppressed" in notes
+    assert "can make a band's upper limit rise" in notes
 
 
 def test_opt(tmp_path):

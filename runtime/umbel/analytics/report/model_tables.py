@@ -60,7 +60,7 @@ def _rows(model: Json) -> Iterator[Json]:
 def _fit(words: Wording, model: Json) -> Iterator[str]:
     """Yields the notes on a model's fit, and on what is suppressed of it."""
     names = {"rSquared": "R²", "auc": "AUC", "aic": "AIC"}
-    forms = {"rSquared": ".3f", "auc": ".2f", "aic": ",.1f"}
+    forms = {"rSquared": ".3f", "auc": ".2f", "aic": ",.0f" if words.is_rounded else ",.1f"}
     if shown := [f"{name} {model[key]:{forms[key]}}" for key, name in names.items() if model.get(key) is not None]:
         yield f"{', '.join(shown)}."
     if model.get("aucMaxError", 0) > 0.01:
@@ -75,14 +75,17 @@ def _joint_tests(words: Wording, model: Json) -> Iterator[ReportTable]:
         [
             term(words, test["term"]),
             HYPOTHESES[test["hypothesis"]],
-            number(test["statistic"]),
+            words.statistic(test["statistic"]),
             str(test["degreesOfFreedom"]),
             words.p(test["p"]),
         ]
         for test in model.get("jointTests", ())
     ]
+    if words.is_rounded:  # a term with a hidden coefficient has no test
+        rows = [[HIDDEN if cell == ABSENT else cell for cell in row] for row in rows]
     if rows:
-        yield ReportTable("Joint Wald tests", ["", "null hypothesis", "chi-squared", "df", "p"], rows)
+        head = ["", "null hypothesis", words.chi_squared, "df", "p"]
+        yield ReportTable("Joint Wald tests", head, rows, list(words.hidden(rows)))
 
 
 def weighting(words: Wording, model: Json) -> Iterator[str]:
@@ -183,8 +186,8 @@ def survival(words: Wording, step: Json) -> Iterator[ReportTable]:
             + "."
         )
     if test := step["logRank"]:
-        p = p_is(words.p(test["p"]))
-        notes.append(f"Log-rank test: chi-squared {number(test['statistic'])}, {test['degreesOfFreedom']} df, {p}.")
+        statistic, p = words.statistic(test["statistic"]), p_is(words.p(test["p"]))
+        notes.append(f"Log-rank test: {words.chi_squared} {statistic}, {test['degreesOfFreedom']} df, {p}.")
     yield ReportTable(
         "Kaplan-Meier estimates", ["", "rows", "events", f"median {words.label(step['time'])}", "95% CI"], rows, notes
     )
@@ -204,13 +207,14 @@ def _proportional_hazards(words: Wording, cox: Json) -> Iterator[ReportTable]:
     rows = [
         [
             term(words, test["term"]),
-            *([HIDDEN] * 2 if test["p"] is None else [number(test["statistic"]), words.p(test["p"])]),
+            *([HIDDEN] * 2 if test["p"] is None else [words.statistic(test["statistic"]), words.p(test["p"])]),
         ]
         for test in cox.get("proportionalHazards", ())
     ]
     if rows:
         note = "Scaled Schoenfeld residuals against time, with 1 df. A small p means that the hazard ratio changes."
-        yield ReportTable("Test of proportional hazards", ["", "chi-squared", "p"], rows, [note, *words.hidden(rows)])
+        head = ["", words.chi_squared, "p"]
+        yield ReportTable("Test of proportional hazards", head, rows, [note, *words.hidden(rows)])
 
 
 def _median(curve: Json) -> tuple[str, str]:

@@ -143,6 +143,8 @@ def _about_lines(words: Wording, step: Json, plot: _Plot, drawn: Sequence[Group]
         yield f"Straight lines join the published estimates, which {basis}."
     if words.is_rounded and _has_bands(step):
         yield WIDENED
+        if any(before["high"] < after["high"] for curve in coarse for before, after in pairwise(curve["points"])):
+            yield "Where few are at risk, that can make a band's upper limit rise."
     if any(_is_gap(curve, step, stretch) for curve in coarse for stretch in pairwise(corners(curve, step))):
         band = ", and the band covers every course between them" * _has_bands(step)
         yield f"Along a dashed line, only the ends are published{band}."

@@ -12,11 +12,12 @@ Json = Mapping[str, Any]
 
 HIDDEN = "*"
 ABSENT = "-"
+NOT_SIGNIFICANT = "n.s."
 CHECKS_OFF = "No count is suppressed: minExamples is 1, which switches the disclosure checks off."
 ROUNDED = (
     "Counts are rounded to multiples of five, so they may not add up, and estimates by a part of their standard error. "
     "Intervals are widened to contain the exact ones, and p-values are upper bounds, so a borderline result can lose "
-    "its significance."
+    f"its significance. {NOT_SIGNIFICANT} (not significant) stands for a bound above 0.99."
 )
 WIDENED = "Intervals and p-values allow for the rounding."
 HEADINGS = {"describe": "Description", "glm": "Regression", "survival": "Survival", "trees": "Boosted trees"}
@@ -74,6 +75,14 @@ class Wording:
 
     def p(self, value: float | None) -> str:
         return p_value(value, is_bound=self.is_rounded)
+
+    @property
+    def chi_squared(self) -> str:
+        """The name of a test's statistic, which rounded results have rounded down."""
+        return "chi-squared" + " at least" * self.is_rounded
+
+    def statistic(self, value: float | None) -> str:
+        return f"{value:g}" if self.is_rounded and value is not None else number(value)
 
     def label(self, name: str) -> str:
         return str(self.result["labels"].get(name, name))
@@ -204,9 +213,15 @@ def trimmed(text: str) -> str:
 def p_value(value: float | None, *, is_bound: bool) -> str:
     if value is None or value < 0.001:
         return ABSENT if value is None else "<0.001"
-    return f"≤{math.ceil(round(1000 * value, 6)) / 1000:.3f}" if is_bound else f"{value:.3f}"
+    if not is_bound:
+        return f"{value:.3f}"
+    decimals = 2 if value > 0.099 else 3
+    bound = math.ceil(round(value * 10**decimals, 6)) / 10**decimals
+    return f"≤{bound:.{decimals}f}" if bound < 1 else NOT_SIGNIFICANT
 
 
 def p_is(written: str) -> str:
     """Returns a `p_value` for a sentence, such as ``p < 0.001``."""
+    if written == NOT_SIGNIFICANT:
+        return "not significant"
     return f"p = {written}" if written[0].isdigit() else f"p {written[0]} {written[1:]}"
