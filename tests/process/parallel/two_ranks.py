@@ -40,6 +40,7 @@ def two_rounds(app, ctx, cut_at=None):
             progress = Progress()
             progress.ask = lambda progress=progress: progress.done == cut_at
             update = app.fit(model, replace(ctx, round=number, _progress=progress))
+            assert "_has_rebuilt_buckets" not in str(progress.remarks), "DDP keeps its own attributes"
             model = {name: array.copy() for name, array in update.parameters.items()}
             measured = app.evaluate(model, replace(ctx, round=number))
         reported |= {"done": progress.done, "planned": progress.planned, "held out": measured.num_examples}
