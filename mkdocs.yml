@@ -78,6 +78,8 @@ nav:
   - Train:
       - train/scripts.md
       - train/frameworks.md
+      - train/lightning.md
+      - train/hugging-face.md
       - train/writing-a-client.md
       - train/running.md
       - train/kubernetes.md

@@ -157,6 +157,8 @@ def run(
     loaded = preflight.with_defaults(loaded)
     paths = {name: Path(path) for name, path in (data or {}).items()}
     preflight.check_datasets(paths, loaded, "data")
+    if not paths and text is None:
+        paths = preflight.declared_paths(manifest, loaded)
     tables.check_given(loaded, paths, "data={{{!r}: PATH}}")
     settings = tables.for_all(loaded, table)
     servers.wanted()  # a wrong UMBEL_FORK is reported before anything is written

@@ -26,7 +26,7 @@ FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 # name -> (location, help). The help is here so that `umbel --help` imports no subcommand.
 BUILT_IN = {
-    "new": ("umbel.cli.new:new_command", "Write a job and its client, ready to run."),
+    "new": ("umbel.cli.new:new_command", "Write a job and its code, ready to run."),
     "run": ("umbel.cli.run:run_command", "Run a job on this machine, with one process for each silo."),
     "simulate": (
         "umbel.cli.simulate:simulate_command",

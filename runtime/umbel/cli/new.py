@@ -1,4 +1,4 @@
-"""``umbel new``: writes a job and its client, which run at once and can be changed step by step."""
+"""``umbel new``: writes a job and its code, which run at once and can be changed step by step."""
 
 from __future__ import annotations
 
@@ -15,19 +15,20 @@ from umbel.images import recipe
 from umbel.manifest.fields.app import MAX_NAME
 from umbel.manifest.fields.scalars import LABEL
 
-# by template
-LEARNING_RATES = {"numpy": 0.1, "torch": 0.1, "sklearn": 0.1, "transformers": 0.003, "lightning": 0.1, "monai": 0.01}
+TEMPLATES = ("numpy", "torch", "sklearn", "transformers", "lightning", "monai")
+SCRIPTS = {"torch": ".csv", "transformers": ".csv", "lightning": ".csv", "monai": ""}  # with their datasets' suffixes
 
 
 @click.command("new")
 @click.argument("directory", type=click.Path(path_type=Path))
-@click.option("--template", type=click.Choice(list(LEARNING_RATES)), help="The client's framework. Default: numpy.")
+@click.option("--template", type=click.Choice(TEMPLATES), help="The code's framework. Default: numpy.")
 @click.option("--from-flower", is_flag=True, help="DIRECTORY is a Flower app: add a job that runs it unchanged.")
 def new_command(directory: Path, template: str | None, from_flower: bool) -> int:
-    """Write a job and its client into the new folder DIRECTORY.
+    """Write a job and its code into the new folder DIRECTORY.
 
     The last part of DIRECTORY is the job's name. You can run the job at once: `umbel run DIRECTORY`. Then
-    change `load` in client.py to read your own data, and the rest of it to train your own model.
+    change the code to read your own data and to train your own model. It is a client, client.py, for numpy and sklearn.
+    For the other templates it is a script, train.py, which also trains alone.
     """
     if from_flower and template:
         raise CliError("--template: a Flower app has its own client; leave it out with --from-flower")
@@ -49,19 +50,33 @@ def new_command(directory: Path, template: str | None, from_flower: bool) -> int
     try:
         for file, text in files.items():
             (directory / file).write_text(text, "utf-8")
+        if template in SCRIPTS:
+            _write_data(directory, template)
         recipe.write(directory)
     except OSError as error:
         shutil.rmtree(directory, ignore_errors=True)  # so that the same command can be tried again
         raise CliError(f"{directory}: cannot be written: {error.strerror}; choose another place") from error
     install = f"pip install -r {directory / 'requirements.txt'} && " if "requirements.txt" in files else ""
-    click.echo(f"{directory} contains job.yaml and client.py. Next: {install}umbel run {directory / 'job.yaml'}")
+    code = "train.py" if template in SCRIPTS else "client.py"
+    click.echo(f"{directory} contains job.yaml and {code}. Next: {install}umbel run {directory / 'job.yaml'}")
     return 0
 
 
 def _files(template: str, name: str) -> dict[str, str]:
     """Returns the text of each file: the manifest, and what is in the template's folder, which may replace it."""
     templates = resources.files("umbel.cli") / "templates"
-    sources = [templates / "job.yaml.template", *(templates / template).iterdir()]
+    shared = {"job": "script", "simulation": "simulation"} if template in SCRIPTS else {"job": "job"}
+    sources = {f"{file}.yaml": templates / f"{source}.yaml.template" for file, source in shared.items()}
+    sources |= {source.name.removesuffix(".template"): source for source in (templates / template).iterdir()}
     features = "" if template == "transformers" else "    features: [age, pressure, weight, pulse]\n"  # texts have none
-    values = {"name": name, "rate": LEARNING_RATES[template], "features": features}
-    return {s.name.removesuffix(".template"): Template(s.read_text("utf-8")).substitute(values) for s in sources}
+    values = {"name": name, "suffix": SCRIPTS.get(template), "features": features}
+    return {file: Template(source.read_text("utf-8")).substitute(values) for file, source in sources.items()}
+
+
+def _write_data(directory: Path, template: str) -> None:
+    from umbel.cli.made_up_data import write_scans, write_table, write_texts  # imports NumPy
+
+    write = {"monai": write_scans, "transformers": write_texts}.get(template, write_table)
+    (directory / "data").mkdir()
+    for silo, name in enumerate(("sample", "data/examples-1", "data/examples-2", "data/examples-3")):
+        write(directory / f"{name}{SCRIPTS[template]}", silo)

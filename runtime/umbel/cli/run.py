@@ -110,7 +110,7 @@ def run_command(
     loaded, text = preflight.for_rounds(preflight.read_job(job), job, rounds)
     if text is not None:
         loaded = preflight.with_defaults(loaded)
-    paths = preflight.dataset_paths(data, loaded)
+    paths = preflight.dataset_paths(data, loaded) or preflight.declared_paths(job, loaded)
     rules = preflight.eligibility_files(eligibility, loaded)
     preflight.check_silo(silo, loaded)
     preflight.check_ranks(ranks or 1, loaded)

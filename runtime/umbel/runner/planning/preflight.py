@@ -50,6 +50,21 @@ def dataset_paths(options: Sequence[str], job: FederatedJob) -> dict[str, Path]:
     return found
 
 
+def declared_paths(manifest: Path, job: FederatedJob) -> dict[str, Path]:
+    """Returns the paths for a script's run that is given none: those under ``data`` in the simulation.yaml beside the
+    manifest. Raises JobError, or as `check_datasets`."""
+    if not (job.spec.app.command and job.spec.app.command.reads_data):
+        return {}
+    from umbel.simulation.settings import FILE, read  # imports numpy, which other runs do not need
+
+    declared = read(manifest.resolve().parent).get("data") or {}
+    if not isinstance(declared, dict) or not all(path and isinstance(path, str) for path in declared.values()):
+        raise CliError(f"{FILE}: data: is not a path for each dataset; write data: {{NAME: PATH}}")
+    found = {str(name): Path(path) for name, path in declared.items()}
+    check_datasets(found, job, f"{FILE}: data")
+    return found
+
+
 def named_paths(options: Sequence[str]) -> dict[str, Path]:
     """Read options like ``NAME=PATH``. Raises CliError."""
     found: dict[str, Path] = {}
