@@ -31,7 +31,8 @@ def test_the_client_for_sklearn_learns(tmp_path: Path) -> None:
     [("torch", "model.pt"), ("transformers", "checkpoints/*/model.safetensors"), ("lightning", "checkpoints/*.ckpt")],
 )
 def test_a_script_trains_alone_and_in_a_job(template: str, saved: str, tmp_path: Path) -> None:
-    assert "requirements.txt" in umbel("new", job := tmp_path / "mine", "--template", template)
+    job = tmp_path / "mine"
+    assert "requirements.txt" in umbel("new", job, "--template", template)
     rows = list(csv.reader((own := job / "data/examples-2.csv").read_text().splitlines()))
     own.write_text("\n".join(",".join(reversed(row)) for row in rows))  # the columns are found by their names
     alone(job, "--epochs", 1)

@@ -35,7 +35,8 @@ def test_a_guide_begins_with_its_templates_script(tmp_path: Path, template: str,
 
 
 def test_a_run_of_a_script_without_data_gets_the_declared_paths(tmp_path: Path) -> None:
-    assert run(["new", str(job := tmp_path / "job"), "--template", "torch"]) == 0
+    job = tmp_path / "job"
+    assert run(["new", str(job), "--template", "torch"]) == 0
     loaded = load(manifest := job / "job.yaml")
     assert declared_paths(manifest, loaded) == {f"examples-{n}": job / f"data/examples-{n}.csv" for n in (1, 2, 3)}
     assert run(["new", str(tmp_path / "client")]) == 0
@@ -47,7 +48,8 @@ def test_a_run_of_a_script_without_data_gets_the_declared_paths(tmp_path: Path) 
     [("{examples-1: gone.csv}", "no such file"), ("{ward: sample.csv}", "called 'ward'"), ("[a]", "is not a path")],
 )
 def test_wrong_declared_paths(tmp_path: Path, capsys: pytest.CaptureFixture[str], data: str, said: str) -> None:
-    assert run(["new", str(job := tmp_path / "job"), "--template", "torch"]) == 0
+    job = tmp_path / "job"
+    assert run(["new", str(job), "--template", "torch"]) == 0
     (job / "simulation.yaml").write_text(f"data: {data}")
     assert run(["run", str(job), "--out", str(tmp_path / "run")]) == 2
     assert re.search(f"simulation.yaml: data.*{said}", capsys.readouterr().err)
