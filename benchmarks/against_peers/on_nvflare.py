@@ -50,7 +50,7 @@ class Trainer(Executor):  # type: ignore[misc]
 def provision() -> Path:
     """Returns the folder with a kit for each party."""
     project = yaml.safe_load(Path(nvflare.__file__).with_name("lighter").joinpath("dummy_project.yml").read_text())
-    parties = [{"name": site, "type": "client"} for site in SITES]
+    parties: list[dict[str, Any]] = [{"name": site, "type": "client"} for site in SITES]
     parties += [{"name": "server", "type": "server", "fed_learn_port": 8002}]
     parties += [{"name": ADMIN, "type": "admin", "role": "project_admin"}]
     project["participants"] = [{**party, "org": "umbel"} for party in parties]

@@ -1,4 +1,4 @@
-"""The work that all three systems do, and the stamps by which `compare.py` times them from outside.
+"""The work that all three systems do, and the stamps by which `versus.py` times them from outside.
 
 Each client adds its own number to a random model, since Flower sends equal chunks only once. The first value starts at
 zero, so it tells how many rounds were averaged correctly.
@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import os
 import time
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-Model = dict[str, NDArray[np.float32]]
+Model = dict[str, NDArray[Any]]
 CLIENTS = range(1, 5)
-ROUNDS = 100  # more than are measured: `compare.py` ends the run
+ROUNDS = 100  # more than are measured: `versus.py` ends the run
 
 
 def initial_model() -> Model:

@@ -1,6 +1,6 @@
 """A round of Umbel, NVFlare and Flower with the same work, each with a real server and four clients.
 
-    python benchmarks/against_peers/compare.py [--megabytes N ...] [--rounds N] [--only SYSTEM ...]
+    python benchmarks/against_peers/versus.py [--megabytes N ...] [--rounds N] [--only SYSTEM ...]
 
 The time of a round is the median time between two models that arrive in the clients' code, without the first round.
 CPU time is that of all processes. The server's memory is the highest sampled sum of its processes' RSS.
@@ -37,8 +37,8 @@ def programs(system: str) -> Path:
         return own
     venv = HERE.parents[1] / "build/peers" / system
     subprocess.run([own / "uv", "venv", "--quiet", "--allow-existing", venv], check=True)
-    install = [own / "uv", "pip", "install", "--quiet", "--compile-bytecode", "--python", venv, PACKAGES[system]]
-    subprocess.run(install, check=True)
+    options = ["--quiet", "--compile-bytecode", f"--python={venv}"]
+    subprocess.run([own / "uv", "pip", "install", *options, PACKAGES[system]], check=True)
     return venv / "bin"
 
 
