@@ -22,6 +22,7 @@ from umbel.tables.persons import PERSON
 from umbel.tables.table import table_of
 
 ROWS, PERSONS = 0, 1  # the first axis of `Headcount.counts`
+MOST_BITS = 2048  # for each person. A larger array is mostly empty, so only the cells that occur are kept
 
 
 class Headcount:
@@ -31,6 +32,7 @@ class Headcount:
         self._shape, self._size = shape, math.prod(shape)
         self._rows = np.zeros(self._size, np.int64)
         self._pairs: list[pa.Array] = []  # of a person and a cell, as one number
+        self._bits = np.zeros((0, math.ceil(self._size / 8)), np.uint8)  # or one for each person and cell
 
     def add(self, batch: Batch, *cell: Any, where: Any = True) -> None:
         """Counts the rows that ``where`` marks. ``cell`` has an index for each axis: one for all rows, or one each."""
@@ -39,8 +41,17 @@ class Headcount:
         for index, length in zip(cell, self._shape, strict=True):
             cells = cells * length + (index[chosen].astype(np.int64) if np.ndim(index) else index)
         np.add.at(self._rows, cells, 1)
-        if PERSON in batch:
-            self._pairs.append(pc.unique(pa.array(batch[PERSON][chosen].astype(np.int64) * self._size + cells)))
+        if PERSON in batch and len(cells):
+            self._note(batch[PERSON][chosen].astype(np.int64), cells)
+
+    def _note(self, persons: NDArray[np.int64], cells: NDArray[np.int64]) -> None:
+        if self._size > MOST_BITS:
+            self._pairs.append(pc.unique(pa.array(persons * self._size + cells)))
+            return
+        (known, width), needed = self._bits.shape, int(persons.max()) + 1
+        if needed > known:
+            self._bits = np.concatenate([self._bits, np.zeros((max(needed - known, known), width), np.uint8)])
+        np.bitwise_or.at(self._bits.reshape(-1), persons * width + (cells >> 3), (1 << (cells & 7)).astype(np.uint8))
 
     def add_with_margins(self, batch: Batch, row: Any, column: Any) -> None:
         """Counts in a table whose last row and column are its margins, which for persons are no sums of its cells."""
@@ -55,6 +66,9 @@ class Headcount:
         if self._pairs:
             pairs = pc.unique(pa.chunked_array(self._pairs)).to_numpy()
             persons = np.bincount(pairs % self._size, minlength=self._size)
+        elif len(self._bits):
+            by_bit = [np.count_nonzero(self._bits & (1 << bit), axis=0) for bit in range(8)]
+            persons = np.stack(by_bit, axis=1).reshape(-1)[: self._size].astype(np.int64)
         return np.stack([self._rows, persons]).reshape(2, *self._shape)
 
 
