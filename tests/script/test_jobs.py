@@ -104,13 +104,18 @@ def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) 
             {"compression": {"model": "Int4"}},
             "without TopK or Int4; remove it",
         ),
-        (["--slip=late error"], {"rounds": 4}, r"linear.py raised KeyError: 'no such file' \(linear.py, line \d+"),
         ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),
     ],
 )
 def test_a_mistake_ends_a_simulation_with_one_message(tmp_path: Path, args: list[str], spec: dict, said: str) -> None:
     with pytest.raises(umbel.UmbelError, match=said):
         Study(tmp_path, [0]).simulate(*LINEAR, *args, **spec)
+
+
+def test_an_error_after_the_cap_fails_a_simulation(tmp_path: Path, capsys) -> None:
+    run = Study(tmp_path, [0]).simulate(*LINEAR, "--slip=late error", rounds=2)
+    assert (run.outcome, outcomes(run).count("Committed")) == ("Failed", 2)
+    assert "linear.py raised KeyError: 'no such file' (linear.py," in " ".join("".join(capsys.readouterr()).split())
 
 
 def test_a_silo_with_another_layout_is_named_before_it_trains(tmp_path: Path) -> None:
@@ -138,7 +143,8 @@ def test_several_ranks_are_refused_before_round_1(tmp_path: Path) -> None:
     assert "a script cannot run as several ranks" in said
 
 
-def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys) -> None:
-    run = Study(tmp_path, [0]).run(*LINEAR, "--epochs=1", "--slip=late error")
+@pytest.mark.parametrize("rounds", [1, 2], ids=["at the cap", "before the cap"])
+def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys, rounds: int) -> None:
+    run = Study(tmp_path, [0]).run(*LINEAR, "--epochs=1", "--slip=late error", rounds=rounds)
     assert run.outcome == "Failed"
     assert "linear.py raised KeyError: 'no such file' (linear.py," in " ".join("".join(capsys.readouterr()).split())

@@ -222,6 +222,9 @@ class CheckedClient(UserCodeCaller):
         path = self.files.keep_final(parameters, task, file_metadata(self.job.config)) if self.files else Path()
         try:
             self._app.finished(parameters, context)
+        except ScriptFailed as error:
+            log.error("%s; the model is stored nevertheless", error)
+            self._notices.tell(notices.CODE, str(error))
         except BaseException:
             log.exception("the client's `finished` raised; the model is stored nevertheless")
         self.pass_on(self._info.silo, progress)

@@ -111,6 +111,7 @@ class Attempt(TrainingTask):
     closed_at: float = 0.0
     continues: bool = False
     ended: int = 0  # members whose script has ended
+    after_cap: bool = False  # it follows the last round, only so that the scripts run to their ends
 
     def __post_init__(self) -> None:
         self.training = dict(self.cohort)

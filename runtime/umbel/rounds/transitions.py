@@ -88,8 +88,14 @@ def _while_gathering(state: State) -> bool:
         return state.end is not None or _open_round(state)
     if state.terms.may_evaluate and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
-    _finish_job(state, do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed"))
+    if state.terms.has_script and committed:  # a script may still fail after its loop
+        return _open_round(state)
+    _finish_job(state, _all_committed(state))
     return False
+
+
+def _all_committed(state: State) -> do.Finish:
+    return do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{state.saved.committed} rounds committed")
 
 
 def _small_test_silos(state: State) -> do.Finish | None:
@@ -158,7 +164,7 @@ def _open_round(state: State) -> bool:
     state.unsaved = True
     before = state.attempt if state.going_on() else None
     state.attempt = new_attempt(state.terms, round, number, goal, invited, state.now, before)
-    state.attempt.standby = standby
+    state.attempt.standby, state.attempt.after_cap = standby, round > state.terms.total
     if state.bound:
         state.attempt.quorum = state.attempt.goal = len(state.bound)
     state.phase = Phase.TRAINING
@@ -234,7 +240,7 @@ def _interruption(state: State, attempt: Attempt) -> str | None:
         return reasons.SUSPENDED
     if state.bound and not state.bound <= attempt.cohort.keys():
         return reasons.COHORT_BOUND
-    return reasons.TOTAL_LOWERED if attempt.round > state.terms.total else None
+    return reasons.TOTAL_LOWERED if attempt.round > state.terms.total and not attempt.after_cap else None
 
 
 def _cancel_training(state: State, attempt: Attempt) -> None:
@@ -249,7 +255,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     outcomes = _outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
         _cancel_training(state, attempt)
-    if verdict.commit:
+    if verdict.commit and not attempt.after_cap:
         state.saved.some_ended += attempt.ended > 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
@@ -259,8 +265,8 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         else:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
-    if state.end is None and attempt.failed_by_ended_scripts():
-        state.end = _scripts_ended(state, attempt)
+    if state.end is None and (attempt.failed_by_ended_scripts() or (attempt.after_cap and verdict.commit)):
+        state.end = _all_committed(state) if attempt.after_cap else _scripts_ended(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if state.end is None and state.terms.noise is not None and attempt.failed_by_budgets():
         state.end = _budget_spent(state)

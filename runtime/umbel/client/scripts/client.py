@@ -18,7 +18,7 @@ from umbel.manifest.traits import Trait
 from umbel.script.messages import CORRECTION, MODEL, Answer, LoopReached, ScriptTask, Trained, Validated
 from umbel.script.weights import digest_of
 from umbel.sdk.api import Buffer, Client, Done, Evaluation, Frozen, Tensors, Unsuitable, Unsupported, Update
-from umbel.sdk.context import Context
+from umbel.sdk.context import Context, changed
 from umbel.sdk.reported_metrics import Remark
 from umbel.sdk.steps import Progress
 
@@ -92,6 +92,8 @@ class ScriptClient(Client):
         terms, progress = ctx._terms, ctx._progress
         task = ScriptTask("train", share=progress.share, most_steps=progress.most_steps, watched=_is_watched(ctx))
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
+        if 0 < ctx.rounds < ctx.round:  # the attempt after the cap
+            task, ctx = ScriptTask("finish"), changed(ctx, {"round": ctx.round - 1})
         trained = self._ask(replace(task, plain_rate=terms.plain_rate), parameters, ctx)
         if not isinstance(trained, Trained):
             raise Done("the script has ended")
@@ -112,7 +114,7 @@ class ScriptClient(Client):
         return Evaluation(*evaluated)
 
     def finished(self, parameters: dict[str, Any], ctx: Context) -> None:
-        """Lets the script leave its loop, and run to its end."""
+        """Lets a script that still waits, as in a test silo, leave its loop and run to its end."""
         self._ask(ScriptTask("finish"), parameters, ctx)
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:
