@@ -15,7 +15,7 @@ from .study import Study, outcomes, result
 pytestmark = pytest.mark.process
 
 LINEAR = ("linear.py", "--data", "{data}")
-STOPPING = (*LINEAR, "--epochs=30", "--rate=0.6", "--patience=1", "--best")
+STOPPING = (*LINEAR, "--epochs=30", "--rate=0.6", "--patience=1", "--best", "--closing")
 
 
 def reference(study: Study, epochs: int, rate: float, patience: int) -> tuple[np.ndarray, list[float]]:
@@ -93,7 +93,6 @@ def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) 
         (["--slip=shape"], {}, r"linear.py, line \d+, in <module>: 'w' has changed its shape from \(3,\) to \(5,\)"),
         (["--auc"], {}, r"linear.py, line \d+, in <module>: `report` is given auc, which the job lacks"),
         ([], {"strategy": "FedProx"}, "spec.app.script: FedProx needs a torch module"),
-        (["--rate=1.5", "--best"], {"strategy": "FedAvgM"}, "`exchange` after the loop needs a plain mean"),
         (
             ["--rate=-0.01", "--epochs=2", "--best"],
             {"compression": {"updates": "Int4"}},
@@ -104,6 +103,8 @@ def test_a_validation_of_other_weights_is_not_published(tmp_path: Path, capsys) 
             {"compression": {"model": "Int4"}},
             "without TopK or Int4; remove it",
         ),
+        (["--best"], {"strategy": "FedAvgM", "rounds": 1}, "`exchange` after the loop needs a plain mean"),
+        (["--closing", "--slip=early report"], {"strategy": "FedAvgM"}, "`exchange` after the loop needs a plain"),
         ([], {"settings": {"workers": 2}}, "cannot be simulated with --workers"),
     ],
 )

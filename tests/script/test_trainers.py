@@ -180,10 +180,10 @@ def test_the_cap_ends_the_training_with_the_global_model(study: Study, framework
 
 @pytest.mark.parametrize("framework", ["lightning", "keras"])
 def test_the_validation_of_an_average_is_not_sent(study: Study, framework: str) -> None:
-    silo = PlayedSilo(plain_mean=False)
-    silo.play(study, framework, "ema")
-    assert (silo.losses, len(silo.steps)) == ([], 6)  # and there is no closing round
-    assert silo.remarks >= {"other weights", "unsent"}
+    silo = PlayedSilo()
+    assert_equal(silo.play(study, framework, "ema"), silo.model)
+    assert (silo.losses, len(silo.steps)) == ([], 7)  # with the closing round
+    assert "other weights" in silo.remarks
 
 
 @pytest.mark.parametrize("framework", ["lightning", "transformers"])
@@ -207,12 +207,15 @@ def test_fedprox_keeps_a_trainer_near_the_global_model(study: Study, framework: 
         ("transformers", "inner-validation", "eval_steps to a multiple of 3"),
         ("lightning", "uncounted", "held-out examples cannot be counted"),
         ("keras", "uncounted", "held-out examples cannot be counted"),
+        ("lightning", "swa", "StochasticWeightAveraging needs a plain mean"),
+        ("transformers", "stopping", "load_best_model_at_end needs a plain mean"),
+        ("keras", "stopping", "restore_best_weights needs a plain mean"),
         ("keras", "adapted", "'scale' is adapted to each silo's own data"),
     ],
 )
 def test_a_mistake_is_refused_before_any_training(study: Study, framework: str, features: str, said: str) -> None:
     with pytest.raises(ScriptError, match=said):
-        (silo := PlayedSilo()).play(study, framework, features)
+        (silo := PlayedSilo(plain_mean=False)).play(study, framework, features)
     assert not silo.steps
 
 

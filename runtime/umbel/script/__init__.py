@@ -60,7 +60,13 @@ def role() -> str:
 
 
 def rounds(
-    items: Iterable[_Item], model: Any, *, examples: int, keep: Sequence[Any] = (), every: int = 1
+    items: Iterable[_Item],
+    model: Any,
+    *,
+    examples: int,
+    keep: Sequence[Any] = (),
+    every: int = 1,
+    closing: bool = False,
 ) -> Iterator[_Item]:
     """Yields the script's epochs, and makes rounds of them. The job ends when the scripts of its silos do.
 
@@ -72,6 +78,8 @@ def rounds(
         keep: What has to survive a restart: objects with ``state_dict``, such as optimizers, and dicts, lists, arrays
             or random generators that the script changes in place. The default generators are always saved.
         every: The number of items in a round. With steps as items, it is the number of steps.
+        closing: Says that `exchange` is called after the loop. A job that cannot have that closing round then fails
+            before any training, and not after it.
 
     Example:
         ```python
@@ -90,7 +98,11 @@ def rounds(
     """
     if not isinstance(every, int) or every < 1:
         raise ValueError(f"umbel.script.rounds: every is {every!r}; it must be an integer, 1 or more")
-    return iter(items) if _run is None else _run.rounds(items, model, examples, keep, every)
+    if _run is None:
+        return iter(items)
+    if closing:
+        _run.closes_by = "`exchange` after the loop"
+    return _run.rounds(items, model, examples, keep, every)
 
 
 def attach(

@@ -41,7 +41,7 @@ NOTICES = {
     "call `exchange` once more after the loop, and leave room for that round in spec.rounds.total",
 }
 NO_CLOSING = (
-    "`exchange` after the loop needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK or "
+    "{} needs a plain mean: FedAvg or FedProx, with serverLearningRate 1 and without TopK or "
     "Int4; remove it, and set spec.model.keep to get the best model"
 )
 UNPUBLISHED = (
@@ -55,6 +55,7 @@ class ScriptRun:
 
     def __init__(self, silo: SiloLink) -> None:
         self.started = False
+        self.closes_by = ""  # what will need a closing round, if that is known in advance
         self._silo = silo
         self._looping = self._closed = False
         self._round = 0  # the one that is being trained; 0 between an exchange and the next top of a round
@@ -184,6 +185,8 @@ class ScriptRun:
     def _begin_round(self, last: int) -> bool:
         """Waits for a training. Returns False if the job has ended."""
         silo, goes_on = self._silo, self._next_training()
+        if self.closes_by and not silo.task.plain_mean:
+            raise ScriptError(NO_CLOSING.format(self.closes_by))
         if silo.task.digest != self._loaded:
             self._replace_weights()
         if not goes_on:
@@ -240,12 +243,12 @@ class ScriptRun:
         if self._resuming_at.closing:  # it was committed before the restart
             return self._load()
         if not self._round:  # otherwise the script has left its loop in the middle of a round
+            if not silo.task.plain_mean:  # even if this run could do without, so that a short trial finds it
+                raise ScriptError(NO_CLOSING.format("`exchange` after the loop"))
             if not self._loaded or self._weights.digest() == self._as_loaded:
                 return
             if not self._next_training():
                 return self._notice("capped")
-            if not silo.task.plain_mean:
-                raise ScriptError(NO_CLOSING)
             self._round, self._done, self._cut, self._is_watched = silo.task.round, 0, False, False
         self._end_round(metrics)
 

@@ -16,6 +16,7 @@ parser.add_argument("--every", type=int, default=1)
 parser.add_argument("--rate", type=float, default=0.1)
 parser.add_argument("--patience", type=int, default=99)
 parser.add_argument("--best", action="store_true")
+parser.add_argument("--closing", action="store_true")
 parser.add_argument("--auc", action="store_true")
 parser.add_argument("--slip", default="")
 args = parser.parse_args()
@@ -30,7 +31,7 @@ if args.slip == "no loop":
 
 epochs = range(args.epochs - ("shorter" in own))
 keep = [schedule, order] if args.slip == "forgotten" else [velocity, schedule, order]
-for epoch in script.rounds(epochs, model, examples=len(train), keep=keep, every=args.every):
+for epoch in script.rounds(epochs, model, examples=len(train), keep=keep, every=args.every, closing=args.closing):
     for batch in script.steps(np.array_split(order.permutation(train), 4)):
         velocity[:] = 0.5 * velocity + batch[:, :3].T @ (batch[:, :3] @ model["w"] - batch[:, 3]) / len(batch)
         model["w"] = model["w"] - schedule["rate"] * velocity

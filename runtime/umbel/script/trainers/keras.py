@@ -23,6 +23,7 @@ from umbel.script.trainers.run import TrainerRun
 from umbel.script.weights import Named, Weights
 
 DECIDING = (keras.callbacks.EarlyStopping, keras.callbacks.ReduceLROnPlateau, keras.callbacks.ModelCheckpoint)
+CLOSING = ("use_ema", "restore_best_weights")  # with these, `fit` replaces the weights at its end
 COUNTED = ("best", "best_epoch", "best_weights", "wait", "cooldown_counter")
 
 
@@ -150,6 +151,9 @@ class KerasRounds(keras.callbacks.Callback):  # type: ignore[misc]
     def on_train_begin(self, logs: Any = None) -> None:
         if not self.model.optimizer.built:
             self.model.optimizer.build(self.model.trainable_variables)
+        for holder in (self.model.optimizer, *self._deciding):
+            for setting in (name for name in CLOSING if getattr(holder, name, False)):
+                self._run.closes_by = setting
         monitored = [callback.monitor for callback in self._deciding if getattr(callback, "save_best_only", True)]
         self._run.start(KerasWeights(self), self._examples, monitored, keep=[self])
 

@@ -18,6 +18,7 @@ from umbel.script.errors import ScriptError
 from umbel.script.torch_weights import TorchWeights
 from umbel.script.trainers.run import TrainerRun
 
+AVERAGING = ("StochasticWeightAveraging", "WeightAveraging")  # these callbacks replace the weights at the end
 STATISTICS = "track_running_stats"  # which Lightning turns off in a frozen BatchNorm
 
 
@@ -27,7 +28,11 @@ def federate(run: TrainerRun, trainer: Any, package: str, fit: Callable[..., Any
         raise ScriptError("the Trainer has several ranks, which a script cannot have; set devices=1, or use `federate`")
     if not (isinstance(trainer.val_check_interval, float) and trainer.val_check_interval == 1):
         raise ScriptError("val_check_interval would validate the silo's own model; use limit_train_batches instead")
-    base = importlib.import_module(package).Callback  # Lightning has two packages, whose classes do not mix
+    lightning = importlib.import_module("lightning.pytorch" if package == "lightning" else package)
+    base = lightning.Callback  # Lightning has two packages, whose classes do not mix
+    for name in AVERAGING:
+        if any(isinstance(callback, getattr(lightning.callbacks, name, ())) for callback in trainer.callbacks):
+            run.closes_by = name
     callback = type("UmbelRounds", (LightningTests if run.tests else LightningRounds, base), {})(run)
     trainer.callbacks.insert(0, callback)
     try:

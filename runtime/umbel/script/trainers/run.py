@@ -88,7 +88,7 @@ class TrainerRun(ScriptRun):
         if self.tests or self._resuming_at.closing:
             return self._load()
         if self._loaded and self._weights.digest() != self._as_loaded:
-            if self._next_training() and not self._silo.task.plain_mean:
+            if not self._silo.task.plain_mean:
                 self._silo.remark("unsent", NO_CLOSING)
             else:
                 self._close({})

@@ -78,6 +78,7 @@ class TransformersRounds(TrainerCallback):  # type: ignore[misc]
                 remedy = f"set eval_strategy='steps', and eval_steps to a multiple of {self._steps}"
                 raise ScriptError(f"the Trainer would evaluate the silo's own model within a round; {remedy}")
             run.count("held_out", trainer.eval_dataset)  # if it cannot be counted, say so now
+        run.closes_by = "load_best_model_at_end" if args.load_best_model_at_end else ""
         best = args.metric_for_best_model
         monitored = [f"eval_{best.removeprefix('eval_')}"] if best else []
         run.start(TorchWeights(trainer.model), run.count("examples", trainer.train_dataset), monitored)
