@@ -20,7 +20,10 @@ from umbel.script.silo_link import SiloLink
 from umbel.sdk import seeding
 from umbel.sdk.api import Unsupported
 
-NO_LOOP = "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer"
+NO_LOOP = (
+    "{} has ended before its first round; loop over `umbel.script.rounds(…)`, or `attach` its trainer, and do that in "
+    "the script's own process, not in ranks that it starts"
+)
 
 
 def main() -> int:
