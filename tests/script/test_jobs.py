@@ -113,6 +113,14 @@ def test_a_mistake_ends_a_simulation_with_one_message(tmp_path: Path, args: list
         Study(tmp_path, [0]).simulate(*LINEAR, *args, **spec)
 
 
+def test_the_cap_ends_a_job_with_masks_and_one_whose_silos_drop_out(tmp_path: Path) -> None:
+    study, rounds = Study(tmp_path, [0, 1, 2]), {"total": 1, "quorum": 1, "maxConsecutiveAbandoned": 1}
+    masked = study.run(*LINEAR, rounds=1, privacy={"secureAggregation": "Everyone"})
+    unsteady = study.simulate(*LINEAR, rounds=rounds, settings={"device": {"dropOut": 0.5}})
+    for run in (masked, unsteady):
+        assert (run.outcome, run.reason, outcomes(run)) == ("Complete", "AllRoundsCommitted", ["Committed"])
+
+
 def test_an_error_after_the_cap_fails_a_simulation(tmp_path: Path, capsys) -> None:
     run = Study(tmp_path, [0]).simulate(*LINEAR, "--slip=late error", rounds=2)
     assert (run.outcome, outcomes(run).count("Committed")) == ("Failed", 2)

@@ -215,7 +215,10 @@ class Attempt(TrainingTask):
         return spent > 0 and len(self.cohort) - spent < self.quorum
 
     def failed_by_ended_scripts(self) -> bool:
-        """Whether some scripts have ended, and nothing else has gone wrong."""
+        """Whether some scripts have ended, and nothing else has gone wrong. After the cap, a silo may be absent."""
+        if self.after_cap:
+            declined = {member.reason for member in self.cohort.values() if member.progress is MemberProgress.DECLINED}
+            return self.ended + self.accepted > 0 and declined <= {DONE, NOT_ELIGIBLE}
         return self.ended > 0 and self.ended + self.accepted == len(self.cohort)
 
     def survivors(self) -> frozenset[str]:

@@ -265,7 +265,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
         else:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
-    if state.end is None and (attempt.failed_by_ended_scripts() or (attempt.after_cap and verdict.commit)):
+    if state.end is None and attempt.failed_by_ended_scripts():
         state.end = _all_committed(state) if attempt.after_cap else _scripts_ended(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if state.end is None and state.terms.noise is not None and attempt.failed_by_budgets():
