@@ -18,13 +18,15 @@ NOT_READ = (
 )
 
 
-def epochs_of(passes: Sequence[Iterable[Batch]], progress: Progress) -> Iterator[Batches[Batch]]:
+def epochs_of(
+    passes: Sequence[Iterable[Batch]], progress: Progress, *, endless: bool = False
+) -> Iterator[Batches[Batch]]:
     """Yields a counting loader for each epoch, until the training has to stop. All are planned at once."""
     progress.plan_passes(passes)
-    return _epochs(passes, progress)
+    return _epochs(passes, progress, endless)
 
 
-def _epochs(passes: Sequence[Iterable[Batch]], progress: Progress) -> Iterator[Batches[Batch]]:
+def _epochs(passes: Sequence[Iterable[Batch]], progress: Progress, endless: bool) -> Iterator[Batches[Batch]]:
     reads = 1
     for number, loader in enumerate(passes):
         if progress.stop_here():
@@ -33,8 +35,10 @@ def _epochs(passes: Sequence[Iterable[Batch]], progress: Progress) -> Iterator[B
                 progress.plan_passes([skipped] * (reads - 1))
             return
         progress.begin_epoch(left=len(passes) - number)
-        batches = Batches(loader, progress)
+        batches = (BatchIterator if endless else Batches)(loader, progress)
         yield batches
+        if endless and isinstance(loader, BatchWindow) and loader.ran_out:
+            raise ValueError("the iterator of the training batches has ended; make it endless, or return a loader")
         reads = batches.finish_epoch()
 
 
@@ -50,6 +54,8 @@ class Batches(Generic[Batch]):
         at_start: Called when a loop over the batches begins.
     """
 
+    _own: frozenset[str] | None = None  # the attributes that are not the loader's
+
     def __init__(self, source: Iterable[Batch], progress: Progress) -> None:
         self._source = source
         self._loader = source.loader if isinstance(source, BatchWindow) else source
@@ -59,9 +65,11 @@ class Batches(Generic[Batch]):
         self._handed_out = 0
         self._indexed = 0
         self._sized = self._asked_for_dataset = False
+        self._current: Iterator[Batch] | None = None  # the loop that `next` goes through
         self.other_steps = 0
         self.at_stop: Callable[[], None] | None = None
         self.at_start: Callable[[], None] | None = None
+        self._own = frozenset(vars(self))
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -143,11 +151,34 @@ class Batches(Generic[Batch]):
             self._sized = self._asked_for_dataset = True
         return getattr(self._loader, name)
 
+    def __setattr__(self, name: str, value: Any) -> None:
+        """A script may change its loader between epochs, as to turn off an augmentation."""
+        is_own = self._own is None or name in self._own or not hasattr(self._loader, "__dict__")
+        if is_own:
+            object.__setattr__(self, name, value)
+        else:
+            setattr(self._loader, name, value)
+
+    def __bool__(self) -> bool:
+        return length_of(self._source) != 0
+
+
+class BatchIterator(Batches[Batch]):
+    """The `Batches` of an endless iterator. Each loop and each `next` goes on where the last one has stopped."""
+
+    def __iter__(self) -> Iterator[Batch]:
+        return self
+
+    def __next__(self) -> Batch:
+        self._current = self._current or super().__iter__()
+        return next(self._current)
+
 
 def unwrapped(loader: Any) -> Any:
     """Returns the user's own loader or dataset."""
-    return loader._loader if type(loader) is Batches else loader
+    return loader._loader if type(loader) in (Batches, BatchIterator) else loader
 
 
 # A copy, and what a DataLoader sends to its workers, is the loader that the user's code knows.
-copyreg.pickle(Batches, lambda batches: (unwrapped, (batches._loader,)))
+for _kind in (Batches, BatchIterator):
+    copyreg.pickle(_kind, lambda batches: (unwrapped, (batches._loader,)))

@@ -40,6 +40,7 @@ class BatchWindow:
 
     def __init__(self, loader: Iterable[Any], steps: int, start: int = 0, repeats: bool = False) -> None:
         self.loader, self._steps, self._start, self.repeats = loader, steps, start, repeats
+        self.ran_out = False  # the loader has given fewer batches
 
     def __len__(self) -> int:
         return self._steps
@@ -54,6 +55,7 @@ class BatchWindow:
             for batch in self.loader:
                 empty = False
                 yield batch
+        self.ran_out = True
 
 
 def passes_of(loader: Iterable[Any], epochs: float, steps: int | None, round_: int) -> list[Iterable[Any]]:

@@ -13,11 +13,11 @@ from typing import Any, Self
 from umbel.frameworks.common import remedies
 from umbel.frameworks.common.arguments import with_context
 from umbel.frameworks.common.by_example.counting import CountedMetrics, by_example
-from umbel.frameworks.common.examples import Count, Examples, ExamplesOf, Loader
+from umbel.frameworks.common.examples import ITERATOR, Count, Examples, ExamplesOf, Loader
 from umbel.frameworks.common.returned import by_name
 from umbel.sdk.adapter_state import adapter_state
 from umbel.sdk.api import Client, Evaluation, Unsupported, Update
-from umbel.sdk.batches import Batches
+from umbel.sdk.batches import Batches, epochs_of
 from umbel.sdk.context import Context
 from umbel.sdk.loaders import length_of, passes_of
 from umbel.sdk.local_solver import UNSEEN_STEPS, is_normalized
@@ -91,6 +91,7 @@ class Adapter(Client):
         self._train = with_context(train, "train")
         self._evaluate: Evaluate = with_context(evaluate, "evaluate")
         self._examples = Examples(examples)
+        self._examples.has_steps = steps is not None
         self._shown: Context | None = None
         self._state: dict[str, Any] = {}  # during a training: the adapter's part of the silo's committed state
 
@@ -196,7 +197,9 @@ class Adapter(Client):
 
     def training_loss(self, parameters: dict[str, Any], ctx: Context) -> float:
         ctx = self._same_context(ctx)
-        measured = by_name(self._measure(parameters, ctx._seeded(self._examples.train(ctx)), ctx))
+        if isinstance(batches := self._examples.train(ctx), Iterator):
+            raise Unsupported("the strategy asks for the training loss, which endless batches do not have; use a list")
+        measured = by_name(self._measure(parameters, ctx._seeded(batches), ctx))
         measured = with_declared_names(measured, ["loss"], "evaluate")
         if "loss" not in measured:
             raise Unsupported("the strategy asks for the training loss: let `evaluate` return a metric named loss")
@@ -208,7 +211,11 @@ class Adapter(Client):
 
     def _epochs_of(self, loader: Loader, ctx: Context) -> Iterator[Batches[Any]]:
         count, steps = self._length(ctx)
-        return ctx.epochs(loader, count, steps=steps)
+        if not isinstance(loader, Iterator):
+            return ctx.epochs(loader, count, steps=steps)
+        if steps is None:
+            raise TypeError(ITERATOR)
+        return epochs_of(passes_of(ctx._seeded(loader), count, steps, ctx.round), ctx._progress, endless=True)
 
     def _length(self, ctx: Context) -> tuple[float, int | None]:
         """Returns the epochs of a round, and the steps that replace them if there are any."""

@@ -26,6 +26,10 @@ log = logging.getLogger("umbel.client")
 NO_BATCHES: list[Any] = []  # the held-out data of a silo that has none
 STREAM_SECONDS = 300.0  # for counting the examples of a dataset without a length
 
+ITERATOR = (
+    "`examples` returned an iterator, which is used up after one pass; return a list or a loader, or, if the training "
+    "batches are endless, write federate(…, steps=…, num_examples=…)"
+)
 UNBATCHED = (
     "the %s tf.data.Dataset has no visible batch(), so this silo's weight may be wrong: each element was counted as a "
     "batch; call batch() in `examples`, or write federate(…, num_examples=…), with `len` if each element is one example"
@@ -43,6 +47,7 @@ class Examples:
     def __init__(self, examples: ExamplesOf, applies_hooks: bool = False) -> None:
         self._applies_hooks = applies_hooks  # of a LightningDataModule
         self.declared_count: Count = None
+        self.has_steps = False  # a round has a number of steps, so that an endless iterator will do
         self._returned: Any = None
         self._ranks = 1
         self._examples, self._takes_context = examples, takes_positional(examples)
@@ -106,8 +111,8 @@ class Examples:
             )
             if length_of(train) == 0 and ctx.role == "Train":
                 log.warning("there are no batches to train on; does the loader drop an incomplete last batch?")
-            if _is_iterator(train) or _is_iterator(test):
-                raise TypeError("`examples` returned an iterator, which is used up after one pass; return a list")
+            if (_is_iterator(train) and not (self.has_steps and self.declared_count)) or _is_iterator(test):
+                raise TypeError(ITERATOR)
             self._returned, self._loaded, self._ranks = returned, (train, test), ctx.world_size
         return self._loaded
 

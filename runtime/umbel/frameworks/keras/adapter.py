@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from copy import deepcopy
 from typing import Any, TypeVar
 
@@ -182,6 +182,8 @@ class KerasClient(Adapter):
         """Finds out whether `evaluate` adapts a Normalization layer, before a training uses the pooled statistics."""
         batches, present = self._examples.test(ctx), changed(ctx, {})
         batches = batches if self._held_out_count(batches) else self._examples.train(ctx)
+        if isinstance(batches, Iterator):  # an evaluation would never end
+            return
         ctx.turn_to(changed(ctx, {"state": deepcopy(ctx.state), "_progress": Progress()}))
         with contextlib.suppress(Exception):  # a job that never evaluates needs no working `evaluate`
             self._measure(parameters, batches, ctx)
