@@ -26,7 +26,12 @@ SETTINGS = (
 )
 
 MACHINES = (
-    click.option("--workers", type=click.IntRange(1, 1024), default=1, help="Number of processes; default: 1."),
+    click.option(
+        "--workers",
+        type=click.IntRange(1, 1024),
+        default=1,
+        help="Number of processes; default: 1. With one for each silo, silos share no global variables.",
+    ),
     click.option("--engine", metavar="URL", help="Train on a Dask cluster, given as dask://HOST:PORT."),
 )
 

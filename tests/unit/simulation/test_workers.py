@@ -44,6 +44,34 @@ def test_each_silo_keeps_its_object(tmp_path: Path, given: dict[str, Any]) -> No
     assert load_file(made.model) == load_file(same.model)
 
 
+GLOBAL = """
+import numpy as np, umbel
+
+calls = 0
+
+class Counts(umbel.Client):
+    def initial(self, ctx):
+        return {"w": np.zeros(1)}
+
+    def num_examples(self, ctx):
+        return 20
+
+    def fit(self, parameters, ctx):
+        global calls
+        calls += 1
+        return umbel.Update({"w": np.full(1, float(calls))})
+
+app = Counts()
+"""
+
+
+def test_with_a_worker_for_each_silo_no_global_variable_is_shared(tmp_path: Path) -> None:
+    job = example(rounds={"total": 2})
+    job = job.model_copy(update={"spec": job.spec.model_copy(update={"silos": job.spec.silos[:3]})})
+    made, ended = run(tmp_path, plan(job, population=None, cohort=3), GLOBAL, machines=Machines(3))
+    assert (ended.outcome, load_file(made.model)["w"].tolist()) == ("Complete", pytest.approx([2.0]))
+
+
 WRITES = """
 import os, pathlib, numpy as np, umbel
 
