@@ -92,7 +92,7 @@ class KerasWeights(Weights):
 
     def __init__(self, callback: Any) -> None:
         self._callback, self._variables = callback, weights_by_name(callback.model)
-        if not callback.model.built:
+        if not (callback.model.built and self._variables):
             raise ScriptError("the model has no weights yet; begin it with keras.Input, or call `build` before `fit`")
         if adapted := next(_adapted(callback.model), None):
             raise ScriptError(
