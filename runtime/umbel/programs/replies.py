@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from umbel.client.aggregation import PlainAggregation, SiloAggregation
 from umbel.client.link import Link
 from umbel.common.backoff import Backoff
+from umbel.common.shielding import shielded
 from umbel.core.questions.answering import MAX_PAYLOAD, Answer
 from umbel.programs.answering_code import AnsweringCode, FailedQuestion
 from umbel.sdk.questions import QUESTION_NAME, Refusal
@@ -60,7 +61,7 @@ class Replies:
             self._question = question.epoch, question.number
             self._subject = self._aggregation.subject_of(question.name, payload)
             self._answer = asyncio.ensure_future(self._code.answer(job, question.name, payload))
-        return await asyncio.shield(self._answer)
+        return await shielded(self._answer)
 
     async def _send(self, link: Link, job: str, question: pb.Question, answer: Answer | Refusal) -> bool:
         """Returns False if it has to be sent again."""

@@ -28,6 +28,7 @@ from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.process import CodeFault, Died, Process, ProcessError, Start, start
 from umbel.client.usercode.requests import ClientSetup, DeclinedReply, Message, to_message
 from umbel.common.failure import MEMORY, Failure
+from umbel.common.shielding import shielded
 from umbel.core.task_batch import JoinedJob
 from umbel.errors import UmbelError
 from umbel.wire import address
@@ -109,9 +110,7 @@ class Leader:
 
     async def ask(self, request: Message, *, keep: bool = False) -> Any:
         """Returns the answer of the user's code at rank 0, once every rank has finished. Raises CodeFault, and Died."""
-        asking = asyncio.ensure_future(self._ask(request, keep))
-        asking.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it for asyncio
-        return await asyncio.shield(asking)
+        return await shielded(self._ask(request, keep))
 
     async def idle(self) -> None:
         async with self._turn:

@@ -24,6 +24,7 @@ from umbel.client.usercode.control import Control
 from umbel.client.usercode.memory import Shared
 from umbel.client.usercode.requests import ClientSetup, Message
 from umbel.common.failure import CODE, KILLED, MEMORY, Failure
+from umbel.common.shielding import shielded
 from umbel.errors import UmbelError
 from umbel.wire import forks
 from umbel.wire.child import FIXED_HASHES, Child, StartedProcess, start_process
@@ -97,9 +98,7 @@ class Process:
 
         The answer is a JSON value, or bytes. With ``keep``, every later process gets the request too, without a body.
         """
-        asking = asyncio.ensure_future(self._ask(request, body, keep))
-        asking.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it for asyncio
-        return await asyncio.shield(asking)
+        return await shielded(self._ask(request, body, keep))
 
     async def idle(self) -> None:
         """Returns when all earlier requests have ended."""

@@ -14,6 +14,7 @@ import numpy as np
 import xxhash
 from numpy.typing import NDArray
 
+from umbel.common.shielding import shielded
 from umbel.wire import address, frames, proxies
 from umbel.wire import umbel_pb2 as pb
 from umbel.wire.credentials import Credentials
@@ -70,7 +71,7 @@ class GrpcSession:
 
     async def send(self, message: pb.ClientMessage) -> None:
         """Also sends the message if the caller is cancelled, since grpcio ends a call of which a write is cancelled."""
-        await asyncio.shield(self._write(message))
+        await shielded(self._write(message))
 
     async def _write(self, message: pb.ClientMessage) -> None:
         try:
