@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from dataclasses import dataclass
@@ -57,7 +58,7 @@ class Clinic:
             "policy": {"images": ["registry.local/*"], **{key: ["*"] for key in ("clients", "namespaces", "jobs")}},
             "datasets": {"scans": {}, "visits": {"budget": {"unit": "Member", "epsilon": BUDGET, "delta": 1e-5}}},
             "process": {
-                "python": sys.executable,
+                "python": os.path.abspath(sys.executable),
                 "appPath": [str(APP), str(hubs.OWN_APP)],
                 "environment": {"OMP_NUM_THREADS": "1", "UMBEL_TEST_CONTROL": str(control)},
             },
