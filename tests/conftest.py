@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import signal
 from collections.abc import Iterator
@@ -11,16 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from umbel_cluster.api import Api, serving
 
-pytest_plugins = ["clusters", "tiers"]
-
-# Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
-gc.disable()
-
-
-def pytest_collection_finish() -> None:
-    gc.freeze()
-    gc.enable()
-
+pytest_plugins = ["clusters", "tiers", "savings"]
 
 # Neither an example nor making one up is timed: that depends on what else the machine does. Fixtures that are made once
 # for all examples of a test are meant so. The examples are the same in every run, unless others are asked for.

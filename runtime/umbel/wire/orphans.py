@@ -40,6 +40,11 @@ def inherit_orphans(inherits: bool) -> None:
 
 
 def _children() -> list[int]:
+    if sys.platform == "linux":
+        try:
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:  # there is none, as usual, and the search reads a file for each process
+            return []
     own = str(os.getpid())
     found = []
     for listed in Path("/proc").glob("[0-9]*/stat"):

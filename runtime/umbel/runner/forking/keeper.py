@@ -6,7 +6,6 @@ pid once it is ready for signals, and the keeper adds the exit code when the pro
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import select
@@ -55,9 +54,7 @@ def _keep(pid: int, connection: socket.socket) -> NoReturn:
         for number in STOP_SIGNALS:
             signal.signal(number, signal.SIG_IGN)
         code = _wait(pid, connection)
-        with contextlib.suppress(ChildProcessError):  # usually there is no child, and then no need to search for any
-            os.waitpid(-1, os.WNOHANG)
-            orphans.end(frozenset())
+        orphans.end(frozenset())
         _send(connection, code=code)
     finally:
         os._exit(0)

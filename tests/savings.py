@@ -1,0 +1,63 @@
+"""Keeps the tests' own surroundings from costing more CPU than what they test."""
+
+from __future__ import annotations
+
+import gc
+import itertools
+import os
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from tiers import tier_of
+
+# The models of the tests run for less time than XLA would spend on optimizing them.
+os.environ.setdefault("JAX_DISABLE_MOST_OPTIMIZATIONS", "1")
+
+# Each worker imports thousands of tests. No garbage is collected meanwhile, and later collections skip the imports.
+gc.disable()
+
+MODULES = pytest.StashKey[int]()  # how many were imported at the last `gc.freeze`
+_numbers = itertools.count()
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    gc.freeze()
+    gc.enable()
+    session.stash[MODULES] = len(sys.modules)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Hides what earlier tests have imported or cached from the collector, and so from `federate`, which searches the
+    heap for optimizers."""
+    if item.get_closest_marker("frameworks") or len(sys.modules) > item.session.stash[MODULES] + 50:
+        gc.collect()
+        gc.freeze()
+        item.session.stash[MODULES] = len(sys.modules)
+
+
+@pytest.fixture
+def tmp_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Replaces pytest's, which lies beside those of all earlier tests. pytest lists them to make the next one, and each
+    silo and script that is started in one makes a link to all entries of the three folders above it."""
+    hundreds, rest = divmod(next(_numbers), 100)
+    name = re.sub(r"\W", "_", request.node.name)[:24]
+    path = tmp_path_factory.getbasetemp().joinpath(str(hundreds), *f"{rest:02}", name)
+    path.mkdir(0o700, parents=True)
+    return path
+
+
+@pytest.fixture(autouse=True)
+def _cheap_processes(request: pytest.FixtureRequest) -> None:
+    """Each silo of a run mirrors the working directory, so that is an empty one rather than the repository. And each
+    import of aiohttp reads the system's CAs twice, which only a framework that downloads a model needs."""
+    markers = {marker.name for marker in request.node.iter_markers()}
+    if "process" not in markers or tier_of(markers) == "system":
+        return
+    monkeypatch = request.getfixturevalue("monkeypatch")
+    (empty := request.getfixturevalue("tmp_path").with_name("cwd")).mkdir()
+    monkeypatch.chdir(empty)
+    if "frameworks" not in markers:
+        monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
