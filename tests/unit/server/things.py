@@ -11,6 +11,7 @@ from typing import Any
 from manifests import job_manifest, silo_entries
 
 from umbel import job as manifest
+from umbel.core.columns import Columns
 from umbel.core.global_model import Arrival, GlobalModel
 from umbel.core.round_record import RoundRecord
 from umbel.job import FederatedJob
@@ -105,7 +106,9 @@ class AcceptingDriver:
 
     def __init__(self, layout: Layout) -> None:
         self.engine = SimpleNamespace(check_upload=lambda *_: None, is_member=lambda _: True)
-        self.coordinator = SimpleNamespace(model=GlobalModel(job(), layout, layout.empty()), weights_feature=None)
+        self.coordinator = SimpleNamespace(
+            model=GlobalModel(job(), layout, layout.empty()), weights_feature=None, columns=Columns(job(), {})
+        )
         self.exchange = PlainRounds(self.coordinator.model)
         self.updates: list[bytes] = []
 
