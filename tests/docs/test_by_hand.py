@@ -101,7 +101,7 @@ def test_a_job_by_hand(machines: Machines) -> None:
 
     table = SERVER.read_text("utf-8").partition("## `/status`")[2].partition("\n## ")[0]
     told = {key for line in table.splitlines() if line[:1] == "|" for key in re.findall(r"`(\w+)`", line.split("|")[1])}
-    assert told == (status(machines, "observer") or {}).keys()
+    assert told - {"preparing"} == (status(machines, "observer") or {}).keys()  # this job has no spec.prepare
 
     def complete() -> bool:
         return (status(machines, "observer") or {}).get("phase") == "Complete"
