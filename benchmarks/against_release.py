@@ -40,9 +40,9 @@ with without_collection():
     from umbel.cli.main import main
     from umbel.simulation.simulator import Simulator
 
-def timed(self, run=Simulator.run):
+def timed(self, *arguments, run=Simulator.run):
     with open("times", "w") as file:
-        for record in run(self):
+        for record in run(self, *arguments):
             print(time.process_time(), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss, file=file)
             yield record
 
