@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 import time as real
 from collections.abc import Coroutine, Iterator
 from types import ModuleType
@@ -52,10 +53,12 @@ def _clocks(modules: tuple[ModuleType, ...]) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for module in modules:
             stack.enter_context(patch.object(module, "time", Clock))
+            if hasattr(module, "random"):  # the jitter of pauses decides how many changes one write reports
+                stack.enter_context(patch.object(module, "random", random.Random(0)))
         yield
 
 
 def run(work: Coroutine[Any, Any, None], *modules: ModuleType) -> None:
-    """``modules``: those whose `time` is replaced."""
+    """``modules``: those whose `time` is replaced, and whose `random` is seeded."""
     with _clocks(modules), asyncio.Runner(loop_factory=Loop) as runner:
         runner.run(work)
