@@ -18,6 +18,7 @@ import aiohttp
 from umbel.common.imports import without_collection
 from umbel.wire.http.proxy_errors import without_password
 from umbel_operator.access import Access
+from umbel_operator.tunnel.dial import with_hop
 
 if TYPE_CHECKING:  # its import takes half a second, so it waits for the first request
     from kubernetes.aio.stream import WsApiClient
@@ -162,7 +163,7 @@ def _session_options(reach: Access) -> dict[str, Any]:
         request.server_hostname = reach.server_name
         return await send(request)
 
-    middlewares = (without_password, named) if reach.server_name else (without_password,)
+    middlewares = (without_password, with_hop, *([named] if reach.server_name else []))
     return {"trust_env": False, "proxy": reach.proxy, "middlewares": middlewares}
 
 

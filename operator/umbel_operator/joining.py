@@ -18,6 +18,7 @@ from cryptography.x509.oid import NameOID
 from umbel.errors import UmbelError
 from umbel.manifest import document
 from umbel.manifest.text import read_text
+from umbel_operator.tunnel.protocol import SCHEME
 
 JOIN_PATH, RENEW_PATH = "/v1/join", "/v1/renew"
 # The name in the join service's certificate. It does not depend on the address that a silo connects to.
@@ -26,6 +27,7 @@ BUNDLE_KIND = "JoinBundle"
 MAX_NAME = 50  # the longest name of a silo, as in the CustomResourceDefinition
 ACCEPT_EXPIRED = 0x200000  # X509_V_FLAG_NO_CHECK_TIME of OpenSSL, which Python's ssl module does not define
 SILO_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
+ENTRANCE = re.compile(SCHEME + r"(?:[a-z0-9][-a-z0-9]{0,62}\.)*[a-z][-a-z0-9]{0,62}(?::(?P<port>[0-9]{1,5}))?/?")
 
 # Reasons why a request was refused.
 TOKEN_NOT_VALID = "TokenNotValid"
@@ -48,8 +50,9 @@ class BundleError(UmbelError):
 class Bundle:
     """An invitation: what a silo's agent needs to join a hub.
 
-    ``url``: the address of the join service. ``authorities``: PEM; the silo trusts no others there. ``expires``: when
-    the invitation ends, for people. The hub decides whether it has ended.
+    ``url``: the address of the join service, or with wss:// that of the hub's entrance. ``authorities``: PEM; the silo
+    trusts no others to be the join service. ``expires``: when the invitation ends, for people. The hub decides whether
+    it has ended.
     """
 
     silo: str
@@ -93,13 +96,19 @@ def read_bundle(path: Path) -> Bundle:
     silo, url, domain, authorities, token, expires = (found[name] for name in fields)
     if (fault := silo_fault(silo)) is not None:
         raise BundleError(f"{path}: silo: {fault}")
-    if not url.startswith("https://"):
-        raise BundleError(f"{path}: url: {url} is not an https:// address")
+    if not url.startswith("https://") and not is_entrance(url):
+        raise BundleError(f"{path}: url: {url} is not an https:// address, nor wss://host[:port] of an entrance")
     try:
         x509.load_pem_x509_certificates(authorities.encode())
     except ValueError:
         raise BundleError(f"{path}: authorities: are not certificates; take the file as it was printed") from None
     return Bundle(silo, url.rstrip("/"), domain, authorities, token, expires)
+
+
+def is_entrance(url: str) -> bool:
+    """Whether this is the URL of an entrance. Its host is a DNS name, because its certificate is for one."""
+    found = ENTRANCE.fullmatch(url)
+    return found is not None and 0 < int(found["port"] or 443) < 65536
 
 
 def silo_fault(name: str) -> str | None:

@@ -158,7 +158,8 @@ class Kube:
         self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
     ) -> Objects:
         accept = METADATA.format("List") if metadata_only else JSON
-        return [item async for items, _ in self._pages(kind, namespace, selector, accept) for item in items]
+        pages = self._pages(kind, namespace, _selectors(selector), accept)
+        return [item async for items, _ in pages for item in items]
 
     async def labels(self, kind: Kind, name: str, namespace: str | None = None) -> dict[str, str] | None:
         """Returns the labels of one object, None if it does not exist. Needs only the right to list."""
@@ -213,11 +214,19 @@ class Kube:
         return True
 
     async def watch(
-        self, kind: Kind, namespace: str | None = None, *, selector: str = "", metadata_only: bool = False
+        self,
+        kind: Kind,
+        namespace: str | None = None,
+        *,
+        selector: str = "",
+        name: str = "",
+        metadata_only: bool = False,
     ) -> AsyncIterator[tuple[str, Object]]:
         """Yields forever: LISTED for every object, SYNCED with an empty object, then each change. After a gap
         everything is listed again, and objects that are missing are yielded as DELETED. ``metadata_only``: the server
-        sends only the metadata. A refusal is logged once, until the server answers again."""
+        sends only the metadata. ``name``: only objects of this name, for which the rights to that name suffice. A
+        refusal is logged once, until the server answers again."""
+        chosen = _selectors(selector, name)
         known: dict[tuple[str, str], Object] = {}
         accept, accept_list = (METADATA.format(""), METADATA.format("List")) if metadata_only else (JSON, JSON)
         pauses, refused = Backoff(*PAUSE_SECONDS), 0
@@ -226,7 +235,7 @@ class Kube:
             try:
                 found: set[tuple[str, str]] = set()
                 version = ""
-                async for items, newest in self._pages(kind, namespace, selector, accept_list):
+                async for items, newest in self._pages(kind, namespace, chosen, accept_list):
                     version = newest
                     for item in items:
                         found.add(_key(item))
@@ -236,7 +245,7 @@ class Kube:
                     yield "DELETED", known.pop(key)
                 yield "SYNCED", {}
                 while True:
-                    async for change, item in self._changes(kind, namespace, selector, version, accept):
+                    async for change, item in self._changes(kind, namespace, chosen, version, accept):
                         pauses.reset()  # an answered list does not mean that the watch works
                         refused = 0
                         version = item["metadata"]["resourceVersion"]
@@ -328,11 +337,11 @@ class Kube:
         return found
 
     async def _pages(
-        self, kind: Kind, namespace: str | None, selector: str, accept: str = JSON
+        self, kind: Kind, namespace: str | None, chosen: Mapping[str, str], accept: str = JSON
     ) -> AsyncIterator[tuple[Objects, str]]:
         """Yields each page with the version from which a watch continues. The last page's version is that of the whole
         list."""
-        params = {"limit": str(PAGE), **({"labelSelector": selector} if selector else {})}
+        params = {"limit": str(PAGE), **chosen}
         while True:
             page = await self.request("GET", kind.path(namespace), params=params, accept=accept)
             items = [{**item, "apiVersion": kind.api_version, "kind": kind.kind} for item in page.get("items") or []]
@@ -343,11 +352,11 @@ class Kube:
             params["continue"] = following
 
     async def _changes(
-        self, kind: Kind, namespace: str | None, selector: str, version: str, accept: str
+        self, kind: Kind, namespace: str | None, chosen: Mapping[str, str], version: str, accept: str
     ) -> AsyncIterator[tuple[str, Object]]:
         """Makes one watch request. Raises ApiError, with status 410 if ``version`` is too old."""
         params = {"watch": "true", "resourceVersion": version, "allowWatchBookmarks": "true"}
-        params |= {"timeoutSeconds": str(WATCH_SECONDS), **({"labelSelector": selector} if selector else {})}
+        params |= {"timeoutSeconds": str(WATCH_SECONDS), **chosen}
         within = aiohttp.ClientTimeout(total=WATCH_SECONDS + WATCH_GRACE, sock_connect=CALL_SECONDS)
         try:
             async with self._connection.call(
@@ -365,6 +374,11 @@ class Kube:
                     yield event["type"], event["object"]
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise ApiError(0, "Unreachable", str(error) or type(error).__name__) from None
+
+
+def _selectors(labels: str, name: str = "") -> dict[str, str]:
+    by_name = {"fieldSelector": f"metadata.name={name}"} if name else {}
+    return {"labelSelector": labels, **by_name} if labels else by_name
 
 
 async def _or_none(call: Any) -> Object | None:

@@ -17,6 +17,7 @@ PURPOSE, CONTACT = f"{PREFIX}/purpose", f"{PREFIX}/contact"  # annotations of a 
 MODEL, IMAGE, FINISHED = f"{PREFIX}/model", f"{PREFIX}/image", f"{PREFIX}/finished"  # annotations of a model volume
 TOTAL, FAILURE = f"{PREFIX}/total", f"{PREFIX}/failure"  # two more, which outlive its job
 READER = f"{PREFIX}/reader"  # annotation of a model volume: pull secrets and placement for a pod that reads it
+SERVER_ADDRESS = f"{PREFIX}/server-address"  # annotation of a FederatedClient: where the entrance reaches its server
 AGENT_REPORT = f"{PREFIX}/agent"  # annotation of an agent's Lease
 INVITED_UNTIL = f"{PREFIX}/invited-until"  # annotation of a Silo: when its invitation ends
 ORIGINAL_UID = "originalUid"  # field of a FederatedJob's status

@@ -74,7 +74,8 @@ class Agent:
 
     def start(self) -> None:
         (self.folder / "site.yaml").write_text(yaml.safe_dump(self.site))
-        command = [UMBEL, "agent", "run", "--site", self.folder / "site.yaml", "--hub", self.folder / "hub.kubeconfig"]
+        access = [] if "--join" in self.options else ["--hub", self.folder / "hub.kubeconfig"]
+        command = [UMBEL, "agent", "run", "--site", self.folder / "site.yaml", *access]
         command += ["--state-dir", self.state_dir, *self.options]
         with (self.folder / "agent.log").open("ab") as log:
             environment = {**os.environ, "SECRET_OF_THE_AGENT": "x", **self.environment}

@@ -39,19 +39,22 @@ class Hub:
         self.folder = folder
         self.join_url = ""
         self.http = ""
+        self.entrance = ""  # the URL that invitations are to have, if it has an entrance
         self._process: subprocess.Popen[bytes] | None = None
 
-    def start(self, join: int = 0) -> None:
+    def start(self, join: int = 0, *more: str) -> None:
         join, http = join or free_port(), free_port()
         self.join_url, self.http = f"https://127.0.0.1:{join}", f"http://127.0.0.1:{http}"
         kubeconfig = self.api.kubeconfig_for("umbel-system", "umbel-operator")
         words = ["--kubeconfig", kubeconfig, "--http", f"127.0.0.1:{http}", "--join", f"127.0.0.1:{join}"]
         with (self.folder / "operator.log").open("ab") as log:
-            self._process = subprocess.Popen([UMBEL, "hub", "run", *map(str, words)], stderr=log)
+            self._process = subprocess.Popen([UMBEL, "hub", "run", *map(str, words), *more], stderr=log)
         until(lambda: self._tells(), "the operator tells where to join", told=self.log)
 
     def _tells(self) -> bool:
-        return self.join_url in str(self.api.client.find("/api/v1/namespaces/umbel-system/configmaps/umbel-join"))
+        return (self.entrance or self.join_url) in str(
+            self.api.client.find("/api/v1/namespaces/umbel-system/configmaps/umbel-join")
+        )
 
     def stop(self) -> None:
         if self._process is not None:

@@ -17,8 +17,8 @@ import yaml
 
 from umbel import job as jobs
 from umbel.wire import pki
-from umbel_operator.agent.backends.slurm.relay.relay import Relay
-from umbel_operator.agent.backends.slurm.relay.routes import RouteAddress, Routes
+from umbel_operator.agent.outlet.relay import Relay
+from umbel_operator.agent.outlet.routes import RouteAddress, Routes
 from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.manifests.server import tls_routes

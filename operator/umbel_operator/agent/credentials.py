@@ -32,11 +32,14 @@ class HubCredentials:
     ``path``: the file that the hub's administrator gave the silo; None if there is only an adopted kubeconfig. A
     renewed token is written to that file, to which a link may lead, or to a copy if the file cannot be written. If both
     exist, the one whose token expires later is used. So a silo that is added again goes on with its new file.
+
+    ``proxy``: the URL of the agent's own proxy, while it reaches the hub through the entrance.
     """
 
     def __init__(self, path: Path | None) -> None:
         self._folder: tempfile.TemporaryDirectory[str] | None = None  # made when needed: a killed agent leaves it
         self.path = path or self._temporary_file("given")
+        self.proxy: str | None = None
 
     def close(self) -> None:
         if self._folder is not None:
@@ -53,6 +56,9 @@ class HubCredentials:
 
     def read(self) -> Access:
         """Raises AccessError."""
+        return replace(self._newest(), proxy=self.proxy) if self.proxy else self._newest()
+
+    def _newest(self) -> Access:
         if self._copy is None or not self._copy.exists():
             return kubeconfig(self.path, foreign=True)
         copy = kubeconfig(self._copy, foreign=True)

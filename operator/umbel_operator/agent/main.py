@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
-import signal
 import socket
-from collections.abc import Coroutine
 from importlib.metadata import version
-from typing import Any
 
 from aiohttp import web
 
@@ -21,9 +17,13 @@ from umbel_operator.agent.approvals.queue import ApprovalQueue
 from umbel_operator.agent.audit import Audit
 from umbel_operator.agent.backends.selection import OpenBackend
 from umbel_operator.agent.join.hub_access import HubAccess, HubOptions
+from umbel_operator.agent.join.tokens import JoinedToken
 from umbel_operator.agent.metrics import AgentMetrics
+from umbel_operator.agent.outlet import own_calls
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.agent.worker import AgentContext
+from umbel_operator.stopping import until_stopped
+from umbel_operator.tunnel import protocol
 
 
 async def serve(
@@ -40,7 +40,7 @@ async def serve(
         endpoint = HealthEndpoint(AgentMetrics(version("umbel-operator")))
         if address is not None:
             stack.push_async_callback((await _listen(endpoint, address)).cleanup)
-        await _until_stopped(_take_part(site, options, opened, audit, endpoint))
+        await until_stopped(_take_part(site, options, opened, audit, endpoint))
 
 
 class HealthEndpoint:
@@ -73,6 +73,10 @@ async def _take_part(
         async with contextlib.AsyncExitStack() as stack:
             held, tokens = await access.open()
             stack.callback(held.close)
+            way = tokens.way() if isinstance(tokens, JoinedToken) else None
+            await stack.enter_async_context(opened.outlet(site, way))
+            if way is not None:
+                held.proxy = await stack.enter_async_context(own_calls.proxy_to(protocol.API, way))
             api = held.client()
             stack.push_async_callback(api.close)
             opened.belongs_to(held.read())
@@ -90,14 +94,6 @@ async def _take_part(
             if agent.successor:
                 await heartbeat.wait_until_free(api, identity.namespace)
         again = rejoined or opened.silo is not None or bool(agent.successor)
-
-
-async def _until_stopped(work: Coroutine[Any, Any, None]) -> None:
-    working = asyncio.ensure_future(work)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, working.cancel)
-    with contextlib.suppress(asyncio.CancelledError):
-        await working
 
 
 async def _listen(endpoint: HealthEndpoint, address: tuple[str, int]) -> web.AppRunner:

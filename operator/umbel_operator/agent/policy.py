@@ -5,10 +5,12 @@ Only the site file and the silo's administrator decide. The hub is told a reason
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
+from ipaddress import ip_address, ip_network
 
 from umbel.analytics.thresholds import rules_on_sum, silo_minimum
 from umbel.common.script_command import ScriptCommand
@@ -17,6 +19,7 @@ from umbel_operator.agent.allocation import MAX_POD_TASKS, allocation, over_in_a
 from umbel_operator.agent.approvals.answers import Answers, approval_state
 from umbel_operator.agent.approvals.request import request_of
 from umbel_operator.agent.federatedclient import FederatedClient, JobReference
+from umbel_operator.agent.outlet import routes
 from umbel_operator.agent.privacy import terms as job_terms
 from umbel_operator.agent.resources import over_ceiling
 from umbel_operator.agent.settings.site import SiteFile
@@ -28,6 +31,7 @@ IMAGE_NOT_PINNED = "ImageNotPinned"
 CLIENT_NOT_ALLOWED = "ClientNotAllowed"
 NAMESPACE_NOT_ALLOWED = "NamespaceNotAllowed"
 JOB_NOT_ALLOWED = "JobNotAllowed"
+SERVER_NOT_ALLOWED = "ServerNotAllowed"
 UNKNOWN_DATASET = "UnknownDataset"
 DATASET_NOT_ALLOWED = "DatasetNotAllowed"
 OVER_CEILING = "OverCeiling"
@@ -56,6 +60,7 @@ WORDS = {
     CLIENT_NOT_ALLOWED: "the silo's policy does not allow this client module, or this script with these arguments",
     NAMESPACE_NOT_ALLOWED: "the silo's policy does not allow jobs of this namespace",
     JOB_NOT_ALLOWED: "the silo's policy does not allow a job of this name",
+    SERVER_NOT_ALLOWED: "the silo's policy does not allow the server's address or port (spec.server.expose)",
     UNKNOWN_DATASET: "the silo has no dataset of this name",
     DATASET_NOT_ALLOWED: "the silo's policy does not allow this job to see this dataset",
     OVER_CEILING: "the job asks for more than the silo gives one client",
@@ -121,13 +126,25 @@ def decide(client: FederatedClient, site: SiteFile, answers: Answers) -> Decisio
         return Decision(CLIENT_NOT_ALLOWED, f"{client.algorithm} is not in policy.algorithms")
     if policy.require_digest and not _PINNED.search(client.image):
         return Decision(IMAGE_NOT_PINNED, f"{client.image} is not named by digest, so its content can change")
-    refusals = (
-        check(client, site) for check in (_dataset, _earlier_job, _resources, _demands, _terms, _preparation, _analysis)
-    )
+    checks = (_server, _dataset, _earlier_job, _resources, _demands, _terms, _preparation, _analysis)
+    refusals = (check(client, site) for check in checks)
     return next(filter(None, refusals), None) or _approval(client, site, answers)
 
 
 _PINNED = re.compile(r"@sha256:[0-9a-f]{64}$")
+
+
+def _server(client: FederatedClient, site: SiteFile) -> Decision | None:
+    """A host name is refused too, because whoever owns it can lead it to any address."""
+    allowed = site.policy.servers
+    if not allowed or client.server is None:
+        return None
+    with contextlib.suppress(ValueError):
+        if (found := routes.address(client.server)) is not None:
+            ranges = (one.cidr for one in allowed if not one.ports or found.port in one.ports)
+            if any(ip_address(found.host) in ip_network(cidr, strict=False) for cidr in ranges):
+                return None
+    return Decision(SERVER_NOT_ALLOWED, f"{client.server.url} is not an IP address and port of policy.servers")
 
 
 def _dataset(client: FederatedClient, site: SiteFile) -> Decision | None:

@@ -9,13 +9,14 @@ import click
 from umbel_operator.cli import overview
 from umbel_operator.cli.hub_backup import backup_command, restore_command
 from umbel_operator.cli.hub_ca import ca
+from umbel_operator.cli.hub_entrance import entrance_command
 from umbel_operator.cli.hub_operator import hub
 from umbel_operator.cli.options import CONTEXT, KUBECONFIG, with_hub
 from umbel_operator.cli.silo import NAMESPACE
 
 __all__ = ["hub"]
 
-for command in (ca, backup_command, restore_command):
+for command in (ca, backup_command, restore_command, entrance_command):
     hub.add_command(command)
 
 

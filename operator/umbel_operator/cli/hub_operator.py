@@ -49,6 +49,13 @@ def hub() -> None:
     metavar="FILE",
     help="CAs of --api-url: a PEM file, or `system` for the public ones. Default: those of the operator.",
 )
+@click.option("--entrance", default="", metavar="URL", help="The hub's public URL, if `umbel hub entrance` runs there.")
+@click.option(
+    "--entrance-join",
+    default="0.0.0.0:8445",
+    show_default=True,
+    help="Address of the join service for the entrance. Nobody else should reach it.",
+)
 @click.option("--analysis-image", default="", metavar="IMAGE", help="Image for analyses that do not name one.")
 @click.option("--servers", default="", metavar="JSON", help="Settings for the servers of all jobs, as in the chart.")
 @click.option(
@@ -65,6 +72,8 @@ def run_command(
     join_url: str,
     api_url: str,
     api_ca: str,
+    entrance: str,
+    entrance_join: str,
     servers: str,
     analysis_image: str,
     submitters_checked: bool,
@@ -83,13 +92,14 @@ def run_command(
         servers=hub_servers_option.read(servers),
         analysis_image=analysis_image,
         submitters_checked=submitters_checked,
+        entrance=_entrance(entrance),
     )
     try:
         kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
     except AccessError as error:
         raise CliError(str(error)) from None
     host, port = host_and_port("--http", http)
-    joining = _joining(join, join_url, api_url, api_ca)
+    joining = _joining(join, join_url, api_url, api_ca, entrance_join if entrance else "")
     from umbel_operator import logs
 
     logs.set_up()
@@ -100,12 +110,22 @@ def run_command(
         raise CliError(f"--http {http}, --join {join}: {error.strerror}; choose other addresses") from None
 
 
-def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | None:
+def _entrance(given: str) -> str:
+    """Returns the URL that invitations have."""
+    from umbel_operator.joining import is_entrance
+
+    url = given.lower().replace("https://", "wss://", 1).rstrip("/")
+    if given and not is_entrance(url):
+        raise CliError(f"--entrance {given}: write https://host or https://host:port, with a DNS name and no path")
+    return url
+
+
+def _joining(join: str, url: str, api_url: str, api_ca: str, inner: str) -> JoinSettings | None:
     from umbel_operator.cli.ca_option import read_ca_bundle
     from umbel_operator.hub.settings import JoinSettings
 
     if not join:
-        for option, given in (("--join-url", url), ("--api-url", api_url), ("--api-ca", api_ca)):
+        for option, given in (("--join-url", url), ("--api-url", api_url), ("--api-ca", api_ca), ("--entrance", inner)):
             if given:
                 raise CliError(f"{option}: has no effect without --join")
         return None
@@ -116,7 +136,9 @@ def _joining(join: str, url: str, api_url: str, api_ca: str) -> JoinSettings | N
     if not url and host in ("", "0.0.0.0", "::"):
         raise CliError(f"--join-url: name the URL by which silos reach {join}; it is in every invitation")
     authorities = read_ca_bundle("--api-ca", api_ca) if api_ca else None
-    return JoinSettings(host, port, url.rstrip("/") or f"https://{join}", api_url.rstrip("/"), authorities)
+    for_entrance = host_and_port("--entrance-join", inner) if inner else None
+    url = url.rstrip("/") or f"https://{join}"
+    return JoinSettings(host, port, url, api_url.rstrip("/"), authorities, for_entrance)
 
 
 @hub.command("uninstall")

@@ -36,7 +36,7 @@ def silo() -> None:
 @click.option(
     "--hub-url",
     default="",
-    help="URL at which this silo reaches the join service, if it differs from the hub's setting.",
+    help="URL at which this silo reaches the join service, or wss://host of the entrance. Default: the hub's setting.",
 )
 @click.option(*OUT, "output", type=click.Path(path_type=Path), help="File to write the bundle to. Default: print it.")
 @NAMESPACE
@@ -51,8 +51,8 @@ def invite(
     Keep the bundle secret: its token lets one agent join, once, within 24 hours. Inviting a silo again revokes the key
     and the tokens of its earlier agent, and the certificates of that agent's clients.
     """
-    if hub_url and not hub_url.startswith("https://"):
-        raise CliError(f"--hub-url {hub_url}: write https://host:port")
+    if hub_url and not (hub_url.startswith("https://") or joining.is_entrance(hub_url)):
+        raise CliError(f"--hub-url {hub_url}: write https://host:port, or wss://host for an entrance")
     _check_name(name)
     bundle = with_hub(kubeconfig, context, lambda kube: invitations.invite(kube, name, namespace, hub_url, time.time()))
     if output is None:

@@ -14,6 +14,7 @@ from umbel_operator.hub.ca import signing
 from umbel_operator.hub.context import HubContext
 from umbel_operator.hub.control import handlers, kopf_runner, orphans
 from umbel_operator.hub.control.job_loops import JobLoops
+from umbel_operator.hub.entrance import certificate
 from umbel_operator.hub.join import address
 from umbel_operator.hub.join.api import JoinApi
 from umbel_operator.hub.join.service import JoinService, listen
@@ -48,9 +49,8 @@ async def serve(
 
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(kube.close)
-        listening = listen(joining.host, joining.port) if joining is not None else None
-        if listening is not None:
-            stack.callback(listening.close)
+        listening = stack.enter_context(listen(joining.host, joining.port)) if joining is not None else None
+        inner = stack.enter_context(listen(*joining.for_entrance)) if joining and joining.for_entrance else None
         stack.push_async_callback((await health.serve(host, port, heartbeat.alive, text)).cleanup)
         signing = await _when_reachable(kube, settings, stop)
         if signing is None:
@@ -62,8 +62,10 @@ async def serve(
         work = [heartbeat.run(), heartbeat.listen(), *_watches(loops, context)]
         if joining is not None and listening is not None:
             grants = JoinApi(kube, joining.api_url, joining.api_authorities)
-            work.append(JoinService(grants, signing, settings, metrics.registry).run(listening))
-            work.append(address.keep(kube, settings, joining, signing))
+            service = JoinService(grants, signing, settings, metrics.registry)
+            work += [service.run(listening), address.keep(kube, settings, joining, signing)]
+            if inner is not None:
+                work += [service.run(inner, for_entrance=True), certificate.keep(kube, settings, signing)]
         else:
             work.append(address.withdraw(kube, settings))
         logs.info("ready", version=version)

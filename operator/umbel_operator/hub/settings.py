@@ -49,7 +49,7 @@ class HubSettings:
     ``namespace``: the operator's own, which holds the CA's Secret and the heartbeat. ``operator_labels``: the labels of
     the operator's pod, which may reach the servers' admin port. ``certificate_hours``: how long certificates live.
     ``analysis_image``: for analyses that name no image. ``submitters_checked``: whether an admission policy keeps
-    authors from forging a job's `names.SUBMITTER`.
+    authors from forging a job's `names.SUBMITTER`. ``entrance``: the entrance's URL, wss://host[:port]; "" without one.
     """
 
     namespace: str = "umbel-system"
@@ -58,6 +58,7 @@ class HubSettings:
     operator_labels: Mapping[str, str] = field(default_factory=lambda: {"app.kubernetes.io/name": "umbel-operator"})
     analysis_image: str = ""
     submitters_checked: bool = False
+    entrance: str = ""
     tracing: TracingSettings | None = None
     servers: ServerSettings = field(default_factory=ServerSettings)
 
@@ -68,7 +69,7 @@ class JoinSettings:
 
     ``url``: where silos reach the service. ``api_url``: where they reach the hub's API; empty if they use the
     operator's own address. ``api_authorities``: PEM of the CAs of that address; None for those that the operator
-    trusts, empty for the public ones.
+    trusts, empty for the public ones. ``for_entrance``: where it listens for the entrance, if the hub has one.
     """
 
     host: str
@@ -76,3 +77,4 @@ class JoinSettings:
     url: str
     api_url: str = ""
     api_authorities: str | None = None
+    for_entrance: tuple[str, int] | None = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,15 +19,18 @@ from umbel_operator.agent.backends.kubernetes.path_check import AgentImage
 from umbel_operator.agent.backends.local.directory import DirectoryError, StateDirectory
 from umbel_operator.agent.backends.process.backend import ProcessBackend
 from umbel_operator.agent.backends.slurm.backend import SlurmBackend
-from umbel_operator.agent.backends.slurm.relay import listener
 from umbel_operator.agent.backends.slurm.scheduler.slurm import SlurmCommands
+from umbel_operator.agent.outlet import listener
+from umbel_operator.agent.outlet.settings import RelaySettings
 from umbel_operator.agent.privacy.store import PrivacyFolder, PrivacySecret, PrivacyStore
 from umbel_operator.agent.record.store import RecordFolder, RecordSecrets
 from umbel_operator.agent.record.writer import AuditRecord
 from umbel_operator.agent.settings.site import BackendName, SiteFile
 from umbel_operator.names import short_hash
+from umbel_operator.tunnel.dial import Entrance
 
 SITE_NOTE = "site-file"  # in the state directory: the path of the site file, for the administrator's commands
+LOOPBACK = RelaySettings(listen="127.0.0.1:0", connections=512)  # the outlet for processes
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +38,7 @@ class OpenBackend:
     """A backend that is ready for use, with what belongs to it.
 
     ``silo``, ``namespace``: the silo's own cluster, if it has one. ``approvals``: the requests for the administrator.
+    ``directory``: the state directory, if it has no cluster.
     """
 
     backend: Backend
@@ -43,6 +47,27 @@ class OpenBackend:
     silo: kube.Kube | None = None
     namespace: str = ""
     record: AuditRecord | None = None
+    directory: StateDirectory | None = None
+
+    @asynccontextmanager
+    async def outlet(self, site: SiteFile, entrance: Callable[[], Entrance] | None) -> AsyncIterator[None]:
+        """Leads the clients through the outlet, if they need one. ``entrance``: None if the silo reaches its hub
+        directly. Raises CliError."""
+        _check_way(site, through_entrance=entrance is not None)
+        backend = self.backend
+        wanted = site.slurm.relay if site.slurm is not None else LOOPBACK if entrance is not None else None
+        async with AsyncExitStack() as stack:
+            if isinstance(backend, ProcessBackend | SlurmBackend) and self.directory is not None:
+                backend.relay = ""
+                try:
+                    if wanted is not None:
+                        opening = listener.open_relay(wanted, self.directory, entrance)
+                        backend.relay = await stack.enter_async_context(opening)
+                except OSError as error:
+                    words = f"cannot listen at {wanted and wanted.listen} ({error.strerror or error})"
+                    remedy = "name an address of this machine, and a free port or 0"
+                    raise CliError(f"slurm.relay.listen: {words}; {remedy}" if site.slurm else words) from error
+            yield
 
     def belongs_to(self, reach: Access) -> None:
         """Tells the backend which hub it works for, unless the name of a Secret has told it. A hub is known by its
@@ -85,9 +110,9 @@ async def open_backend(
         if site_file is not None:
             with suppress(OSError):  # without the note, the commands ask for --site
                 files.write_private(directory.path / SITE_NOTE, bytes(site_file))
-        async with _local(site, directory) as local:
-            record = AuditRecord(RecordFolder(directory.path))
-            yield OpenBackend(local, FolderStore(directory.path), PrivacyFolder(directory.path), record=record)
+        stores = FolderStore(directory.path), PrivacyFolder(directory.path)
+        record = AuditRecord(RecordFolder(directory.path))
+        yield OpenBackend(_local(site, directory), *stores, record=record, directory=directory)
     finally:
         directory.close()
 
@@ -105,22 +130,27 @@ def check_options(name: BackendName, given: Mapping[str, object]) -> None:
             raise CliError(f"{option}: does not apply to the backend {name}; leave it out")
 
 
-@asynccontextmanager
-async def _local(site: SiteFile, directory: StateDirectory) -> AsyncIterator[Backend]:
+def _local(site: SiteFile, directory: StateDirectory) -> Backend:
     if site.process is not None:
         _executable("process.python", site.process.python)
-        yield ProcessBackend(directory)
-        return
+        return ProcessBackend(directory)
     assert site.slurm is not None  # checked by `site.check_backend`
-    async with AsyncExitStack() as stack:
-        relay = ""
-        if (wanted := site.slurm.relay) is not None:
-            try:
-                relay = await stack.enter_async_context(listener.open_relay(wanted, directory))
-            except OSError as error:
-                words = f"slurm.relay.listen: cannot listen at {wanted.listen} ({error.strerror or error})"
-                raise CliError(f"{words}; name an address of this machine, and a free port or 0") from error
-        yield SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds, relay=relay)
+    return SlurmBackend(directory, SlurmCommands(), site.slurm.poll_seconds)
+
+
+def _check_way(site: SiteFile, *, through_entrance: bool) -> None:
+    """Raises CliError if the site file was written for the other way to the hub."""
+    uses = "this silo has joined through the hub's entrance"
+    if not through_entrance:
+        if site.network.outlet is not None:
+            remedy = "join with a bundle whose URL begins with wss://, or take out network.outlet (outlet.enabled)"
+            raise CliError(f"network.outlet: this silo has not joined through the hub's entrance; {remedy}")
+    elif site.policy.servers:
+        raise CliError(f"policy.servers: does not apply, because {uses}; take it out")
+    elif site.slurm is not None and site.slurm.relay is None:
+        raise CliError(f"slurm.relay: is missing, and {uses}; add it, so that compute nodes can reach the outlet")
+    elif site.slurm is None and site.process is None and site.network.outlet is None:
+        raise CliError(f"network.outlet: is missing, and {uses}; set outlet.enabled=true in the silo's chart")
 
 
 def _executable(field: str, path: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import email.utils
 import json
 import ssl
@@ -20,7 +21,10 @@ from umbel.wire.pki import CLOCK_SKEW
 from umbel_operator import joining
 from umbel_operator.agent.identity import load_key
 from umbel_operator.agent.join.decisions import HubMembership, JoinError, Removed
+from umbel_operator.agent.outlet import own_calls
 from umbel_operator.conditions import MESSAGE_CHARACTERS, timestamp
+from umbel_operator.tunnel import protocol
+from umbel_operator.tunnel.dial import with_hop
 
 CALL_SECONDS = 60.0
 NOT_YET_VALID, EXPIRED = 9, 10  # OpenSSL's verification codes
@@ -40,20 +44,26 @@ async def renew(membership: HubMembership, now: float) -> HubMembership:
     return await _call(membership, joining.RENEW_PATH, {}, now)
 
 
+def _proxy(membership: HubMembership) -> contextlib.AbstractAsyncContextManager[str | None]:
+    """Returns a context manager for the URL of the proxy that leads to the join service. Raises JoinError."""
+    if (entrance := membership.entrance()) is not None:
+        return own_calls.proxy_to(protocol.JOIN, lambda: entrance)
+    parts = urlsplit(membership.url)
+    try:
+        return contextlib.nullcontext(proxies.proxy_for(parts.hostname or "", parts.port or 443))
+    except proxies.ProxyError as error:
+        raise JoinError(str(error)) from None
+
+
 async def _call(membership: HubMembership, path: str, body: dict[str, str], now: float) -> HubMembership:
     context = _context(membership)
     timeout = aiohttp.ClientTimeout(total=CALL_SECONDS)
-    parts = urlsplit(membership.url)
-    try:
-        proxy = proxies.proxy_for(parts.hostname or "", parts.port or 443)
-    except proxies.ProxyError as error:
-        raise JoinError(str(error)) from None
+    url = membership.url.replace(protocol.SCHEME, "https://", 1) + path
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout, middlewares=(without_password,)) as session,
-            session.post(
-                membership.url + path, json=body, ssl=context, server_hostname=joining.SERVER_NAME, proxy=proxy
-            ) as response,
+            _proxy(membership) as proxy,
+            aiohttp.ClientSession(timeout=timeout, middlewares=(without_password, with_hop)) as session,
+            session.post(url, json=body, ssl=context, server_hostname=joining.SERVER_NAME, proxy=proxy) as response,
         ):
             said = await _read_json(response)
             status, date = response.status, response.headers.get("Date")
@@ -85,6 +95,11 @@ def clock_fault(date: str | None, now: float) -> str | None:
         theirs = email.utils.parsedate_to_datetime(date or "").timestamp()
     except ValueError:
         return None
+    return skew_fault(theirs, now)
+
+
+def skew_fault(theirs: float, now: float) -> str | None:
+    """Like `clock_fault`, for the hub's time as a number."""
     if abs(theirs - now) <= CLOCK_SKEW.total_seconds():
         return None
     early = "slow" if now < theirs else "fast"

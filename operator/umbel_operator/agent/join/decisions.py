@@ -7,8 +7,9 @@ from dataclasses import asdict, dataclass, replace
 
 from umbel.errors import UmbelError
 from umbel_operator import joining
-from umbel_operator.agent.identity import new_key
+from umbel_operator.agent.identity import load_key, new_key
 from umbel_operator.joining import Bundle
+from umbel_operator.tunnel.dial import Entrance
 
 
 class JoinError(UmbelError):
@@ -51,6 +52,12 @@ class HubMembership:
     @property
     def joined(self) -> bool:
         return bool(self.kubeconfig) and not self.removed
+
+    def entrance(self) -> Entrance | None:
+        """Returns None if the silo reaches the hub directly."""
+        if not joining.is_entrance(self.url):
+            return None
+        return Entrance(self.url, self.authorities, self.silo, load_key(self.key.encode()) if self.joined else None)
 
     def text(self) -> str:
         return json.dumps(asdict(self), indent=1)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from umbel_operator import kube, logs
 from umbel_operator.agent.credentials import HubCredentials
 from umbel_operator.agent.join import client
 from umbel_operator.agent.join.decisions import HubMembership
 from umbel_operator.agent.join.store import MembershipStore
+from umbel_operator.tunnel.dial import Entrance
 
 
 class JoinedToken:
@@ -23,6 +25,11 @@ class JoinedToken:
     def __init__(self, membership: HubMembership, store: MembershipStore, credentials: HubCredentials) -> None:
         self._membership, self._store, self._credentials = membership, store, credentials
         credentials.adopt(membership.kubeconfig)
+
+    def way(self) -> Callable[[], Entrance] | None:
+        """Returns a function for the hub's entrance, whose CAs a renewal may change; None if the silo uses none."""
+        first = self._membership.entrance()
+        return None if first is None else lambda: self._membership.entrance() or first
 
     async def renew(self, hub: kube.Kube, namespace: str) -> None:
         """Renews the access with the registered key, which works also after token and certificate have expired. Raises

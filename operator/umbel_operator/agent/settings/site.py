@@ -57,6 +57,12 @@ class Policy(Part):
     )
     namespaces: Patterns = Field(default=EVERY, description="Patterns of the hub's namespaces whose jobs may run.")
     jobs: Patterns = Field(default=EVERY, description="Patterns of the names of jobs that may run.")
+    servers: tuple[Egress, ...] = Field(
+        default=(),
+        max_length=32,
+        description="The IP addresses and ports that the jobs' servers may have, for a silo that does not use the "
+        "hub's entrance. Client pods then reach only these, and DNS only if they have egress. Default: any.",
+    )
     max_seconds: Integer | None = Field(
         default=None,
         ge=1,
@@ -174,6 +180,11 @@ class NetworkSettings(Part):
 
     egress: tuple[Egress, ...] = Field(
         default=(), max_length=32, description="Addresses that clients may reach besides the server and DNS."
+    )
+    outlet: DnsName | None = Field(
+        default=None,
+        description="Service of the outlet, in the agent's namespace. Clients then reach only the outlet, and DNS only "
+        "if they have egress. The chart sets it if the silo uses the hub's entrance.",
     )
 
 

@@ -38,7 +38,7 @@ def path_in_container(source: str) -> str:
 
 
 class Egress(Part):
-    """A range of addresses that clients may reach besides the server and DNS."""
+    """A range of addresses that clients may reach."""
 
     cidr: Cidr = Field(description="Range of addresses that clients may reach.")
     ports: tuple[Port, ...] = Field(

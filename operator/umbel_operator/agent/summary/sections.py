@@ -15,6 +15,7 @@ from umbel.manifest.fields.analysis import Analysis
 from umbel.privacy.terms import JobTerms
 from umbel_operator.agent.approvals.request import ApprovalRequest
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.agent.settings.site_datasets import Egress, SiteDataset
 from umbel_operator.agent.summary import overview, protection
 from umbel_operator.agent.summary.parts import Section, Statement
 
@@ -131,13 +132,28 @@ def _data(job: JobAtSilo) -> Iterator[Statement]:
     if request.continues:
         words = "It also reads the state that this earlier job has left in the silo, which may come from other data."
         yield Statement("Earlier job", words, request.continues)
-    if job.site.process is None and job.site.slurm is None:
+    yield _network(job.site, dataset)
+
+
+def _network(site: SiteFile, dataset: SiteDataset) -> Statement:
+    """Says what `manifests.network_policy` allows."""
+    if site.process is not None or site.slurm is not None:
+        words = "The code can connect anywhere that its machine can: Umbel does not limit that."
+        return Statement("Isolation", f"{words} Outside a container, it can read what its account can.")
+    added = (*site.network.egress, *dataset.egress)
+    opened = ", ".join(map(_addresses, added))
+    if site.network.outlet is None and not site.policy.servers:
         words = "The code can reach DNS, and the port of the job's server at any address, if the cluster enforces that."
-        opened = ", ".join(rule.cidr for rule in (*job.site.network.egress, *dataset.egress))
-        yield Statement("Network", words + " The site file also opens:" * bool(opened), opened)
-    else:
-        words = "Umbel does not limit the code's connections. Outside a container, it can read what its account can."
-        yield Statement("Isolation", words)
+        return Statement("Network", words + " The site file also opens:" * bool(added), opened)
+    only = "this silo's outlet, which leads to the job's server and nowhere else"
+    if site.network.outlet is None:
+        only = f"the addresses that servers may have ({', '.join(map(_addresses, site.policy.servers))})"
+    more = "The site file also opens DNS, and:" if added else "It cannot reach DNS."
+    return Statement("Network", f"If the cluster enforces it, the code can connect only to {only}. {more}", opened)
+
+
+def _addresses(rule: Egress) -> str:
+    return rule.cidr + "".join(f" port {port}" if n == 0 else f" or {port}" for n, port in enumerate(rule.ports))
 
 
 def _kept(job: JobAtSilo) -> Iterator[Statement]:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import time
 from collections.abc import AsyncIterator
 
 from umbel_operator import kube
 from umbel_operator.access import AccessError
 from umbel_operator.agent.backends.kubernetes import datasets
 from umbel_operator.agent.credentials import HubCredentials
+from umbel_operator.agent.join.client import skew_fault
 from umbel_operator.agent.join.decisions import JoinError
-from umbel_operator.agent.join.store import SecretStore
+from umbel_operator.agent.join.store import MembershipStore, SecretStore
+from umbel_operator.agent.outlet import own_calls
 from umbel_operator.agent.settings.site import SiteFile
+from umbel_operator.tunnel import dial, protocol
 
 Look = tuple[str, str]  # what was checked, and its fault or ""
 
@@ -32,8 +37,34 @@ async def joined(silo: kube.Kube, namespace: str, secret: str, credentials: HubC
     return "joining", ""
 
 
-async def hub(credentials: HubCredentials) -> Look:
+async def entrance_of(store: MembershipStore) -> dial.Entrance | None:
+    """Returns the entrance that the silo uses, or tries to join through. `joined` reports a store's faults."""
+    with contextlib.suppress(kube.ApiError, AccessError, JoinError):
+        if (kept := await store.load()) is not None:
+            return kept.entrance()
+    return None
+
+
+async def way(entrance: dial.Entrance) -> list[Look]:
+    """Opens a tunnel, and returns its steps up to the first that fails. With a proxy, that looks up the hub's name. A
+    silo that has not joined has no identity yet."""
+    first: tuple[str, ...] = ()
+    proves = [dial.IDENTITY] if entrance.key is not None else []
+    try:
+        first = (dial.PROXY,) if entrance.proxy() else (dial.NAME, dial.CONNECTION)
+        async with dial.dial(entrance, protocol.API if proves else protocol.JOIN) as tunnel:
+            last = "clock", skew_fault(tunnel.hub_time, time.time()) or ""
+    except dial.TunnelError as error:
+        last = error.hop, error.fault
+    steps = [*first, dial.TLS, dial.WEBSOCKET, *proves] if first else []
+    return [*((step, "") for step in (steps[: steps.index(last[0])] if last[0] in steps else steps)), last]
+
+
+async def hub(credentials: HubCredentials, entrance: dial.Entrance | None = None) -> Look:
     """Makes the first call of an agent."""
+    if entrance is not None:
+        async with own_calls.proxy_to(protocol.API, lambda: entrance) as credentials.proxy:
+            return await hub(credentials)
     try:
         reach = credentials.read()
         api = credentials.client()

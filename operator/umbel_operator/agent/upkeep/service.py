@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 # are, and how the hub is reached. Neither systemd nor cron reads the files of a login shell.
 KEPT = (
     *("PATH", "LD_LIBRARY_PATH", "SLURM_CONF", "SLURM_CONF_SERVER", "TZ", "XDG_STATE_HOME"),
-    *("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "https_proxy", "http_proxy", "no_proxy"),
+    *("HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "https_proxy", "http_proxy", "no_proxy", "SSL_CERT_FILE"),
 )
 AGAIN_SECONDS = 30
 

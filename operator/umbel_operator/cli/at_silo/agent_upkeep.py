@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -12,16 +13,19 @@ import click
 
 from umbel.errors import CliError
 from umbel.manifest.stored import warn_of_changes
-from umbel_operator import kube
+from umbel_operator import joining, kube
 from umbel_operator.access import AccessError, default_kubeconfig
 from umbel_operator.agent import credentials
 from umbel_operator.agent.backends.base import BackendError
+from umbel_operator.agent.backends.selection import default_directory
+from umbel_operator.agent.join.store import FileStore, SecretStore
 from umbel_operator.agent.settings.open_choices import open_choices
 from umbel_operator.agent.settings.site import BackendName, SiteFile, load
 from umbel_operator.agent.upkeep import check, uninstall
 from umbel_operator.cli.at_silo.agent_state import SITE, STATE_DIR, backend_of, find_agent
 from umbel_operator.cli.options import CONTEXT
 from umbel_operator.helm_release import reason_to_stay
+from umbel_operator.tunnel.dial import Entrance
 
 BACKENDS = get_args(BackendName)
 KUBECONFIG = click.option(
@@ -46,6 +50,12 @@ NAMESPACE = click.option(
     "--hub", type=click.Path(path_type=Path), help="Kubeconfig for the hub, to check whether it is reachable."
 )
 @click.option("--hub-secret", default="", metavar="NAME", help="Secret with the agent's access to the hub.")
+@click.option(
+    "--join",
+    type=click.Path(path_type=Path),
+    metavar="BUNDLE",
+    help="Check only the way to this invitation's entrance, without using up the invitation.",
+)
 @click.option("--volumes", is_flag=True, help="Check whether the datasets' volumes exist.")
 @KUBECONFIG
 @CONTEXT
@@ -56,12 +66,18 @@ def check_command(
     state_dir: Path | None,
     hub: Path | None,
     hub_secret: str,
+    join: Path | None,
     volumes: bool,
     kubeconfig: Path | None,
     context: str | None,
     namespace: str,
 ) -> int:
-    """Check a site file, and the silo that it describes."""
+    """Check a site file, and the silo that it describes.
+
+    If the silo uses the hub's entrance, the way there is tried step by step, up to the first step that fails.
+    """
+    if join is not None:
+        return _show(asyncio.run(check.way(_entrance_of(join))))
     as_kubectl = site_file is None
     if site_file is not None:
         site = load(site_file, backend)
@@ -77,37 +93,55 @@ def check_command(
         warn_of_changes(site_file)
     _show_open_choices(site)
     if hub is None and not hub_secret and not volumes:
-        return 0
-    faults = 0
-
-    def show(look: check.Look) -> None:
-        nonlocal faults
-        faults += bool(look[1])
-        click.echo(f"{look[0]}: {look[1] or 'good'}")
+        entrance = asyncio.run(check.entrance_of(FileStore(state_dir or default_directory(site.silo))))
+        return 0 if entrance is None else _show(asyncio.run(check.way(entrance)))
+    codes = [_show([check.policy(site)])]
 
     async def work(silo: kube.Kube | None) -> None:
-        show(check.policy(site))
+        here = namespace or (silo.access.namespace if silo is not None else "")
         if hub is not None or hub_secret:
-            held = credentials.HubCredentials(hub)
-            try:
-                if silo is not None and hub is None:
-                    joined = await check.joined(silo, namespace or silo.access.namespace, hub_secret, held)
-                    show(joined)
-                    if joined[1]:
-                        return
-                elif silo is not None and hub_secret:
-                    await credentials.fetch(silo, namespace or silo.access.namespace, hub_secret, held)
-                show(await check.hub(held))
-            finally:
-                held.close()
+            with contextlib.closing(credentials.HubCredentials(hub)) as held:
+                looks = await _hub_looks(silo, here, hub_secret, held, added=hub is not None)
+            codes.append(_show(looks))
+            if looks[-1][0] == "joining":
+                return
         if silo is not None and volumes:
-            async for look in check.volumes(silo, namespace or silo.access.namespace, site):
-                show(look)
-            async for look in check.secrets(silo, namespace or silo.access.namespace, site):
-                show(look)
+            codes.append(_show([look async for look in check.volumes(silo, here, site)]))
+            codes.append(_show([look async for look in check.secrets(silo, here, site)]))
 
     _with_cluster(kubeconfig, work, needed=volumes or bool(hub_secret), context=context, as_kubectl=as_kubectl)
-    return 1 if faults else 0
+    return max(codes)
+
+
+async def _hub_looks(
+    silo: kube.Kube | None, namespace: str, secret: str, held: credentials.HubCredentials, *, added: bool
+) -> list[check.Look]:
+    """``added``: the silo has a kubeconfig, and no invitation."""
+    if added or silo is None:
+        if silo is not None and secret:
+            await credentials.fetch(silo, namespace, secret, held)
+        return [await check.hub(held)]
+    entrance = await check.entrance_of(SecretStore(silo, namespace, secret))
+    looks = [] if entrance is None else await check.way(entrance)
+    looks.append(await check.joined(silo, namespace, secret, held))
+    return looks if any(fault for _, fault in looks) else [*looks, await check.hub(held, entrance)]
+
+
+def _entrance_of(path: Path) -> Entrance:
+    try:
+        bundle = joining.read_bundle(path)
+    except joining.BundleError as error:
+        raise CliError(str(error)) from None
+    if not joining.is_entrance(bundle.url):
+        raise CliError(f"--join {path}: {bundle.url} is not an entrance; try it by `umbel agent join`")
+    return Entrance(bundle.url, bundle.authorities)
+
+
+def _show(looks: list[check.Look]) -> int:
+    """Prints the results, and returns the exit code."""
+    for what, fault in looks:
+        click.echo(f"{what}: {fault or 'good'}")
+    return int(any(fault for _, fault in looks))
 
 
 def _show_open_choices(site: SiteFile) -> None:

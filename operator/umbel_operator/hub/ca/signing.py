@@ -113,6 +113,11 @@ class HubCA:
         """Returns certificate and key of a service of the hub itself."""
         return self._ca.identity(pki.operator_id(self._settings.trust_domain), [dns], hours)
 
+    def for_entrance(self, host: str) -> tuple[bytes, bytes]:
+        """Returns certificate and key for the outer TLS. An ingress gets them, so they name no part of the hub."""
+        uri = f"spiffe://{self._settings.trust_domain}/entrance"
+        return self._ca.identity(uri, [host], self._settings.certificate_hours)
+
     def tls(
         self, namespace: str, job: str, secret: Object | None, now: float, more_names: Sequence[str] = ()
     ) -> TlsFiles:

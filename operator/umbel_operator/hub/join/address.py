@@ -49,5 +49,5 @@ def config_map(settings: HubSettings, joining: JoinSettings, bundle: str) -> dic
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {"name": NAME, "namespace": settings.namespace, "labels": {names.MANAGED_BY: "umbel"}},
-        "data": {URL: joining.url, TRUST_DOMAIN: settings.trust_domain, AUTHORITIES: bundle},
+        "data": {URL: settings.entrance or joining.url, TRUST_DOMAIN: settings.trust_domain, AUTHORITIES: bundle},
     }

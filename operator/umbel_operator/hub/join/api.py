@@ -57,12 +57,14 @@ class JoinApi:
                 return refused
         return decisions.renew(found, decisions.invitation(await self._secret(silo)), key)
 
-    async def kubeconfig(self, silo: str) -> str:
-        """Returns a kubeconfig with a new token for the silo's account, which is valid for 24 hours."""
+    async def kubeconfig(self, silo: str, *, through_entrance: bool = False) -> str:
+        """Returns a kubeconfig with a new token for the silo's account, which is valid for 24 hours. The entrance leads
+        to the API server's address inside the hub, so a silo that uses it expects that address's certificate."""
         token = await silo_access.request_token(self._kube, names.silo_namespace(silo))
         reach = self._kube.access
-        authorities = reach.authorities if self._api_authorities is None else self._api_authorities
-        config = silo_access.kubeconfig(silo, self._api_url or reach.server, authorities, token)
+        url, trusted = ("", None) if through_entrance else (self._api_url, self._api_authorities)
+        authorities = reach.authorities if trusted is None else trusted
+        config = silo_access.kubeconfig(silo, url or reach.server, authorities, token)
         return str(yaml.safe_dump(config, sort_keys=False))
 
     async def _secret(self, silo: str) -> Object | None:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 from prometheus_client import CollectorRegistry, Counter
 
 from umbel.common.files import write_private
@@ -36,6 +37,7 @@ OUTCOMES = (
     *(JOINED, RENEWED, joining.TOKEN_NOT_VALID, joining.TOKEN_USED, joining.INVITATION_EXPIRED),
     *(joining.REQUEST_NOT_VALID, joining.REMOVED, joining.THROTTLED, joining.UNAVAILABLE),
 )
+THROUGH_ENTRANCE = web.AppKey("through_entrance", bool)
 FIELDS = {"silo": joining.MAX_NAME, "token": 128, "request": 8192}
 
 
@@ -51,10 +53,11 @@ class JoinService:
         for outcome in OUTCOMES:
             self._asked.labels(outcome)
 
-    async def run(self, listening: socket.socket) -> None:
+    async def run(self, listening: socket.socket, *, for_entrance: bool = False) -> None:
         """Runs until it is cancelled. Renews the server's certificate in time, and when the CA changes, while
-        the socket goes on listening."""
-        app = web.Application(client_max_size=BODY_BYTES)
+        the socket goes on listening. ``for_entrance``: only the entrance connects to this socket."""
+        app = web.Application(client_max_size=BODY_BYTES, middlewares=[_one_request] if for_entrance else [])
+        app[THROUGH_ENTRANCE] = for_entrance
         app.add_routes([web.post(joining.JOIN_PATH, self._join), web.post(joining.RENEW_PATH, self._renew)])
         runner = web.AppRunner(app, access_log=None, handle_signals=False, keepalive_timeout=5.0)
         await runner.setup()
@@ -90,9 +93,9 @@ class JoinService:
             if isinstance(key, JoinRefused):
                 return key
             granted = await self._grants.join(silo, given["token"], key)
-            return granted if isinstance(granted, JoinRefused) else await self._access_response(silo, granted)
+            return granted if isinstance(granted, JoinRefused) else await self._access_response(http, silo, granted)
 
-        return await self._respond(http.remote or "", JOINED, answer)
+        return await self._respond(_address(http), JOINED, answer)
 
     async def _renew(self, http: web.Request) -> web.Response:
         tls = http.transport.get_extra_info("ssl_object") if http.transport else None
@@ -104,27 +107,27 @@ class JoinService:
                 return caller
             silo, key = caller
             granted = await self._grants.renew(silo, key, certificate or b"", self._settings.namespace)
-            return granted if isinstance(granted, JoinRefused) else await self._access_response(silo, granted)
+            return granted if isinstance(granted, JoinRefused) else await self._access_response(http, silo, granted)
 
         # Behind a balancer, all silos may seem to have one address.
-        who = http.remote or "" if isinstance(caller, JoinRefused) else f"silo {caller[0]}"
+        who = _address(http) if isinstance(caller, JoinRefused) else f"silo {caller[0]}"
         return await self._respond(who, RENEWED, answer)
 
-    async def _access_response(self, silo: str, granted: JoinGranted) -> web.Response:
+    async def _access_response(self, http: web.Request, silo: str, granted: JoinGranted) -> web.Response:
         uri = joining.agent_id(self._settings.trust_domain, silo)
         return web.json_response(
             {
                 "certificate": self._ca.certify(granted.key, uri),
                 "authorities": self._ca.bundle,
-                "kubeconfig": await self._grants.kubeconfig(silo),
+                "kubeconfig": await self._grants.kubeconfig(silo, through_entrance=http.app[THROUGH_ENTRANCE]),
             }
         )
 
     async def _respond(
-        self, who: str, outcome: str, answer: Callable[[], Awaitable[web.Response | JoinRefused]]
+        self, who: str | None, outcome: str, answer: Callable[[], Awaitable[web.Response | JoinRefused]]
     ) -> web.Response:
-        """``who``: the caller whose requests are counted."""
-        if not self._limits.admit(who, time.monotonic()):
+        """``who``: the caller whose requests are counted; None if the entrance has counted it."""
+        if who is not None and not self._limits.admit(who, time.monotonic()):
             said: web.Response | JoinRefused = JoinRefused(429, joining.THROTTLED, "too many requests; wait a minute")
         else:
             try:
@@ -137,6 +140,22 @@ class JoinService:
             return said
         logs.info("a silo's request was refused", reason=said.reason)
         return web.json_response({"reason": said.reason, "message": said.message}, status=said.status)
+
+
+def _address(http: web.Request) -> str | None:
+    return None if http.app[THROUGH_ENTRANCE] else http.remote or ""
+
+
+@web.middleware
+async def _one_request(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Only the entrance can tell its callers apart. It limits their connections, so each may carry one request."""
+    try:
+        response = await handler(request)
+    except web.HTTPException as error:
+        error.force_close()
+        raise
+    response.force_close()
+    return response
 
 
 async def _body(http: web.Request) -> object:

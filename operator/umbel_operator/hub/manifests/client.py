@@ -36,13 +36,14 @@ def federated_client(
     url: str | None,
     bundle: str,
     certificate: str | None,
+    inside: str | None = None,
     waiting: str = "",
     terms: str = "",
     preflight: bool = False,
     continues: Mapping[str, str] | None = None,
     annotations: Mapping[str, str] | None = None,
 ) -> Object:
-    """``annotations``: the job's."""
+    """``inside``: the server's address for the entrance. ``annotations``: the job's."""
     said = annotations or {}
     # The models do not validate here. The API server does, and its refusal is reported for this silo alone.
     app, privacy, strategy = manifest.spec.app, manifest.spec.privacy, manifest.spec.strategy.name
@@ -85,6 +86,7 @@ def federated_client(
             "name": names.client(settings.trust_domain, job.namespace, job.name, participant.name),
             "namespace": names.silo_namespace(participant.name),
             "labels": {**job.labels, names.SILO: participant.name},
+            **_given(annotations=inside and {names.SERVER_ADDRESS: inside}),
         },
         "spec": spec.model_dump(mode="json", by_alias=True, exclude_unset=True),
     }

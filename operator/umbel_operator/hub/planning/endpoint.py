@@ -56,12 +56,18 @@ def _refused_route(observed: Observed) -> str:
 
 def admin_address(objects: Mapping[Key, Object], job: Object) -> str | None:
     """The address of the server's admin port inside the hub's cluster; None until its Service has a cluster IP."""
-    meta = job["metadata"]
-    live = objects.get(("Service", meta["namespace"], names.admin(meta["name"])))
+    return _inside(objects, job, names.admin(job["metadata"]["name"]), ADMIN)
+
+
+def server_address(objects: Mapping[Key, Object], job: Object) -> str | None:
+    """Like `admin_address`, for the port of the job's first transport. The entrance connects to it."""
+    return _inside(objects, job, names.server(job["metadata"]["name"]), FEDERATION)
+
+
+def _inside(objects: Mapping[Key, Object], job: Object, service: str, port: int) -> str | None:
+    live = objects.get(("Service", job["metadata"]["namespace"], service))
     host = (live or {}).get("spec", {}).get("clusterIP")
-    if not host or host == "None":
-        return None
-    return join(host, ADMIN)
+    return join(host, port) if host and host != "None" else None
 
 
 def _node_port(service: object) -> int:

@@ -14,6 +14,7 @@ from umbel_operator.hub import reasons
 from umbel_operator.hub.manifests import client, pod, server
 from umbel_operator.hub.manifests.common import resolved_manifest
 from umbel_operator.hub.planning import earlier_job
+from umbel_operator.hub.planning.endpoint import server_address
 from umbel_operator.hub.planning.observed import Key, Object, key
 from umbel_operator.hub.planning.plan import Action, Apply, Delete, Orphan, RecordEvent
 from umbel_operator.hub.planning.server_pod import NODE_LOST_SECONDS
@@ -143,6 +144,7 @@ def _clients(view: JobView) -> Iterator[Object]:
             view.settings,
             desired="Finished" if view.stage.clients == "Finished" else desired,
             url=view.url,
+            inside=server_address(view.observed.objects, view.obj) if view.settings.entrance else None,
             bundle=view.observed.bundle,
             certificate=view.observed.certificates.get(name) if _is_certified(view, name) else None,
             waiting=waits.reason.removeprefix("WaitingFor") if waits else "",

@@ -17,11 +17,11 @@ from unit.operator.agent.silo import site_file
 
 from umbel.wire import pki
 from umbel_operator.agent.backends.local.directory import StateDirectory
-from umbel_operator.agent.backends.slurm.relay import listener, relay
-from umbel_operator.agent.backends.slurm.relay.client_hello import Incomplete, server_name
-from umbel_operator.agent.backends.slurm.relay.routes import RouteAddress, Routes, address, relayed, routes
-from umbel_operator.agent.backends.slurm.relay.settings import RelaySettings as Wanted
 from umbel_operator.agent.federatedclient import ServerAddress
+from umbel_operator.agent.outlet import listener, relay
+from umbel_operator.agent.outlet.client_hello import Incomplete, server_name
+from umbel_operator.agent.outlet.routes import RouteAddress, Routes, address, relayed, routes
+from umbel_operator.agent.outlet.settings import RelaySettings as Wanted
 from umbel_operator.agent.settings.site import SiteError
 
 NAME = "digits.default.umbel.internal"

@@ -18,7 +18,7 @@ from umbel_operator.hub.ca.signing import HubCA
 from umbel_operator.hub.join import decisions
 from umbel_operator.hub.join.decisions import JoinRefused
 from umbel_operator.hub.join.rate_limits import RateLimits
-from umbel_operator.hub.join.service import JoinService
+from umbel_operator.hub.join.service import THROUGH_ENTRANCE, JoinService
 from umbel_operator.hub.settings import HubSettings
 
 SETTINGS = HubSettings()
@@ -88,7 +88,8 @@ async def test_silos_behind_one_address_have_limits_of_their_own(monkeypatch: py
 
     async def statuses(name: str) -> list[int]:
         tls = SimpleNamespace(getpeercert=lambda binary_form: name)
-        http = SimpleNamespace(remote="10.0.0.1", transport=SimpleNamespace(get_extra_info=lambda _: tls))
+        transport = SimpleNamespace(get_extra_info=lambda _: tls)
+        http = SimpleNamespace(remote="10.0.0.1", transport=transport, app={THROUGH_ENTRANCE: False})
         return [(await service._renew(http)).status for _ in range(3)]  # type: ignore[arg-type]
 
     assert [await statuses(name) for name in ("a", "b", "nobody")] == [

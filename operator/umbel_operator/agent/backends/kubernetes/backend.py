@@ -80,6 +80,8 @@ class KubernetesBackend:
         seen = replace(seen, watched_rounds=self._watched_rounds.get(name, {}))
         if client is None and not (deployments or policies or pods):
             self._watched_rounds.pop(name, None)
+        if client is not None and site.network.outlet is not None:
+            seen = replace(seen, outlet=await self._outlet(site.network.outlet))
         if client is not None and client.continues is not None:
             seen = replace(seen, earlier_volume=await self._state_volume(client.continues))
         return PodClient(client, site, seen.without(foreign), self._namespace, self._image)
@@ -98,6 +100,12 @@ class KubernetesBackend:
                 await _translated(self._api.patch(KINDS[obj["kind"]], obj["metadata"]["name"], self._namespace, labels))
                 logs.info("took over", kind=obj["kind"], client=name)
         return foreign
+
+    async def _outlet(self, name: str) -> manifests.Outlet | None:
+        found = manifests.Outlet.of(await _translated(self._api.get(kube.SERVICE, name, self._namespace)))
+        if found is None:
+            logs.warning("network.outlet names no Service with a cluster IP; install the chart again", name=name)
+        return found
 
     async def _state_volume(self, job: JobReference) -> str:
         """Returns the name of the claim with the state that a job has left; "" if there is none."""

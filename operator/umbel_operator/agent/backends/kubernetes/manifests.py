@@ -6,10 +6,11 @@ import base64
 import copy
 import json
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from umbel.wire import proxies
+from umbel.wire import address, proxies
 from umbel_operator import restricted
 from umbel_operator.agent import client_variables
 from umbel_operator.agent.allocation import allocation, pod_resources
@@ -33,6 +34,28 @@ GRACE_SECONDS = 15  # so that 30 s after a job's deletion nothing of it is left
 SERVER_PORT = 8443  # the port of the server's pod, to which a NodePort or Service leads if both are in one cluster
 # A NetworkPolicy applies to the port of the pod that answers, and OpenShift's DNS pods listen on 5353.
 DNS_PORTS = (53, 5353)
+
+
+@dataclass(frozen=True, slots=True)
+class Outlet:
+    """The Service of the silo's outlet. Clients get its ``host``, an IP address, because they may not use DNS.
+    ``pods``: the labels of its pods, which listen at the same ``port``."""
+
+    host: str
+    port: int
+    pods: Mapping[str, str]
+
+    @classmethod
+    def of(cls, service: Object | None) -> Outlet | None:
+        """Returns None if clients cannot use this Service."""
+        spec = (service or {}).get("spec") or {}
+        if spec.get("clusterIP", "None") == "None" or not spec.get("selector") or not spec.get("ports"):
+            return None
+        return cls(spec["clusterIP"], spec["ports"][0]["port"], spec["selector"])
+
+    @property
+    def address(self) -> str:
+        return address.join(self.host, self.port)
 
 
 def secret_name(client: FederatedClient) -> str:
@@ -68,17 +91,24 @@ def certificate_secret(
     return stamped({**key_secret(client, namespace), "data": data})
 
 
-def network_policy(client: FederatedClient, site: SiteFile, namespace: str, server: ServerAddress | None) -> Object:
-    """Allows no incoming connections, and outgoing ones only to DNS, to the server's port, and to what the site file
-    adds."""
+def network_policy(
+    client: FederatedClient, site: SiteFile, namespace: str, server: ServerAddress | None, outlet: Outlet | None = None
+) -> Object:
+    """Allows no incoming connections, and outgoing ones only on the way to the server, and to what the site file adds.
+    DNS can carry data out too, so it is allowed only where a name may have to be looked up."""
     dataset = site.datasets[client.dataset]
-    egress: list[Object] = [
-        {"ports": [{"protocol": protocol, "port": port} for port in DNS_PORTS for protocol in ("UDP", "TCP")]}
-    ]
-    if server is not None:
+    added = [_egress(entry) for entry in (*site.network.egress, *dataset.egress)]
+    dns = {"ports": [{"protocol": protocol, "port": port} for port in DNS_PORTS for protocol in ("UDP", "TCP")]}
+    egress: list[Object] = [dns] if added or (outlet is None and not site.policy.servers) else []
+    if outlet is not None:
+        to = [{"podSelector": {"matchLabels": dict(outlet.pods)}}]
+        egress.append({"to": to, "ports": [{"protocol": "TCP", "port": outlet.port}]})
+    elif site.policy.servers:
+        egress += map(_egress, site.policy.servers)
+    elif server is not None:
         ports = sorted({SERVER_PORT, urlsplit(server.url).port or 443, *_proxy_ports({**site.pods.env, **dataset.env})})
         egress.append({"ports": [{"protocol": "TCP", "port": port} for port in ports]})
-    egress += [_egress(entry) for entry in (*site.network.egress, *dataset.egress)]
+    egress += added
     return stamped(
         {
             "apiVersion": "networking.k8s.io/v1",
@@ -154,6 +184,19 @@ def with_earlier_state(made: Object, client: FederatedClient, claim: str) -> Obj
     pod["volumes"].append({"name": "earlier", "persistentVolumeClaim": {"claimName": claim}})
     container["volumeMounts"].append({"name": "earlier", "mountPath": EARLIER, "readOnly": True})
     container["env"] += [{"name": k, "value": v} for k, v in client_variables.earlier_state(client, EARLIER).items()]
+    return stamped(made)
+
+
+def without_proxy_for(made: Object, host: str) -> Object:
+    """Keeps the client of a Deployment from using a proxy of the site file for its connections to ``host``."""
+    made = copy.deepcopy(made)
+    del made["metadata"]["annotations"][DIGEST]
+    (container,) = made["spec"]["template"]["spec"]["containers"]
+    given = {entry["name"]: entry.get("value", "") for entry in container["env"]}
+    if any(name.lower() in proxies.NAMES for name in given):
+        listed = ",".join(filter(None, (given.get("no_proxy") or given.get("NO_PROXY"), host)))
+        others = [entry for entry in container["env"] if entry["name"] != "no_proxy"]
+        container["env"] = [*others, {"name": "no_proxy", "value": listed}]
     return stamped(made)
 
 

@@ -23,10 +23,14 @@ from umbel_operator.agent.client_variables import shares_exceptions
 from umbel_operator.agent.federatedclient import JOB_UID, FederatedClient
 from umbel_operator.agent.lifecycle import code_failed, rounds_sent
 from umbel_operator.agent.managed_client import GOING_SECONDS, Diagnosis, not_ready
+from umbel_operator.agent.outlet.routes import relayed
 from umbel_operator.agent.plan import Clocks, Draft, Object
 from umbel_operator.agent.settings.site import SiteFile
 from umbel_operator.conditions import seconds
 from umbel_operator.names import DIGEST
+
+OUTLET_MISSING = "OutletMissing"
+OUTLET_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +40,7 @@ class ClusterObjects:
     ``dataset_volume``: the volume claim that the site file names for the client's dataset; None if it does not exist.
     ``secret_missing``: whether a Secret of the dataset, or a key in it, does not exist. ``earlier_volume``: the claim
     with the state of the job that this one continues. ``watched_rounds``: `rounds_until_stopped` of the pods as the
-    watch has last shown them; they may be gone.
+    watch has last shown them; they may be gone. ``outlet``: the one that the site file names, if it exists.
     """
 
     deployments: tuple[Object, ...] = ()
@@ -48,6 +52,7 @@ class ClusterObjects:
     secret_missing: bool = False
     earlier_volume: str = ""
     watched_rounds: Mapping[str, str] = field(default_factory=dict)
+    outlet: manifests.Outlet | None = None
 
     def without(self, jobs: Collection[str]) -> ClusterObjects:
         """Leaves out the objects of the jobs with these uids."""
@@ -176,17 +181,23 @@ class PodClient:
         client, site, seen = self._client, self._site, self._seen
         found = self._own(seen.deployments)
         server = client.server or (manifests.server_of(found) if found else None)
+        if server is not None and seen.outlet is not None:
+            server = relayed(server, seen.outlet.address)
         if _is_terminating(seen.deployments):
             draft.look_again(GOING_SECONDS)
+        elif self._lacks_outlet and wanted:
+            draft.look_again(OUTLET_SECONDS)
         elif server is not None and (found or wanted):
             if wanted:
                 self._ensure_volume(draft)
-            policy = manifests.network_policy(client, site, self._namespace, server)
+            policy = manifests.network_policy(client, site, self._namespace, server, seen.outlet)
             before = self._own(seen.network_policies)
-            if before is None or _differs(policy, before):
+            if not self._lacks_outlet and (before is None or _differs(policy, before)):
                 draft.actions.append(ApplyObject(policy))
             replicas = int(wanted)
             deployment = manifests.deployment(client, site, self._namespace, server, replicas)
+            if seen.outlet is not None:
+                deployment = manifests.without_proxy_for(deployment, seen.outlet.host)
             if seen.earlier_volume:
                 deployment = manifests.with_earlier_state(deployment, client, seen.earlier_volume)
             checked = with_path_check(manifests.with_gpu_check(deployment, client, site), self._image)
@@ -214,6 +225,8 @@ class PodClient:
             self._retain_or_delete(volume, draft)
 
     def diagnose(self, clocks: Clocks) -> Diagnosis:
+        if self._lacks_outlet:
+            return not_ready(OUTLET_MISSING, "the silo's outlet is missing; the agent's log names it")
         if self._seen.secret_missing:
             return not_ready(
                 SECRET_MISSING, "a Secret of the dataset, or its key, is missing; the agent's log names it"
@@ -228,6 +241,11 @@ class PodClient:
         )
 
     # ---- pieces
+
+    @property
+    def _lacks_outlet(self) -> bool:
+        """Without its outlet a client can only be stopped, because the other NetworkPolicy would allow it more."""
+        return self._site.network.outlet is not None and self._seen.outlet is None
 
     def _unbound(self) -> list[str]:
         dataset, named = self._client.dataset, self._seen.dataset_volume

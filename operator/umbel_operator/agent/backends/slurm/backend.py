@@ -55,7 +55,7 @@ class SlurmBackend:
         environment: Mapping[str, str] | None = None,
         relay: str = "",
     ) -> None:
-        self._relay = relay
+        self.relay = relay
         self._directory = directory
         self._scheduler = scheduler
         self._agent_environment = os.environ if environment is None else environment
@@ -68,7 +68,7 @@ class SlurmBackend:
         folders = await asyncio.to_thread(self._folders_of, name)
         jobs = await self._jobs(folders)
         home = self._directory.folder(Owner.of(client)) if client is not None else None
-        seen = SlurmClient(client, site, folders, jobs, home, self._agent_environment, time.time(), self._relay)
+        seen = SlurmClient(client, site, folders, jobs, home, self._agent_environment, time.time(), self.relay)
         seen.earlier_state = self._directory.state_of(client.continues if client is not None else None)
         return seen
 

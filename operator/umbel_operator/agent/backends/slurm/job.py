@@ -14,10 +14,10 @@ from umbel_operator.agent.allocation import Allocation, allocation
 from umbel_operator.agent.backends.local import client_command
 from umbel_operator.agent.backends.local.directory import LOG, REPORT, STATE, STATE_REPORT, TMP, TOKEN
 from umbel_operator.agent.backends.slurm import container
-from umbel_operator.agent.backends.slurm.relay.routes import relayed
 from umbel_operator.agent.backends.slurm.scheduler.options import MINUTE, JobOptions
 from umbel_operator.agent.backends.slurm.settings import SlurmSettings
 from umbel_operator.agent.federatedclient import FederatedClient, ServerAddress
+from umbel_operator.agent.outlet.routes import relayed
 from umbel_operator.agent.settings.site import SiteFile
 
 MIB = 1 << 20

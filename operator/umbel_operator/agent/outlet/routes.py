@@ -1,11 +1,14 @@
-"""Finds out which servers the silo's clients may reach through the relay. Pure."""
+"""Finds out which servers the silo's clients may reach through the outlet. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 from urllib.parse import urlsplit
 
+from umbel.wire.pki import server_name
+from umbel_operator import names
 from umbel_operator.agent.backends.local.directory import ClientFolder
 from umbel_operator.agent.federatedclient import ServerAddress
 
@@ -20,7 +23,26 @@ class RouteAddress:
     port: int
 
 
-Routes = dict[str, RouteAddress]
+# By the name in the server's certificate: its address, or the addresses of the pods that may reach it through the
+# entrance, which knows where it is.
+Routes = dict[str, RouteAddress | frozenset[str]]
+
+
+def permits(table: Routes, name: str, caller: str) -> bool:
+    """``caller``: the IP address from which the connection comes."""
+    found = table.get(name, frozenset())
+    return isinstance(found, RouteAddress) or caller in found
+
+
+def routes_of_pods(pods: Iterable[Mapping[str, Any]]) -> Routes:
+    """Lets each pod reach the server of its own job. A pod may keep listing an address that a newer one has got."""
+    servers: dict[str, str] = {}
+    for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
+        labels, status = pod["metadata"]["labels"], pod.get("status") or {}
+        if status.get("phase") not in ("Succeeded", "Failed") and labels.keys() >= {names.JOB, names.JOB_NAMESPACE}:
+            name = server_name(labels[names.JOB], labels[names.JOB_NAMESPACE])
+            servers |= {entry["ip"]: name for entry in status.get("podIPs") or ()}
+    return {name: frozenset(ip for ip, own in servers.items() if own == name) for name in servers.values()}
 
 
 def routes(folders: Iterable[ClientFolder]) -> Routes:

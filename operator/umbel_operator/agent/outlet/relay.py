@@ -1,7 +1,8 @@
-"""Connects compute nodes that have no route out with the jobs' servers.
+"""Connects clients that have no route out with their jobs' servers.
 
 The relay passes on bytes and writes nothing to disk. TLS is between client and server; the relay reads only the
-server's name in the first message. `routes` says to which address the name leads.
+server's name in the first message. `routes` says who may use the name. The connection goes through the hub's entrance
+if the silo uses one, and otherwise to the server's address.
 """
 
 from __future__ import annotations
@@ -15,8 +16,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from umbel.wire import keepalive
 from umbel.wire.address import join
 from umbel_operator import logs
-from umbel_operator.agent.backends.slurm.relay import client_hello
-from umbel_operator.agent.backends.slurm.relay.routes import RouteAddress, Routes
+from umbel_operator.agent.outlet import client_hello
+from umbel_operator.agent.outlet.routes import RouteAddress, Routes, permits
+from umbel_operator.tunnel import carry, dial, protocol
+from umbel_operator.tunnel.carry import Streams
 
 CHUNK = 1 << 16  # each direction of a connection buffers at most two chunks; then the sender has to wait
 HELLO_SECONDS, DIAL_SECONDS = 10.0, 10.0
@@ -25,20 +28,21 @@ LINGER_SECONDS = 10.0  # how long a connection stays open after one direction ha
 LOOK_SECONDS, FRESH_SECONDS = 5.0, 0.5
 
 Look = Callable[[], Awaitable[Routes]]
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Relay:
-    """A TCP relay that forwards the TLS connections of compute nodes to the servers of their jobs.
+    """A TCP relay that forwards the TLS connections of clients to the servers of their jobs.
 
     ``look``: returns the permitted routes, and raises OSError. ``limit``: the number of connections at a time.
+    ``entrance``: returns the hub's entrance; None while the silo uses none.
     """
 
     def __init__(self, look: Look, limit: int) -> None:
         self._look, self._limit = look, limit
         self._routes: Routes = {}
         self._seen = float("-inf")
-        self._open: dict[asyncio.Task[None], tuple[str, RouteAddress] | None] = {}
+        self.entrance: Callable[[], dial.Entrance] | None = None
+        self._open: dict[asyncio.Task[None], tuple[str, str] | None] = {}  # the server's name, and the caller
         self._listening: asyncio.Server | None = None
         self._watching: asyncio.Task[None] | None = None
 
@@ -68,12 +72,17 @@ class Relay:
     async def look(self) -> None:
         """Reads the routes again, and closes connections that are not permitted any more."""
         try:
-            self._routes = await self._look()
+            found = await self._look()
             self._seen = time.monotonic()
         except OSError as error:  # without an answer the routes stay as they were
             logs.warning("the relay cannot read its routes", error=str(error))
+            return
+        before, self._routes = self._routes, found
         for task, where in list(self._open.items()):
-            if where is not None and self._routes.get(where[0]) != where[1]:
+            if where is None:
+                continue
+            was = before.get(where[0])
+            if not permits(self._routes, *where) or (isinstance(was, RouteAddress) and was != self._routes[where[0]]):
                 logs.info("a relayed connection ends with its client", name=where[0])
                 task.cancel()
 
@@ -86,13 +95,13 @@ class Relay:
         task = asyncio.current_task()
         assert task is not None
         if len(self._open) >= self._limit:
-            logs.warning("the relay has as many connections as slurm.relay.connections allows")
+            logs.warning(f"the relay has its {self._limit} connections; with Slurm, raise slurm.relay.connections")
             writer.transport.abort()
             return
         self._open[task] = None
         try:
             await self._serve((reader, writer), task)
-        except (OSError, TimeoutError, ValueError, EOFError) as error:
+        except (OSError, TimeoutError, ValueError, EOFError, dial.TunnelError) as error:
             logs.warning("a relayed connection ended early", error=str(error) or type(error).__name__)
         except asyncio.CancelledError:
             pass  # cancelled by `look` or `close`, and nobody waits for this task
@@ -103,19 +112,38 @@ class Relay:
     async def _serve(self, near: Streams, task: asyncio.Task[None]) -> None:
         async with asyncio.timeout(HELLO_SECONDS):
             name, first = await _hello(near[0])
-        if name not in self._routes and time.monotonic() - self._seen > FRESH_SECONDS:
+        caller = (near[1].get_extra_info("peername") or [""])[0]
+        if not permits(self._routes, name, caller) and time.monotonic() - self._seen > FRESH_SECONDS:
             await self.look()
-        where = self._routes.get(name)
-        if where is None:
-            raise ValueError("no client of this silo has a server with the requested name")
-        self._open[task] = name, where
-        async with asyncio.timeout(DIAL_SECONDS):
-            far = await asyncio.open_connection(where.host, where.port, limit=CHUNK)
-        try:
-            far[1].write(first)
-            await _both(near, far)
-        finally:
-            await _abort(far[1])
+        if not permits(self._routes, name, caller):
+            raise ValueError(f"no client of this silo at {caller} has a server with the requested name")
+        self._open[task] = name, caller
+        where = self._routes[name]
+        if self.entrance is not None:
+            await _through(self.entrance(), name, near, first)
+        elif isinstance(where, RouteAddress):
+            await _directly(where, near, first)
+
+
+async def _through(entrance: dial.Entrance, name: str, near: Streams, first: bytes) -> None:
+    """Raises TunnelError or OSError. ``name`` is a server's, whatever the hub has written as that."""
+    if name in (protocol.JOIN, protocol.API):
+        raise ValueError(f"{name} is not the name of a server")
+    _keep_alive(near[1].get_extra_info("socket"))
+    async with dial.dial(entrance, name) as tunnel:
+        await tunnel.socket.send_bytes(first)
+        await carry.carry(tunnel.socket, near)
+        near[1].transport.abort()  # at once, because closing a broken tunnel takes seconds
+
+
+async def _directly(where: RouteAddress, near: Streams, first: bytes) -> None:
+    async with asyncio.timeout(DIAL_SECONDS):
+        far = await asyncio.open_connection(where.host, where.port, limit=CHUNK)
+    try:
+        far[1].write(first)
+        await _both(near, far)
+    finally:
+        await _abort(far[1])
 
 
 async def _hello(reader: asyncio.StreamReader) -> tuple[str, bytes]:

@@ -1,0 +1,44 @@
+"""The outlet of a silo on Kubernetes: a process of its own, so that clients go on while the agent is down.
+
+A client's NetworkPolicy lets it connect to the outlet alone. The outlet knows a client by its pod's address, and opens
+tunnels only to the server of that pod's job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from umbel_operator import health, kube, logs, names
+from umbel_operator.access import AccessError
+from umbel_operator.agent.federatedclient import CLIENT
+from umbel_operator.agent.join.decisions import JoinError
+from umbel_operator.agent.join.store import MembershipStore
+from umbel_operator.agent.outlet.relay import Relay
+from umbel_operator.agent.outlet.routes import Routes, routes_of_pods
+
+CONNECTIONS = 512
+
+
+async def serve(
+    api: kube.Kube, namespace: str, silo: str, store: MembershipStore, listen: tuple[str, int], http: tuple[str, int]
+) -> None:
+    """Runs until it is cancelled. Raises OSError if it cannot listen."""
+
+    async def look() -> Routes:
+        try:
+            kept = await store.load()
+            pods = await api.list(kube.POD, namespace, selector=f"{names.SILO}={silo},{CLIENT}")
+        except (kube.ApiError, AccessError, JoinError) as error:
+            raise OSError(str(error)) from None
+        entrance = kept.entrance() if kept is not None and kept.joined else None
+        relay.entrance = None if entrance is None else lambda: entrance
+        return {} if entrance is None else routes_of_pods(pods)
+
+    relay = Relay(look, CONNECTIONS)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(relay.close)
+        await relay.start(listen[0], [listen[1]])
+        stack.push_async_callback((await health.serve(*http, lambda: True, bytes)).cleanup)
+        logs.info("ready", silo=silo)
+        await asyncio.Event().wait()

@@ -1,0 +1,54 @@
+"""``umbel hub entrance``: the process that the hub's chart runs at the hub's one address."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import click
+
+from umbel.cli.addresses import host_and_port
+from umbel.errors import CliError
+from umbel_operator import logs
+from umbel_operator.access import AccessError
+from umbel_operator.cli.chart_version import CHART_VERSION
+from umbel_operator.kube import Kube
+from umbel_operator.stopping import until_stopped
+
+
+@click.command("entrance")
+@click.option(
+    "--kubeconfig", type=click.Path(path_type=Path), help="Kubeconfig for the hub. Default: the pod's service account."
+)
+@click.option("--listen", default="0.0.0.0:8443", show_default=True, help="Address for the silos' WebSockets.")
+@click.option("--http", default="0.0.0.0:8080", show_default=True, help="Address of /healthz, /readyz and /metrics.")
+@click.option("--join", required=True, metavar="HOST:PORT", help="Where it reaches the operator's --entrance-join.")
+@click.option(
+    "--tls",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="Folder with tls.crt and tls.key. Default: plain HTTP, for an ingress that ends TLS.",
+)
+@click.option(
+    "--proxies",
+    type=click.IntRange(min=0),
+    default=0,
+    show_default=True,
+    help="How many of the hub's proxies add to X-Forwarded-For. Limits for callers that have not joined go by it.",
+)
+@CHART_VERSION
+def entrance_command(
+    kubeconfig: Path | None, listen: str, http: str, join: str, tls: Path | None, proxies: int
+) -> None:
+    """Run the entrance, through which silos reach the join service, the API server and their jobs' servers."""
+    from umbel_operator.hub.entrance.main import EntranceSettings, serve
+
+    addresses = host_and_port("--listen", listen), host_and_port("--http", http), host_and_port("--join", join)
+    logs.set_up()
+    try:
+        kube = Kube.from_kubeconfig(kubeconfig) if kubeconfig else Kube.in_cluster()
+        asyncio.run(until_stopped(serve(kube, EntranceSettings(*addresses, tls, proxies))))
+    except AccessError as error:
+        raise CliError(str(error)) from None
+    except OSError as error:
+        raise CliError(f"--listen {listen}, --http {http}: {error.strerror}; choose other addresses") from None

@@ -1,0 +1,99 @@
+"""The entrance's process. Replicas share nothing, so a silo may open each tunnel at any of them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from aiohttp import web
+from prometheus_client import CollectorRegistry, generate_latest
+
+from umbel.common.files import stamp
+from umbel_operator import health, logs
+from umbel_operator.hub.entrance.directory import Address, Directory
+from umbel_operator.hub.entrance.service import EntranceService
+from umbel_operator.hub.join import decisions
+from umbel_operator.kube import FEDERATED_CLIENT, SECRET, SILO, Kind, Kube
+
+WATCHED = {SILO: "", SECRET: decisions.SECRET, FEDERATED_CLIENT: ""}  # with the only name that it may read
+CERTIFICATE_SECONDS = 5.0
+STOP_SECONDS = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class EntranceSettings:
+    """``listen``: for silos. ``http``: for probes and metrics. ``join``: the operator's address for the entrance.
+    ``tls``: a folder with tls.crt and tls.key; None if an ingress ends the outer TLS. ``proxies``: see the service."""
+
+    listen: Address
+    http: Address
+    join: Address
+    tls: Path | None = None
+    proxies: int = 0
+
+
+async def serve(kube: Kube, settings: EntranceSettings) -> None:
+    """Runs until it is cancelled. Raises OSError if it cannot listen."""
+    api, registry, ready = urlsplit(kube.access.server), CollectorRegistry(), asyncio.Event()
+    directory = Directory(settings.join, (api.hostname or "", api.port or 443))
+    service = EntranceService(directory, registry, settings.proxies)
+    listed, certified = {kind: asyncio.Event() for kind in WATCHED}, asyncio.Event()
+    context = None if settings.tls is None else ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+
+    async def watch(kind: Kind) -> None:
+        async for change, obj in kube.watch(kind, name=WATCHED[kind]):
+            if change == "SYNCED":
+                listed[kind].set()
+            else:
+                service.review(directory.note(kind.kind, obj, gone=change == "DELETED"))
+
+    async def listen() -> None:
+        for event in (*listed.values(), *([certified] if context else [])):  # until then it would refuse silos
+            await event.wait()
+        await web.TCPSite(runner, *settings.listen, ssl_context=context, backlog=1024).start()
+        ready.set()
+        logs.info("ready")
+
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(kube.close)
+        probes = await health.serve(*settings.http, lambda: True, lambda: generate_latest(registry), ready.is_set)
+        stack.push_async_callback(probes.cleanup)
+        runner = web.AppRunner(
+            service.application(), access_log=None, keepalive_timeout=75.0, shutdown_timeout=STOP_SECONDS
+        )
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        tasks = [asyncio.create_task(work) for work in (*map(watch, WATCHED), listen())]
+        if context is not None and settings.tls is not None:
+            tasks.append(asyncio.create_task(_follow_certificate(context, settings.tls, certified)))
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+
+def _load(context: ssl.SSLContext, folder: Path) -> bool:
+    """Returns False, and leaves the context as it is, if the folder has no usable certificate."""
+    try:
+        for each in (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), context):  # a failure would spoil the context
+            each.load_cert_chain(folder / "tls.crt", folder / "tls.key")
+    except OSError as error:
+        logs.warning("there is no tls.crt with its tls.key", name=str(folder), error=str(error))
+        return False
+    return True
+
+
+async def _follow_certificate(context: ssl.SSLContext, folder: Path, certified: asyncio.Event) -> None:
+    """Loads the certificate, and again when it was renewed. Open connections go on."""
+    loaded: object = ""
+    while True:
+        if (found := stamp(folder / "tls.crt")) != loaded and _load(context, folder):
+            loaded = found
+            certified.set()
+        await asyncio.sleep(CERTIFICATE_SECONDS)

@@ -1,0 +1,218 @@
+"""Accepts tunnels and connects each with its target.
+
+The entrance faces the internet, so it has no key of the federation and may change nothing at the hub. What it carries
+is the TLS between a silo and the target, which authenticates both again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections import Counter as Tally
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import aiohttp
+from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric import ec
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from umbel_operator import logs
+from umbel_operator.hub.entrance.directory import Address, Directory
+from umbel_operator.hub.join.rate_limits import RateLimits
+from umbel_operator.tunnel import carry, protocol
+from umbel_operator.tunnel.protocol import Challenge, Request, Verdict
+
+REQUEST_SECONDS, DIAL_SECONDS = 10.0, 5.0
+JOIN_SECONDS = 60.0  # the longest life of a tunnel to the join service, which anybody may open
+OPENED, SERVER = "Opened", "server"
+OUTCOMES = (
+    *(OPENED, protocol.MALFORMED, protocol.THROTTLED),
+    *(protocol.NOT_JOINED, protocol.UNKNOWN_TARGET, protocol.UNREACHABLE),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """The limits of one replica. A stranger is a caller that has not proved to be a silo, and is known by its address.
+    Strangers have limits of their own, so they cannot use up those of silos."""
+
+    silo_connections: int = 128
+    connections: int = 8192
+    stranger_connections: int = 64
+    strangers_connections: int = 1024
+    silo_per_minute: int = 1200
+    stranger_per_minute: int = 60
+
+
+class Refused(Exception):
+    """Ends the opening of a tunnel. The caller is told the reason and the message."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        self.verdict = Verdict(refused=reason, message=message)
+
+
+class Slots:
+    """Counts open connections, by caller and in all."""
+
+    def __init__(self, each: int, together: int) -> None:
+        self._each, self._free = each, together
+        self._taken: Tally[str] = Tally()
+
+    @contextlib.contextmanager
+    def take(self, caller: str) -> Iterator[None]:
+        """Raises Refused."""
+        if not self._free or self._taken[caller] >= self._each:
+            raise Refused(protocol.THROTTLED, "the entrance has too many open connections; try again later")
+        self._free -= 1
+        self._taken[caller] += 1
+        try:
+            yield
+        finally:
+            self._free += 1
+            self._taken[caller] -= 1
+            if not self._taken[caller]:
+                del self._taken[caller]
+
+
+@dataclass(frozen=True, slots=True)
+class Permit:
+    """Why a tunnel may be open. ``silo``, ``key``: "" and None for a stranger."""
+
+    silo: str
+    key: ec.EllipticCurvePublicKey | None
+    target: str
+    address: Address
+
+
+class EntranceService:
+    """``proxies``: how many proxies of the hub, such as its ingress, add an address to X-Forwarded-For."""
+
+    def __init__(
+        self, directory: Directory, registry: CollectorRegistry, proxies: int = 0, limits: Limits | None = None
+    ) -> None:
+        limits, now = limits or Limits(), time.monotonic()
+        self._directory, self._proxies = directory, proxies
+        self._silos = Slots(limits.silo_connections, limits.connections)
+        self._strangers = Slots(limits.stranger_connections, limits.strangers_connections)
+        self._silo_rates = RateLimits(limits.silo_per_minute, 100 * limits.silo_per_minute, now)
+        self._stranger_rates = RateLimits(limits.stranger_per_minute, 10 * limits.stranger_per_minute, now)
+        self._open: dict[str, dict[asyncio.Task[None], Permit]] = {}  # by silo
+        self._asked = Counter("fl_entrance_requests", "Requests for a tunnel.", ["outcome"], registry=registry)
+        self._tunnels = Gauge("fl_entrance_tunnels", "Open tunnels.", ["target"], registry=registry)
+        self._bytes = Counter("fl_entrance_bytes", "Bytes in both directions.", ["target"], registry=registry)
+        for outcome in OUTCOMES:
+            self._asked.labels(outcome)
+        for target in (protocol.JOIN, protocol.API, SERVER):
+            self._tunnels.labels(target)
+            self._bytes.labels(target)
+
+    def application(self) -> web.Application:
+        async def end_all(_: web.Application) -> None:
+            for tunnels in self._open.values():
+                for task in tunnels:
+                    task.cancel()
+
+        async def is_up(_: web.Request) -> web.Response:  # the health checks of many load balancers ask for /
+            return web.Response(text="This is the entrance of an Umbel hub.\n")
+
+        app = web.Application(client_max_size=protocol.MESSAGE_CHARACTERS)
+        app.add_routes([web.get(protocol.PATH, self._accept), web.get("/", is_up)])
+        app.on_shutdown.append(end_all)
+        return app
+
+    def review(self, silo: str) -> None:
+        """Ends the tunnels that the directory does not permit any more."""
+        for task, permit in self._open.get(silo, {}).items() if silo else ():
+            if (self._directory.key(silo), self._directory.find(permit.target, silo)) != (permit.key, permit.address):
+                task.cancel()
+
+    async def _accept(self, http: web.Request) -> web.StreamResponse:
+        socket = web.WebSocketResponse(
+            protocols=(protocol.SUBPROTOCOL,), compress=False, max_msg_size=carry.MESSAGE_BYTES
+        )
+        if socket.can_prepare(http).protocol is None:
+            self._asked.labels(protocol.MALFORMED).inc()
+            raise web.HTTPUpgradeRequired(text=f"open a WebSocket with the subprotocol {protocol.SUBPROTOCOL}\n")
+        caller, transport = self._address_of(http), http.transport
+        try:
+            with self._strangers.take(caller):
+                await socket.prepare(http)
+                permit = await self._admit(socket, caller)
+            with self._silos.take(permit.silo) if permit.silo else self._strangers.take(caller):
+                await self._serve(socket, permit)
+        except Refused as refused:
+            self._asked.labels(refused.verdict.refused).inc()
+            if not socket.prepared:
+                raise web.HTTPTooManyRequests from None
+            with contextlib.suppress(OSError):
+                await socket.send_str(refused.verdict.model_dump_json())
+        except OSError:
+            if not socket.prepared:  # the caller has gone
+                raise web.HTTPBadRequest from None
+        await carry.close(socket)
+        if transport is not None and transport.get_write_buffer_size():
+            transport.abort()  # or a caller that reads nothing would keep it open
+        return socket
+
+    def _address_of(self, http: web.Request) -> str:
+        """Only the last entries of the header count, because a caller can send it with any others."""
+        forwarded = ",".join(http.headers.getall(aiohttp.hdrs.X_FORWARDED_FOR, ())).split(",")
+        told = forwarded[-self._proxies].strip() if 0 < self._proxies <= len(forwarded) else ""
+        return told[:64] or http.remote or ""
+
+    async def _admit(self, socket: web.WebSocketResponse, caller: str) -> Permit:
+        """Raises Refused or OSError. A stranger does not learn which silos or jobs exist."""
+        challenge = Challenge(nonce=secrets.token_hex(32), time=time.time())
+        await socket.send_str(challenge.model_dump_json())
+        try:
+            async with asyncio.timeout(REQUEST_SECONDS):
+                request = protocol.read(Request, (await socket.receive()).data)
+        except (ValueError, TimeoutError):
+            raise Refused(protocol.MALFORMED, "answer the challenge with a request that names a target") from None
+        key = self._directory.key(request.silo)
+        silo = request.silo if key is not None and protocol.is_signed_by(key, request, challenge) else ""
+        if not (self._silo_rates if silo else self._stranger_rates).admit(silo or caller, time.monotonic()):
+            raise Refused(protocol.THROTTLED, "too many new connections; wait a minute")
+        if (address := self._directory.find(request.target, silo)) is not None:
+            return Permit(silo, key if silo else None, request.target, address)
+        if silo:
+            raise Refused(protocol.UNKNOWN_TARGET, "no job of this silo has a server of that name")
+        words = "the hub knows no silo with this key; if it was removed or invited again, join with a new bundle"
+        raise Refused(protocol.NOT_JOINED, words)
+
+    async def _serve(self, socket: web.WebSocketResponse, permit: Permit) -> None:
+        """Raises Refused or OSError."""
+        task = asyncio.create_task(self._connect(socket, permit))
+        tunnels = self._open.setdefault(permit.silo, {})
+        tunnels[task] = permit
+        try:
+            await asyncio.wait([task], timeout=JOIN_SECONDS if permit.target == protocol.JOIN else None)
+        finally:
+            task.cancel()
+            del tunnels[task]
+            if not tunnels:
+                del self._open[permit.silo]
+            await asyncio.wait([task])
+        if not task.cancelled():
+            task.result()
+
+    async def _connect(self, socket: web.WebSocketResponse, permit: Permit) -> None:
+        kind = permit.target if permit.target in (protocol.JOIN, protocol.API) else SERVER
+        try:
+            async with asyncio.timeout(DIAL_SECONDS):
+                streams = await asyncio.open_connection(*permit.address, limit=carry.FRAME_BYTES)
+        except OSError as error:
+            if kind != SERVER:  # clients try again and again while their server starts
+                logs.warning("a target is not reached", name=kind, error=str(error) or "no answer")
+            what = {protocol.JOIN: "the join service", protocol.API: "the API server", SERVER: "the job's server"}[kind]
+            raise Refused(protocol.UNREACHABLE, f"the entrance does not reach {what}, which may be starting") from None
+        try:
+            await socket.send_str(Verdict(refused="").model_dump_json())
+            self._asked.labels(OPENED).inc()
+            with self._tunnels.labels(kind).track_inprogress():
+                await carry.carry(socket, streams, self._bytes.labels(kind).inc)
+        finally:
+            streams[1].transport.abort()

@@ -1,0 +1,8 @@
+"""A TCP connection inside a WebSocket, so that mutual TLS passes an ingress and a proxy that end the outer TLS.
+
+protocol  what both ends say before the connection is open: pure
+carry     passes on the bytes
+dial      the silo's end: opens a tunnel, or names the hop that has failed
+
+The hub's end is `hub.entrance`.
+"""

@@ -1,0 +1,204 @@
+"""Opens a tunnel from a silo to the hub's entrance.
+
+A proxy, an ingress and the entrance lie on the way, each with another owner. So every failure names its hop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import ssl
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+import aiohttp
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from umbel.errors import UmbelError
+from umbel.wire import proxies
+from umbel_operator.tunnel import carry, protocol
+
+OPEN_SECONDS = 20.0  # less than a call to the API server may take, so that its error is the one with the hop
+NAME, PROXY, CONNECTION, TLS = "name", "proxy", "connection", "outer TLS"
+WEBSOCKET, IDENTITY, TARGET = "WebSocket", "identity", "target"
+CA_VARIABLE = "SSL_CERT_FILE"
+NOT_YET_VALID, EXPIRED, OTHER_NAME = 9, 10, 62  # OpenSSL's verification codes
+FAULT_HEADER = "Umbel-Tunnel-Fault"
+
+
+class TunnelError(UmbelError):
+    """Raised when a tunnel was not opened. ``hop``: one of the constants above. ``fault``: with its remedy."""
+
+    def __init__(self, hop: str, fault: str) -> None:
+        super().__init__(f"the way to the hub fails at the step '{hop}': {fault}")
+        self.hop, self.fault = hop, fault
+
+
+@dataclass(frozen=True, slots=True)
+class Entrance:
+    """A hub's entrance, as one silo knows it.
+
+    ``url``: wss://host[:port]. ``authorities``: PEM of the hub's CAs, which are trusted besides this machine's.
+    ``key``: the silo's registered key; None before it has joined.
+    """
+
+    url: str
+    authorities: str
+    silo: str = ""
+    key: ec.EllipticCurvePrivateKey | None = field(default=None, repr=False)
+
+    @property
+    def address(self) -> tuple[str, int]:
+        parts = urlsplit(self.url)
+        return parts.hostname or "", parts.port or 443
+
+    def proxy(self) -> str | None:
+        """Raises TunnelError."""
+        try:
+            return proxies.proxy_for(*self.address)
+        except proxies.ProxyError as error:
+            raise TunnelError(PROXY, str(error)) from None
+
+
+@dataclass(frozen=True, slots=True)
+class Tunnel:
+    """An open tunnel. ``hub_time``: the hub's clock when it was opened."""
+
+    socket: aiohttp.ClientWebSocketResponse
+    hub_time: float
+
+
+@contextlib.asynccontextmanager
+async def dial(entrance: Entrance, target: str) -> AsyncIterator[Tunnel]:
+    """Raises TunnelError."""
+
+    async def aborted_in_the_end(
+        request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        """aiohttp would leave the connection open until the other end has ended its TLS, which a proxy may never do."""
+        response = await handler(request)
+        if response.connection is not None and (transport := response.connection.transport) is not None:
+            stack.callback(_abort, transport)
+        return response
+
+    within = aiohttp.ClientTimeout(total=OPEN_SECONDS)
+    async with contextlib.AsyncExitStack() as stack:
+        session = aiohttp.ClientSession(timeout=within, middlewares=(aborted_in_the_end,))
+        socket = await _connect(await stack.enter_async_context(session), entrance)
+        stack.push_async_callback(carry.close, socket)
+        yield Tunnel(socket, await _request(socket, entrance, target))
+
+
+def _abort(transport: asyncio.Transport) -> None:
+    with contextlib.suppress(AttributeError):  # Python 3.11.2 cannot abort a TLS connection that has ended
+        transport.abort()
+
+
+async def _connect(session: aiohttp.ClientSession, entrance: Entrance) -> aiohttp.ClientWebSocketResponse:
+    proxy, context = entrance.proxy(), _context(entrance.authorities, os.environ.get(CA_VARIABLE, ""))
+    try:
+        return await session.ws_connect(
+            entrance.url + protocol.PATH,
+            protocols=(protocol.SUBPROTOCOL,),
+            proxy=proxy,
+            ssl=context,
+            max_msg_size=carry.MESSAGE_BYTES,
+        )
+    except (aiohttp.ClientError, OSError) as error:
+        fault = _explained(error, entrance, proxy)
+    raise fault  # here, so that it does not have aiohttp's error as its context, which holds the proxy's password
+
+
+async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, target: str) -> float:
+    """Asks for the target, and returns the hub's time."""
+    try:
+        async with asyncio.timeout(OPEN_SECONDS):
+            challenge = protocol.read(protocol.Challenge, (await socket.receive()).data)
+            request = protocol.Request(target=target)
+            if entrance.key is not None:
+                request = protocol.signed(challenge, target, entrance.silo, entrance.key)
+            await socket.send_str(request.model_dump_json())
+            verdict = protocol.read(protocol.Verdict, (await socket.receive()).data)
+    except (ValueError, OSError, aiohttp.ClientError):
+        words = "the WebSocket was opened, but no entrance answers in it; check that the proxy passes on its messages"
+        raise TunnelError(WEBSOCKET, words) from None
+    if verdict.refused:
+        hop = TARGET if verdict.refused in (protocol.UNKNOWN_TARGET, protocol.UNREACHABLE) else IDENTITY
+        raise TunnelError(hop, "".join(c if c.isprintable() else " " for c in verdict.message[:300]))
+    return challenge.time
+
+
+@functools.lru_cache(maxsize=4)
+def _context(authorities: str, file: str) -> ssl.SSLContext:
+    """The outer TLS is only transport, so its certificate may be a public one, the hub's own, or a proxy's."""
+    context = ssl.create_default_context()
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 refuses the CAs of many inspecting proxies
+    context.load_verify_locations(cadata=authorities)
+    try:
+        if file:  # OpenSSL reads it too, but says nothing if it cannot
+            context.load_verify_locations(file)
+    except OSError:
+        raise TunnelError(TLS, f"{CA_VARIABLE}: {file} has no certificates; name a PEM file") from None
+    return context
+
+
+def _explained(error: Exception, entrance: Entrance, proxy: str | None) -> TunnelError:
+    host, port = entrance.address
+    where, via = f"{host}:{port}", urlsplit(proxy or "").netloc.rpartition("@")[2]
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return TunnelError(TLS, _certificate_fault(error.certificate_error, host))
+    if isinstance(error, aiohttp.ClientSSLError):
+        return TunnelError(TLS, f"{where} does not answer with TLS; compare the URL's port with the hub's")
+    if isinstance(error, aiohttp.ClientResponseError) and error.request_info.method == "CONNECT":
+        if error.status == 407:
+            remedy = "write HTTPS_PROXY=http://user:password@host:port"
+            return TunnelError(PROXY, f"{via} wants a password, or refuses the one given; {remedy}")
+        return TunnelError(PROXY, f"{via} does not connect to {where} (status {error.status}); have it allow that")
+    if isinstance(error, aiohttp.ClientResponseError):
+        return TunnelError(WEBSOCKET, _handshake_fault(error.status, where))
+    number = (error.errno or 0) if isinstance(error, OSError) else 0
+    cause = os.strerror(number) if number > 0 else "no answer"
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        if not proxy:
+            return TunnelError(NAME, f"{host} is not found in DNS; compare the URL, or set HTTPS_PROXY")
+        cause = "its name is not found in DNS"
+    if proxy:
+        return TunnelError(PROXY, f"{where} is not reached through {via} ({cause}); check HTTPS_PROXY")
+    return TunnelError(CONNECTION, f"{where} is not reached ({cause}); have the firewall allow it, or set HTTPS_PROXY")
+
+
+def _certificate_fault(error: Exception, host: str) -> str:
+    code = getattr(error, "verify_code", None)
+    if code in (NOT_YET_VALID, EXPIRED):
+        return f"the certificate of {host} is not valid at this time; set this machine's clock, or have it renewed"
+    if code == OTHER_NAME:
+        return f"the certificate is not for {host}; the hub's ingress needs one for that name"
+    return (
+        f"an unknown CA has signed the certificate of {host}; if a proxy inspects TLS, name its CA in {CA_VARIABLE} "
+        "(the chart's outlet.authorities)"
+    )
+
+
+def _handshake_fault(status: int, where: str) -> str:
+    if status in (101, 426):
+        return "the request to open a WebSocket was dropped; have the hub's ingress and the proxy pass on WebSockets"
+    if status == 429:
+        return "the entrance has too many connections; try again later"
+    if status >= 500:
+        return f"{where} does not reach the entrance (status {status}); have the hub's administrator check its pods"
+    if status in (401, 403):
+        return f"a proxy or the hub's ingress forbids it (status {status}); have them allow WebSockets to {where}"
+    return f"{where} answers with status {status}, and is no entrance; compare the URL with the hub's"
+
+
+async def with_hop(request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """A middleware for calls through the agent's own proxy, which tells in a header why it has no tunnel."""
+    try:
+        return await handler(request)
+    except aiohttp.ClientHttpProxyError as error:
+        if error.headers is None or not (fault := error.headers.get(FAULT_HEADER)):
+            raise
+    raise aiohttp.ClientConnectionError(fault)

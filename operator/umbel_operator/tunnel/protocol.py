@@ -1,0 +1,87 @@
+"""The three messages with which a tunnel begins. Pure.
+
+1. The entrance sends a `Challenge`.
+2. The caller sends a `Request`, which names a target. A silo signs the challenge in it, so whoever reads the request,
+   as an inspecting proxy does, cannot use it again.
+3. The entrance sends a `Verdict`. If that is no refusal, binary messages carry the connection's bytes from then on.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TypeVar
+
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from pydantic import BaseModel, ConfigDict, Field
+
+PATH = "/v1/tunnel"
+SUBPROTOCOL = "umbel.tunnel.v1"
+SCHEME = "wss://"  # the URL of an invitation begins with it if the silo is to use the entrance
+JOIN, API = "join", "api"  # the targets besides the servers, which go by the names in their certificates
+MESSAGE_CHARACTERS = 2048
+
+# Reasons for a refusal.
+MALFORMED = "Malformed"
+THROTTLED = "Throttled"
+NOT_JOINED = "NotJoined"
+UNKNOWN_TARGET = "UnknownTarget"
+UNREACHABLE = "Unreachable"
+
+
+class Message(BaseModel):
+    """A message in JSON. Unknown fields are ignored, because a later version may add some."""
+
+    model_config = ConfigDict(frozen=True, strict=True, allow_inf_nan=False)
+
+
+class Challenge(Message):
+    """``nonce``: random, and new for each connection. ``time``: the hub's clock, in Unix time."""
+
+    nonce: str = Field(min_length=32, max_length=128)
+    time: float = Field(ge=0, le=1e11)
+
+
+class Request(Message):
+    """``signature``: in hexadecimal digits; empty, like ``silo``, if the caller has not joined."""
+
+    target: str = Field(min_length=1, max_length=253)
+    silo: str = Field(default="", max_length=63)
+    signature: str = Field(default="", max_length=256)
+
+
+class Verdict(Message):
+    """``refused``: one of the reasons above; empty if the connection is open."""
+
+    refused: str
+    message: str = ""
+
+
+M = TypeVar("M", bound=Message)
+
+
+def read(kind: type[M], text: object) -> M:
+    """Raises ValueError."""
+    if not isinstance(text, str) or len(text) > MESSAGE_CHARACTERS:
+        raise ValueError("it is no text, or too long")
+    return kind.model_validate_json(text)
+
+
+def signed(challenge: Challenge, target: str, silo: str, key: ec.EllipticCurvePrivateKey) -> Request:
+    signature = key.sign(_statement(challenge, target, silo), ec.ECDSA(hashes.SHA256()))
+    return Request(target=target, silo=silo, signature=signature.hex())
+
+
+def is_signed_by(key: ec.EllipticCurvePublicKey, request: Request, challenge: Challenge) -> bool:
+    statement = _statement(challenge, request.target, request.silo)
+    try:
+        key.verify(bytes.fromhex(request.signature), statement, ec.ECDSA(hashes.SHA256()))
+    except (InvalidSignature, ValueError):
+        return False
+    return True
+
+
+def _statement(challenge: Challenge, target: str, silo: str) -> bytes:
+    """The key also signs in TLS and for certificates. The fixed beginning keeps this from being valid there."""
+    return json.dumps([SUBPROTOCOL, challenge.nonce, silo, target]).encode()
