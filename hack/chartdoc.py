@@ -77,6 +77,7 @@ def site() -> Schema:
     for section in ("process", "slurm"):
         del made["properties"][section]
     del made["properties"]["datasets"]["additionalProperties"]["properties"]["path"]
+    del made["properties"]["network"]["properties"]["outlet"]  # the chart sets it
     del made["required"]  # the name, which is checked where a better message can be given
     told = "The site file: the silo's name, what may run here, its data sets. docs/reference/site.md explains it."
     return {**made, "description": told, "default": {}}

@@ -106,6 +106,27 @@ service:
   # Annotations of the Service.
   annotations: {}
 
+# The entrance: one address through which silos reach the join service, the API server and their jobs' servers. Its
+# pods have the operator's resources and placement.
+entrance:
+  # The hub's public URL, as https://host or https://host:port, with a DNS name. If empty, the hub has no entrance.
+  url: ""
+  # What the chart creates for that URL. With ClusterIP, lead a proxy of your own that ends TLS to port 80 of the
+  # Service umbel-entrance.
+  type: "Ingress"
+  # The Ingress's ingressClassName, or the LoadBalancer's loadBalancerClass. If empty, the cluster's default.
+  className: ""
+  # The Gateway of the HTTPRoute, as namespace/name. Its listener has the certificate.
+  gateway: ""
+  # Secret with the certificate of the Ingress or LoadBalancer. If empty, the hub's CA issues one, which silos trust
+  # and a proxy that inspects TLS may not.
+  tlsSecret: ""
+  # Annotations of the object that `type` names.
+  annotations: {}
+  # How many of the hub's proxies add an address to X-Forwarded-For. Callers that have not joined are limited by that
+  # address. Not used with LoadBalancer.
+  proxies: 1
+
 # The join service, by which invited silos join and renew their access.
 join:
   # Whether the hub has a join service. Without it, silos are added by `umbel silo add`.
@@ -378,6 +399,18 @@ alerts:
     severity: "warning"
     # Number of silos that may be Unknown.
     silos: 0
+  # UmbelEntranceRefuses: The entrance refuses most requests.
+  entranceRefuses:
+    # Whether it is there.
+    enabled: true
+    # How long it has to hold.
+    for: "15m"
+    # Its label severity.
+    severity: "warning"
+    # Number of refusals that are tolerated even if no tunnel is opened.
+    refusals: 20
+    # The time over which requests are counted.
+    window: "10m"
   # UmbelOperatorDeaf: The operator does not hear the hub's API.
   operatorDeaf:
     # Whether it is there.

@@ -21,6 +21,8 @@ site: {}
   #   []
   # policy.namespaces: Patterns of the hub's namespaces whose jobs may run. Default: ['*']
   # policy.jobs: Patterns of the names of jobs that may run. Default: ['*']
+  # policy.servers: The IP addresses and ports that the jobs' servers may have, for a silo that does not use the hub's
+  #   entrance. Client pods then reach only these, and DNS only if they have egress. Default: any. Default: []
   # policy.maxSeconds: Maximum activeDeadlineSeconds of a job. It also limits how long the job's client stays in this
   #   silo.
   # policy.shareExceptions: If a job's code raises, tell its author the exception's type, file and line, but not its
@@ -139,6 +141,16 @@ hub:
   kubeconfig: ""
   # Instead of hub.kubeconfig: the name of a Secret that holds it under the key kubeconfig.
   existingSecret: ""
+
+# The outlet, through which clients reach their servers if the hub has an entrance. Its pod has the agent's resources,
+# placement and env.
+outlet:
+  # Set it if join.existingSecret holds an invitation to an entrance. With join.bundle, the chart finds that out
+  # itself.
+  enabled: false
+  # The CA of a proxy that inspects TLS: a PEM file, given with --set-file. The agent and the outlet trust it on the
+  # way to the entrance.
+  authorities: ""
 
 # The image of the agent, and of the test and the uninstall hook.
 image:

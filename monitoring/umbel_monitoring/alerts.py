@@ -280,6 +280,22 @@ sum by (kind, reason) (increase(fl_reconcile_errors_total[<<window>>])
             parameters={"silos": (0, "Number of silos that may be Unknown.")},
         ),
         Alert(
+            name="UmbelEntranceRefuses",
+            key="entranceRefuses",
+            expr="""\
+sum(increase(fl_entrance_requests_total{outcome!="Opened"}[<<window>>]))
+  > <<refusals>>
+  > sum(increase(fl_entrance_requests_total{outcome="Opened"}[<<window>>]))""",
+            hold="15m",
+            severity="warning",
+            summary="The entrance refuses most requests",
+            description="{{ $value | humanize }} requests for a tunnel were refused in <<window>>.",
+            parameters={
+                "refusals": (20, "Number of refusals that are tolerated even if no tunnel is opened."),
+                "window": ("10m", "The time over which requests are counted."),
+            },
+        ),
+        Alert(
             name="UmbelOperatorDeaf",
             key="operatorDeaf",
             expr="time() - max(fl_operator_watch_echo_timestamp_seconds)\n  > <<seconds>>",

@@ -81,7 +81,7 @@ def template(groups: Sequence[Group]) -> str:
     """Returns the rules as a template for Helm's ``tpl``, with the chart's values in place of parameters."""
     lines = ["groups:"]
     for group in groups:
-        wanted = " ".join(f".Values.alerts.{alert.key}.enabled" for alert in group.alerts)
+        wanted = " ".join(f"(.Values.alerts.{alert.key}).enabled" for alert in group.alerts)
         lines += [f"  {{{{- if or {wanted} }}}}", f"  - name: {group.name}", "    rules:"]
         for alert in group.alerts:
             lines += _templated(alert)
@@ -101,7 +101,7 @@ def _templated(alert: Alert) -> list[str]:
         return [f"{' ' * indent}{name}: >-", *folded]
 
     return [
-        f"      {{{{- if {where}.enabled }}}}",
+        f"      {{{{- if ({where}).enabled }}}}",  # `helm upgrade --reuse-values` has no values for a new alert
         f"      - alert: {alert.name}",
         *block("expr", alert.expr, 8),
         f"        for: {{{{ {where}.for }}}}",

@@ -165,6 +165,8 @@ def test_every_value_has_an_effect(chart: Path, tmp_path: Path) -> None:
     for path, part in chartdoc.leaves(json.loads((chart / "values.schema.json").read_text())):
         if path.startswith("alerts.") and path != "alerts.runbooks":
             continue  # tests/monitoring/test_rules.py has them
+        if path.startswith(("entrance.", "outlet.")):
+            continue  # they depend on each other, and test_entrance.py has them
         said = part["type"] == "boolean" and f"--set={path}=true" in EVERYTHING[chart]
         whole: Any = False if said else SPECIAL.get(path, _another(part))
         for name in reversed(path.split(".")):

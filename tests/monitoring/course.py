@@ -8,13 +8,19 @@ from __future__ import annotations
 import contextlib
 import json
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from api.hub import UMBEL
 from process.harness import manifest, processes, wait_for
 from umbel_cluster import charts
+from umbel_cluster.ports import free_port
+
+from umbel_operator.tunnel import protocol
 
 from . import healthy
 from . import hub as hubs
@@ -44,6 +50,7 @@ SHORTER = {
     "authorityExpires": {"for": "1s", "days": 4000},
     "updatesHeldWhileIdle": {"for": "1s"},
     "reconcileErrors": {"for": "1s", "errors": 0},
+    "entranceRefuses": {"for": "1s", "refusals": 0},
     "operatorDeaf": {"for": "1s", "seconds": 30},
 }
 
@@ -95,6 +102,7 @@ def played(folder: Path) -> Iterator[Scene]:
             scene.texts["agent"] = scene.healthy.agent_text
             _away(scene, hub, folder)
             scene.end = time.time()
+            _without_websockets(scene, hub)
         yield scene
 
 
@@ -193,6 +201,25 @@ def _hanging(scene: Scene, hub: hubs.Hub, folder: Path) -> None:
     scene.alarm("UmbelCheckpointOld")
     job.control.end("step")
     scene.prometheus.until('fl_federatedjob_status_phase{fl_job="hanging", phase="Complete"}', 1)
+
+
+def _without_websockets(scene: Scene, hub: hubs.Hub) -> None:
+    """Asks the entrance as an ingress does that drops the request to open a WebSocket."""
+    listen, http, join = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    words = ["hub", "entrance", "--kubeconfig", hub.kubeconfig, "--listen", listen, "--http", http, "--join", join]
+    hub.processes.start(words, program=(UMBEL,), output=hub.folder / "entrance.log")
+    scene.prometheus.target("entrance", http)
+    scene.prometheus.until('fl_entrance_requests_total{outcome="Malformed"}', 0)
+
+    def refused() -> bool:
+        try:
+            urllib.request.urlopen(f"http://{listen}{protocol.PATH}", timeout=30).close()
+        except OSError as error:
+            return isinstance(error, urllib.error.HTTPError)
+        return False
+
+    wait_for(refused, "the entrance to listen", PATIENCE)
+    scene.alarm("UmbelEntranceRefuses")
 
 
 def _away(scene: Scene, hub: hubs.Hub, folder: Path) -> None:

@@ -293,6 +293,7 @@ CERTIFICATES += [
     ),
 ]
 ERRORS = 'fl_reconcile_errors_total{kind="FederatedJob", reason="ApplyFailed"}'
+MALFORMED, OPENED = (f'fl_entrance_requests_total{{outcome="{outcome}"}}' for outcome in ("Malformed", "Opened"))
 HUB = [
     Scenario(
         "UmbelReconcileErrors",
@@ -326,6 +327,15 @@ HUB = [
         "20m",
     ),
     silent("UmbelSiloUnknown", "an agent that restarts", {'fl_silos{state="Unknown"}': "0 1 1 0+0x30"}, "9m"),
+    Scenario(
+        "UmbelEntranceRefuses",
+        "an ingress that drops WebSockets",
+        {MALFORMED: "0+6x60", OPENED: "9+0x60"},
+        "30m",
+        "60 requests for a tunnel were refused in 10m.",
+    ),
+    silent("UmbelEntranceRefuses", "a busy hub", {MALFORMED: "0+6x60", OPENED: "0+7x60"}, "30m"),
+    silent("UmbelEntranceRefuses", "stray requests to an idle hub", {MALFORMED: "0+1x60", OPENED: "0+0x60"}, "30m"),
     Scenario(
         "UmbelOperatorDeaf",
         "no echo",

@@ -1,9 +1,9 @@
 # Made by `make monitoring` from monitoring/umbel_monitoring/alerts.py.
 groups:
-  {{- if or .Values.alerts.roundPastDeadline.enabled .Values.alerts.roundsAbandoned.enabled .Values.alerts.updatesRejected.enabled .Values.alerts.waitingForSilos.enabled .Values.alerts.siloFailing.enabled .Values.alerts.checkpointOld.enabled .Values.alerts.jobFailed.enabled .Values.alerts.serverNotReady.enabled }}
+  {{- if or (.Values.alerts.roundPastDeadline).enabled (.Values.alerts.roundsAbandoned).enabled (.Values.alerts.updatesRejected).enabled (.Values.alerts.waitingForSilos).enabled (.Values.alerts.siloFailing).enabled (.Values.alerts.checkpointOld).enabled (.Values.alerts.jobFailed).enabled (.Values.alerts.serverNotReady).enabled }}
   - name: umbel-rounds
     rules:
-      {{- if .Values.alerts.roundPastDeadline.enabled }}
+      {{- if (.Values.alerts.roundPastDeadline).enabled }}
       - alert: UmbelRoundPastDeadline
         expr: >-
           time() - max by (fl_namespace, fl_job) (fl_round_deadline_timestamp_seconds > 0)
@@ -18,7 +18,7 @@ groups:
             The open round of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} should have closed {{`{{ $value | humanizeDuration }}`}} ago. Rounds always close at their deadline, so its server must be hanging.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundPastDeadline.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.roundsAbandoned.enabled }}
+      {{- if (.Values.alerts.roundsAbandoned).enabled }}
       - alert: UmbelRoundsAbandoned
         expr: >-
           max by (fl_namespace, fl_job) (fl_federatedjob_rounds_abandoned_in_a_row)
@@ -35,7 +35,7 @@ groups:
             {{`{{ $value }}`}} rounds of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in a row were abandoned; the model is not being updated.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelRoundsAbandoned.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.updatesRejected.enabled }}
+      {{- if (.Values.alerts.updatesRejected).enabled }}
       - alert: UmbelUpdatesRejected
         expr: >-
           sum by (fl_namespace, fl_job) (increase(fl_client_updates_rejected_total[{{ .Values.alerts.updatesRejected.window }}]))
@@ -55,7 +55,7 @@ groups:
             {{`{{ $value | humanizePercentage }}`}} of the updates that reached {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} in the last {{ .Values.alerts.updatesRejected.window }} were refused. fl_client_updates_rejected_total has the reasons.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelUpdatesRejected.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.waitingForSilos.enabled }}
+      {{- if (.Values.alerts.waitingForSilos).enabled }}
       - alert: UmbelWaitingForSilos
         expr: >-
           max by (fl_namespace, fl_job, reason) (
@@ -71,7 +71,7 @@ groups:
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has been waiting for its silos for a long time: {{`{{ $labels.reason }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelWaitingForSilos.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.siloFailing.enabled }}
+      {{- if (.Values.alerts.siloFailing).enabled }}
       - alert: UmbelSiloFailing
         expr: >-
           max by (fl_namespace, fl_job, reason) (fl_federatedjob_silos_failing) > 0
@@ -87,7 +87,7 @@ groups:
             {{`{{ $value }}`}} of the silos of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} keep failing: {{`{{ $labels.reason }}`}}. Its model may lack their data.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSiloFailing.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.checkpointOld.enabled }}
+      {{- if (.Values.alerts.checkpointOld).enabled }}
       - alert: UmbelCheckpointOld
         expr: >-
           (
@@ -110,7 +110,7 @@ groups:
             The last checkpoint of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} is {{`{{ $value | humanizeDuration }}`}} old, longer than {{ .Values.alerts.checkpointOld.rounds }} rounds may take. A server that restarts now falls back to it.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCheckpointOld.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.jobFailed.enabled }}
+      {{- if (.Values.alerts.jobFailed).enabled }}
       - alert: UmbelJobFailed
         expr: >-
           max by (fl_namespace, fl_job, reason) (fl_federatedjob_failed) == 1
@@ -126,7 +126,7 @@ groups:
             {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} has ended as Failed: {{`{{ $labels.reason }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelJobFailed.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.serverNotReady.enabled }}
+      {{- if (.Values.alerts.serverNotReady).enabled }}
       - alert: UmbelServerNotReady
         expr: >-
           max by (fl_namespace, fl_job) (fl_federatedjob_server_ready) == 0
@@ -143,10 +143,10 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelServerNotReady.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or .Values.alerts.updatesHeldWhileIdle.enabled .Values.alerts.metricsWithheld.enabled }}
+  {{- if or (.Values.alerts.updatesHeldWhileIdle).enabled (.Values.alerts.metricsWithheld).enabled }}
   - name: umbel-privacy
     rules:
-      {{- if .Values.alerts.updatesHeldWhileIdle.enabled }}
+      {{- if (.Values.alerts.updatesHeldWhileIdle).enabled }}
       - alert: UmbelUpdatesHeldWhileIdle
         expr: >-
           max by (fl_namespace, fl_job) (fl_server_update_buffer_bytes)
@@ -163,7 +163,7 @@ groups:
             {{`{{ $value | humanize1024 }}`}}B of single updates are in the memory of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}}'s server while no round is open. They should have been overwritten when the round closed.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelUpdatesHeldWhileIdle.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.metricsWithheld.enabled }}
+      {{- if (.Values.alerts.metricsWithheld).enabled }}
       - alert: UmbelMetricsWithheld
         expr: >-
           max by (fl_namespace, fl_job) (fl_federatedjob_rounds_withheld_in_a_row)
@@ -181,10 +181,10 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelMetricsWithheld.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or .Values.alerts.certificateExpires.enabled .Values.alerts.authorityExpires.enabled }}
+  {{- if or (.Values.alerts.certificateExpires).enabled (.Values.alerts.authorityExpires).enabled }}
   - name: umbel-certificates
     rules:
-      {{- if .Values.alerts.certificateExpires.enabled }}
+      {{- if (.Values.alerts.certificateExpires).enabled }}
       - alert: UmbelCertificateExpires
         expr: >-
           min by (fl_namespace, fl_job) ({__name__=~"fl_(federatedjob_certificate_earliest|silo_certificate_earliest|server_certificate)_expiry_timestamp_seconds"}) - time()
@@ -199,7 +199,7 @@ groups:
             The first certificate of {{`{{ $labels.fl_namespace }}`}}/{{`{{ $labels.fl_job }}`}} ends in {{`{{ $value | humanizeDuration }}`}}. It should have been renewed at two thirds of its life.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelCertificateExpires.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.authorityExpires.enabled }}
+      {{- if (.Values.alerts.authorityExpires).enabled }}
       - alert: UmbelAuthorityExpires
         expr: >-
           min(fl_authority_expiry_timestamp_seconds) - time()
@@ -215,10 +215,10 @@ groups:
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelAuthorityExpires.md" | quote }}
       {{- end }}
   {{- end }}
-  {{- if or .Values.alerts.reconcileErrors.enabled .Values.alerts.siloUnknown.enabled .Values.alerts.operatorDeaf.enabled .Values.alerts.operatorAbsent.enabled }}
+  {{- if or (.Values.alerts.reconcileErrors).enabled (.Values.alerts.siloUnknown).enabled (.Values.alerts.entranceRefuses).enabled (.Values.alerts.operatorDeaf).enabled (.Values.alerts.operatorAbsent).enabled }}
   - name: umbel-hub
     rules:
-      {{- if .Values.alerts.reconcileErrors.enabled }}
+      {{- if (.Values.alerts.reconcileErrors).enabled }}
       - alert: UmbelReconcileErrors
         expr: >-
           sum by (kind, reason) (increase(fl_reconcile_errors_total[{{ .Values.alerts.reconcileErrors.window }}])
@@ -234,7 +234,7 @@ groups:
             {{`{{ $value | humanize }}`}} reconciles failed in {{ .Values.alerts.reconcileErrors.window }}: {{`{{ $labels.reason }}`}}.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelReconcileErrors.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.siloUnknown.enabled }}
+      {{- if (.Values.alerts.siloUnknown).enabled }}
       - alert: UmbelSiloUnknown
         expr: >-
           max(fl_silos{state="Unknown", fl_job=""})
@@ -249,7 +249,23 @@ groups:
             The agents of {{`{{ $value }}`}} silos do not report. `kubectl get silos` names them.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelSiloUnknown.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.operatorDeaf.enabled }}
+      {{- if (.Values.alerts.entranceRefuses).enabled }}
+      - alert: UmbelEntranceRefuses
+        expr: >-
+          sum(increase(fl_entrance_requests_total{outcome!="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
+            > {{ .Values.alerts.entranceRefuses.refusals }}
+            > sum(increase(fl_entrance_requests_total{outcome="Opened"}[{{ .Values.alerts.entranceRefuses.window }}]))
+        for: {{ .Values.alerts.entranceRefuses.for }}
+        labels:
+          severity: {{ .Values.alerts.entranceRefuses.severity | quote }}
+        annotations:
+          summary: >-
+            The entrance refuses most requests
+          description: >-
+            {{`{{ $value | humanize }}`}} requests for a tunnel were refused in {{ .Values.alerts.entranceRefuses.window }}.
+          runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelEntranceRefuses.md" | quote }}
+      {{- end }}
+      {{- if (.Values.alerts.operatorDeaf).enabled }}
       - alert: UmbelOperatorDeaf
         expr: >-
           time() - max(fl_operator_watch_echo_timestamp_seconds)
@@ -264,7 +280,7 @@ groups:
             The operator last saw its own heartbeat on a watch {{`{{ $value | humanizeDuration }}`}} ago.
           runbook_url: {{ print (regexReplaceAll "([A-Za-z0-9])$" .Values.alerts.runbooks "${1}/") "UmbelOperatorDeaf.md" | quote }}
       {{- end }}
-      {{- if .Values.alerts.operatorAbsent.enabled }}
+      {{- if (.Values.alerts.operatorAbsent).enabled }}
       - alert: UmbelOperatorAbsent
         expr: >-
           absent(fl_operator_watch_echo_timestamp_seconds)

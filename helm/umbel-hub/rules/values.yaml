@@ -101,6 +101,15 @@ siloUnknown:
   severity: warning
   # Number of silos that may be Unknown.
   silos: 0
+# UmbelEntranceRefuses: The entrance refuses most requests
+entranceRefuses:
+  enabled: true
+  for: 15m
+  severity: warning
+  # Number of refusals that are tolerated even if no tunnel is opened.
+  refusals: 20
+  # The time over which requests are counted.
+  window: 10m
 # UmbelOperatorDeaf: The operator does not hear the hub's API
 operatorDeaf:
   enabled: true

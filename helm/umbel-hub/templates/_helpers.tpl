@@ -184,3 +184,30 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- $suffix := regexFind "[A-Za-z]+$" (toString .) }}
 {{- mulf (toString . | trimSuffix $suffix | float64) (get (merge $decimal $binary) $suffix | default 1) }}
 {{- end }}
+
+{{- define "umbel-hub.entranceSelector" -}}
+app.kubernetes.io/name: umbel-entrance
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "umbel-hub.entranceLabels" -}}
+{{ include "umbel-hub.labels" . }}
+app.kubernetes.io/name: umbel-entrance
+{{- end }}
+
+{{- define "umbel-hub.entrance" -}}
+name: umbel-entrance
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "umbel-hub.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* After an upgrade with `--reuse-values`, the entrance has only the values that were set. */}}
+{{- define "umbel-hub.entranceType" -}}
+{{- .Values.entrance.type | default "Ingress" }}
+{{- end }}
+
+{{/* The operator keeps a certificate of the hub's CA in umbel-entrance-tls. */}}
+{{- define "umbel-hub.entranceSecret" -}}
+{{- .Values.entrance.tlsSecret | default "umbel-entrance-tls" }}
+{{- end }}

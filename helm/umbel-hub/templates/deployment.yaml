@@ -52,6 +52,10 @@ spec:
             - --api-ca={{ . }}
             {{- end }}
             {{- end }}
+            {{- with (.Values.entrance).url }}
+            - --entrance={{ . }}
+            - --entrance-join=0.0.0.0:8445
+            {{- end }}
             {{- if has .Values.submitters (list "Checked" "Required") }}
             - --submitters-checked
             {{- end }}
@@ -89,6 +93,9 @@ spec:
             - {name: metrics, containerPort: 8080}
             {{- if .Values.join.enabled }}
             - {name: join, containerPort: 8444}
+            {{- end }}
+            {{- if (.Values.entrance).url }}
+            - {name: entrance-join, containerPort: 8445}
             {{- end }}
           readinessProbe:
             httpGet: {path: /healthz, port: metrics}

@@ -26,6 +26,15 @@ spec:
     - ports:
         - {port: join, protocol: TCP}
     {{- end }}
+    {{- if (.Values.entrance).url }}
+    # This port has no rate limit of its own, because the entrance counts the callers.
+    - ports:
+        - {port: entrance-join, protocol: TCP}
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "umbel-hub.entranceSelector" . | nindent 14 }}
+    {{- end }}
   egress:
     {{- include "umbel-hub.egressToApi" . | nindent 4 }}
     # The operator calls the admin port of each job's server.

@@ -51,6 +51,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if include "umbel-silo.choosesUsers" . }}
 {{- $site = merge $site (dict "pods" (dict "fixedUser" false)) }}
 {{- end }}
+{{- if include "umbel-silo.hasOutlet" . }}
+{{- $site = merge (dict "network" (dict "outlet" (include "umbel-silo.outletName" .))) $site }}
+{{- end }}
 {{- include "umbel-silo.quoted" $site | trim }}
 {{- end }}
 
@@ -89,11 +92,14 @@ umbel.dev/site: {{ include "umbel-silo.site" . | sha256sum }}
 {{- with .Values.hub.kubeconfig | default .Values.join.bundle }}
 umbel.dev/hub: {{ . | sha256sum }}
 {{- end }}
+{{- with (.Values.outlet).authorities }}
+umbel.dev/authorities: {{ . | sha256sum | quote }}
+{{- end }}
 {{- end }}
 
-{{/* The pod settings that the agent, the test and the hook share. */}}
+{{/* The pod settings that the agent, the test and the hook share, and with `outlet` those of the outlet. */}}
 {{- define "umbel-silo.pod" -}}
-serviceAccountName: {{ include "umbel-silo.serviceAccount" . | quote }}
+serviceAccountName: {{ include (ternary "umbel-silo.outletName" "umbel-silo.serviceAccount" (hasKey . "outlet")) . | quote }}
 automountServiceAccountToken: true
 enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}
@@ -127,9 +133,11 @@ priorityClassName: {{ . | quote }}
 volumes:
   - name: site
     configMap: {name: {{ include "umbel-silo.name" . }}}
+  {{- if not .outlet }}
   # Once the agent has its access, this Secret may be deleted, because a bundle works only once.
   - name: hub
     secret: {secretName: {{ include "umbel-silo.hubSecret" . | quote }}, defaultMode: 0440, optional: true}
+  {{- end }}
   - name: tmp
     emptyDir: {}
 {{- end }}
@@ -141,6 +149,10 @@ env:
   {{- /* With this image, a client's pod checks that the subPath of its data exists. */}}
   - name: UMBEL_AGENT_IMAGE
     value: {{ dict "name" (include "umbel-silo.image" .) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.imagePullSecrets | toJson | quote }}
+  {{- if (.Values.outlet).authorities }}
+  - name: SSL_CERT_FILE
+    value: /etc/umbel/authorities.pem
+  {{- end }}
   {{- range $name, $value := .Values.env }}
   - name: {{ $name | quote }}
     value: {{ $value | quote }}
@@ -155,7 +167,9 @@ securityContext:
 terminationMessagePolicy: FallbackToLogsOnError
 volumeMounts:
   - {name: site, mountPath: /etc/umbel, readOnly: true}
+  {{- if not .outlet }}
   - {name: hub, mountPath: /run/umbel/hub, readOnly: true}
+  {{- end }}
   - {name: tmp, mountPath: /tmp}
 {{- end }}
 
@@ -203,4 +217,24 @@ helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 }}
 {{- $suffix := regexFind "[A-Za-z]+$" (toString .) }}
 {{- mulf (toString . | trimSuffix $suffix | float64) (get (merge $decimal $binary) $suffix | default 1) }}
+{{- end }}
+
+{{- define "umbel-silo.hasOutlet" -}}
+{{- if or (.Values.outlet).enabled (hasPrefix "wss://" ((.Values.join.bundle | fromYaml).url | default "" | toString)) }}true{{ end }}
+{{- end }}
+
+{{- define "umbel-silo.outletName" -}}
+{{ .Release.Name | trunc 48 | trimSuffix "-" }}-outlet
+{{- end }}
+
+{{- define "umbel-silo.outletSelector" -}}
+app.kubernetes.io/name: umbel-outlet
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "umbel-silo.outlet" -}}
+name: {{ include "umbel-silo.outletName" . }}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "umbel-silo.labels" . | nindent 2 }}
 {{- end }}

@@ -22,6 +22,22 @@
 {{- if not (or .Values.site.silo .Values.join.bundle) }}
 {{- fail "site.silo is missing: give the silo's name, as the hub knows it" }}
 {{- end }}
+{{- if include "umbel-silo.hasOutlet" . }}
+{{- if or (not (include "umbel-silo.joins" .)) (hasPrefix "https://" ((.Values.join.bundle | fromYaml).url | default "" | toString)) }}
+{{- fail "outlet.enabled needs an invitation to the hub's entrance, whose url begins with wss://: give one as join.bundle, or leave outlet.enabled out" }}
+{{- end }}
+{{- if (.Values.site.policy).servers }}
+{{- fail "site.policy.servers does not apply to a silo that uses the hub's entrance: take it out" }}
+{{- end }}
+{{- end }}
+{{- with (.Values.outlet).authorities }}
+{{- if or (not (contains "BEGIN CERTIFICATE" .)) (contains "PRIVATE KEY" .) }}
+{{- fail "outlet.authorities must be certificates without a key: give the PEM file of the proxy's CA, by --set-file" }}
+{{- end }}
+{{- if hasKey $.Values.env "SSL_CERT_FILE" }}
+{{- fail "outlet.authorities and env.SSL_CERT_FILE are given: give one of them" }}
+{{- end }}
+{{- end }}
 {{- with .Values.site.policy }}
 {{- $policy := . }}
 {{- if and (eq (.approval | default "Manual") "Manual") (hasKey . "requireDigest") (not .requireDigest) }}

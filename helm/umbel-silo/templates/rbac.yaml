@@ -34,6 +34,13 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, create, patch, delete]
+  {{- if include "umbel-silo.hasOutlet" . }}
+  # Clients are given the outlet's IP address, because they may not use DNS.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [{{ include "umbel-silo.outletName" . }}]
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -8,6 +8,9 @@ metadata:
 data:
   site.yaml: |
     {{- include "umbel-silo.site" . | nindent 4 }}
+  {{- with (.Values.outlet).authorities }}
+  authorities.pem: {{ . | quote }}
+  {{- end }}
 {{- if or .Values.hub.kubeconfig .Values.join.bundle }}
 ---
 apiVersion: v1
