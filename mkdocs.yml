@@ -105,6 +105,7 @@ nav:
   - Run the hub:
       - install.md
       - hub/silos.md
+      - hub/entrance.md
       - hub/monitoring.md
       - hub/failures.md
       - Go further:

@@ -7,19 +7,26 @@ FederatedClients, because no pod can run here.
 from __future__ import annotations
 
 import contextlib
+import json
+import os
+import socket
+import ssl
 import subprocess
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import pytest
 import yaml
 from agent.federation import DIGITS, UMBEL, Agent, Federation, federation, process_site, until
 from api.entrance import entrance
+from api.hub import install
 from api.joining import Hub
 from cluster.federation import unasked
 from safetensors.numpy import load_file
 from tunnels import HOST, InspectingProxy
+from umbel_cluster import charts
 from umbel_cluster.api import Api
 from umbel_cluster.ports import free_port
 
@@ -29,32 +36,46 @@ from umbel_operator import names
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
 SILOS = ["walled-1", "walled-2", "walled-3"]
+WITHOUT_PODS = ("ServiceAccount", "Role", "RoleBinding", "Service", "ConfigMap")
 ROUNDS = 4
 CUT_BYTES = 80_000  # more than a round takes, and less than the job
 
 
-@contextlib.contextmanager
-def hub_behind_proxy(api: Api, folder: Path) -> Iterator[tuple[Hub, InspectingProxy, str]]:
-    """Also yields the URL of the entrance's metrics."""
+class Way(NamedTuple):
+    """``metrics``: the URL of the entrance's metrics."""
+
+    hub: Hub
+    proxy: InspectingProxy
+    metrics: str
+
+
+@pytest.fixture(scope="module")
+def way(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Way]:
+    install(api, [])
+    folder = tmp_path_factory.mktemp("hub")
     hub, inner, port = Hub(api, folder), f"127.0.0.1:{free_port()}", free_port()
     hub.entrance = f"wss://{HOST}"
     with contextlib.ExitStack() as stack:
         stack.callback(hub.stop)
         hub.start(0, "--entrance", f"https://{HOST}", "--entrance-join", inner)
         http = stack.enter_context(entrance(api, folder, inner, port))
-        yield hub, stack.enter_context(InspectingProxy(folder, port).in_a_thread()), f"http://{http}/metrics"
+        yield Way(hub, stack.enter_context(InspectingProxy(folder, port).in_a_thread()), f"http://{http}/metrics")
 
 
-def join(job: Federation, hub: Hub, proxy: InspectingProxy, silo: str) -> None:
+def ask(job: Federation, silo: str) -> None:
     """The server's URL leads nowhere, so only the entrance knows where the server is."""
-    options = ["--backend=process", "--join", str(hub.invite(silo))]
     job.ask(silo, server={"url": f"grpcs://127.0.0.1:{free_port()}", "name": pki.server_name(job.job, "default")})
     inside = job.endpoints["federation"].removeprefix("grpcs://")
     job.api.kubectl("annotate", "fc", job.name(silo), "-n", f"umbel-silo-{silo}", f"{names.SERVER_ADDRESS}={inside}")
+
+
+def join(job: Federation, way: Way, silo: str) -> None:
+    options = ["--backend=process", "--join", str(way.hub.invite(silo))]
+    ask(job, silo)
     datasets = {f"digits-{SILOS.index(silo) + 1}-of-3": {}}
     site = {"silo": silo, "policy": unasked("registry.example.org/acme/*"), "datasets": datasets, **process_site()}
     (job.folder / silo).mkdir()
-    job.agents[silo] = Agent(silo, job.folder / silo, site, options, proxy.environment)
+    job.agents[silo] = Agent(silo, job.folder / silo, site, options, way.proxy.environment)
     job.agents[silo].start()
 
 
@@ -72,23 +93,78 @@ def bits(file: Path) -> dict[str, bytes]:
     return {name: tensor.tobytes() for name, tensor in load_file(file).items()}
 
 
-def test_a_job_under_secure_aggregation_has_the_bits_of_umbel_run(api: Api, tmp_path: Path) -> None:
+def test_a_job_under_secure_aggregation_has_the_bits_of_umbel_run(
+    api: Api, way: Way, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     spec = {"rounds": {"total": ROUNDS, "timeoutSeconds": 300}, "privacy": {"secureAggregation": "Everyone"}}
-    with federation(api, tmp_path, SILOS, **spec) as job, hub_behind_proxy(api, tmp_path) as (hub, proxy, metrics):
-        proxy.cut_after = CUT_BYTES
+    monkeypatch.setattr(way.proxy, "cut_after", CUT_BYTES)
+    with federation(api, tmp_path, SILOS, **spec) as job:
         for silo in SILOS:
-            join(job, hub, proxy, silo)
+            join(job, way, silo)
 
         def kept() -> bool:
-            return all([job.condition(silo, "Finished").get("reason") == "ModelKept" for silo in SILOS])  # noqa: C419
+            reasons = {job.condition(silo, "Finished").get("reason") for silo in SILOS}  # which signs certificates
+            return reasons == {"ModelKept"}
 
         until(kept, "every silo has the model", lambda: job.agents[SILOS[0]].log() + job.server_log())
         models = [bits(agent.client_folder() / "state/model.safetensors") for agent in job.agents.values()]
-        with urllib.request.urlopen(metrics, timeout=60) as answer:
+        with urllib.request.urlopen(way.metrics, timeout=60) as answer:
             counts = dict(line.rsplit(" ", 1) for line in answer.read().decode().splitlines() if line[0] != "#")
         assert all(float(counts[f'fl_entrance_bytes_total{{target="{to}"}}']) for to in ("join", "api", "server"))
         assert float(counts['fl_entrance_bytes_total{target="server"}']) > len(SILOS) * CUT_BYTES
-        assert proxy.cuts >= len(SILOS)
-        for silo in SILOS:
-            job.delete(silo)
+        assert way.proxy.cuts >= len(SILOS)
     assert models == [by_umbel_run(job)] * len(SILOS)
+
+
+def test_a_pod_reaches_its_server_through_the_outlet_without_the_agent(api: Api, way: Way, tmp_path: Path) -> None:
+    """Agent and outlet have the chart's site file and permissions. The test stands in for the client's pod."""
+    silo, bundle = "walled-pods", way.hub.invite("walled-pods")
+    site = {"policy": unasked("registry.example.org/acme/*"), "datasets": {"digits-1-of-3": {}}}
+    values = f"--set-file=join.bundle={bundle}", f"--set-json=site={json.dumps(site)}"
+    made = [obj for obj in charts.rendered(charts.SILO, *values, namespace=silo) if obj["kind"] in WITHOUT_PODS]
+    api.kubectl("create", "namespace", silo)
+    api.kubectl("apply", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": made}))
+    (tmp_path / "site.yaml").write_text(next(obj for obj in made if obj["kind"] == "ConfigMap")["data"]["site.yaml"])
+    port, secret, log = free_port(), "--hub-secret=umbel-agent-hub-renewed", tmp_path / "silo.log"
+    environment = {**os.environ, **way.proxy.environment, "no_proxy": "127.0.0.1"}
+
+    def start(account: str, *words: str) -> subprocess.Popen[bytes]:
+        command = [str(UMBEL), "agent", *words, secret, f"--kubeconfig={api.kubeconfig_for(silo, account)}"]
+        process = stack.enter_context(subprocess.Popen(command, stderr=output, env=environment))
+        stack.callback(process.terminate)
+        return process
+
+    def pods() -> list[Any]:
+        job.client(silo)  # signs its certificate
+        return api.client.listed(f"/api/v1/namespaces/{silo}/pods", f"{names.SILO}={silo}")
+
+    def reached() -> bool:
+        context = ssl.create_default_context(cadata=job.authority.bundle.decode())
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 60) as plain:
+            context.set_alpn_protocols(["h2"])
+            context.wrap_socket(plain, server_hostname=pki.server_name(job.job, "default")).close()
+            return True
+        return False
+
+    with (
+        federation(api, tmp_path, [silo, *SILOS[1:]]) as job,
+        log.open("ab") as output,
+        contextlib.ExitStack() as stack,
+    ):
+        ask(job, silo)
+        stack.callback(api.kubectl, "delete", "deployments", "--all", "-n", silo)
+        stack.callback(job.delete, silo)
+        start("umbel-outlet", "outlet", f"--silo={silo}", f"--listen=127.0.0.1:{port}", "--http=127.0.0.1:0")
+        agent = start("umbel-agent", "run", f"--site={tmp_path / 'site.yaml'}", f"--join={bundle}")
+        (pod,) = until(pods, "the client's pod", log.read_text)
+        address = api.kubectl("get", "service", "umbel-outlet", "-n", silo, "-o=jsonpath={.spec.clusterIP}")
+        assert f"grpcs://{address}:8443" in json.dumps(pod["spec"]["containers"])
+        check = [UMBEL, "agent", "check", f"--site={tmp_path / 'site.yaml'}", secret, f"--namespace={silo}"]
+        said = subprocess.check_output([*check, f"--kubeconfig={api.kubeconfig}"], env=environment, text=True)
+        assert "proxy: good\nouter TLS: good\nWebSocket: good\nidentity: good\nclock: good\n" in said
+        agent.terminate()
+        agent.wait()
+        assert not reached(), "no pod has this address yet"
+        status = json.dumps({"status": {"podIP": "127.0.0.1", "podIPs": [{"ip": "127.0.0.1"}]}})
+        api.kubectl("patch", "pod", pod["metadata"]["name"], "-n", silo, "--subresource=status", "-p", status)
+        until(reached, "the server answers", log.read_text)
