@@ -32,6 +32,7 @@ from umbel_cluster.ports import free_port
 
 from umbel.wire import pki
 from umbel_operator import names
+from umbel_operator.joining import read_bundle
 
 pytestmark = [pytest.mark.api, pytest.mark.process]
 
@@ -59,7 +60,8 @@ def way(api: Api, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Way]:
         stack.callback(hub.stop)
         hub.start(0, "--entrance", f"https://{HOST}", "--entrance-join", inner)
         http = stack.enter_context(entrance(api, folder, inner, port))
-        yield Way(hub, stack.enter_context(InspectingProxy(folder, port).in_a_thread()), f"http://{http}/metrics")
+        proxy = InspectingProxy(folder, port, read_bundle(hub.invite("walled-0")).authorities)
+        yield Way(hub, stack.enter_context(proxy.in_a_thread()), f"http://{http}/metrics")
 
 
 def ask(job: Federation, silo: str) -> None:

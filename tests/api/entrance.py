@@ -1,4 +1,4 @@
-"""An entrance process with the permissions that the hub's chart gives it."""
+"""An entrance process with the permissions that the hub's chart gives it, and the operator's certificate."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import contextlib
 import json
 import subprocess
 import urllib.request
+from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
 
 from umbel_cluster import charts
 from umbel_cluster.api import Api
 from umbel_cluster.ports import free_port
+
+from umbel_operator.hub.entrance import certificate
 
 from .hub import UMBEL, until
 
@@ -23,7 +26,10 @@ def entrance(api: Api, folder: Path, join: str, port: int) -> Iterator[str]:
     account = charts.rendered(charts.HUB, *only, namespace="umbel-system")
     api.kubectl("apply", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": account}))
     http, log = f"127.0.0.1:{free_port()}", folder / "entrance.log"
-    words = ["--listen", f"127.0.0.1:{port}", "--http", http, "--join", join, "--proxies=1"]
+    path = f"/api/v1/namespaces/umbel-system/secrets/{certificate.SECRET}"
+    for name, content in until(lambda: api.client.find(path), "the entrance's certificate")["data"].items():
+        (folder / name).write_bytes(b64decode(content))
+    words = ["--listen", f"127.0.0.1:{port}", "--http", http, "--join", join, f"--tls={folder}"]
     words += ["--kubeconfig", str(api.kubeconfig_for("umbel-system", "umbel-entrance"))]
 
     def ready() -> bool:
