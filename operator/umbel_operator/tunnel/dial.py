@@ -117,11 +117,11 @@ async def _request(socket: aiohttp.ClientWebSocketResponse, entrance: Entrance, 
     try:
         async with asyncio.timeout(OPEN_SECONDS):
             challenge = protocol.read(protocol.Challenge, (await socket.receive()).data)
-            request = protocol.Request(target=target)
+            request = protocol.TunnelRequest(target=target)
             if entrance.key is not None:
                 request = protocol.signed(challenge, target, entrance.silo, entrance.key)
             await socket.send_str(request.model_dump_json())
-            verdict = protocol.read(protocol.Verdict, (await socket.receive()).data)
+            verdict = protocol.read(protocol.TunnelVerdict, (await socket.receive()).data)
     except (ValueError, OSError, aiohttp.ClientError):
         words = "the WebSocket was opened, but no entrance answers in it; check that the proxy passes on its messages"
         raise TunnelError(WEBSOCKET, words) from None

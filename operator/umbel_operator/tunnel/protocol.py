@@ -1,9 +1,9 @@
 """The three messages with which a tunnel begins. Pure.
 
 1. The entrance sends a `Challenge`.
-2. The caller sends a `Request`, which names a target. A silo signs the challenge in it, so whoever reads the request,
+2. The caller sends a `TunnelRequest` for a target. A silo signs the challenge in it, so whoever reads the request,
    as an inspecting proxy does, cannot use it again.
-3. The entrance sends a `Verdict`. If that is no refusal, binary messages carry the connection's bytes from then on.
+3. The entrance sends a `TunnelVerdict`. If that is no refusal, binary messages then carry the connection's bytes.
 """
 
 from __future__ import annotations
@@ -37,22 +37,22 @@ class Message(BaseModel):
 
 
 class Challenge(Message):
-    """``nonce``: random, and new for each connection. ``time``: the hub's clock, in Unix time."""
+    """What a silo signs. ``nonce``: random, and new for each connection. ``time``: the hub's clock, in Unix time."""
 
     nonce: str = Field(min_length=32, max_length=128)
     time: float = Field(ge=0, le=1e11)
 
 
-class Request(Message):
-    """``signature``: in hexadecimal digits; empty, like ``silo``, if the caller has not joined."""
+class TunnelRequest(Message):
+    """Asks for a target. ``signature``: in hexadecimal digits; empty, like ``silo``, if the caller has not joined."""
 
     target: str = Field(min_length=1, max_length=253)
     silo: str = Field(default="", max_length=63)
     signature: str = Field(default="", max_length=256)
 
 
-class Verdict(Message):
-    """``refused``: one of the reasons above; empty if the connection is open."""
+class TunnelVerdict(Message):
+    """The answer to a request. ``refused``: one of the reasons above; empty if the connection is open."""
 
     refused: str
     message: str = ""
@@ -68,12 +68,12 @@ def read(kind: type[M], text: object) -> M:
     return kind.model_validate_json(text)
 
 
-def signed(challenge: Challenge, target: str, silo: str, key: ec.EllipticCurvePrivateKey) -> Request:
+def signed(challenge: Challenge, target: str, silo: str, key: ec.EllipticCurvePrivateKey) -> TunnelRequest:
     signature = key.sign(_statement(challenge, target, silo), ec.ECDSA(hashes.SHA256()))
-    return Request(target=target, silo=silo, signature=signature.hex())
+    return TunnelRequest(target=target, silo=silo, signature=signature.hex())
 
 
-def is_signed_by(key: ec.EllipticCurvePublicKey, request: Request, challenge: Challenge) -> bool:
+def is_signed_by(key: ec.EllipticCurvePublicKey, request: TunnelRequest, challenge: Challenge) -> bool:
     statement = _statement(challenge, request.target, request.silo)
     try:
         key.verify(bytes.fromhex(request.signature), statement, ec.ECDSA(hashes.SHA256()))

@@ -20,7 +20,7 @@ Address = tuple[str, int]
 
 
 class Directory:
-    """``join``, ``api``: the addresses of the join service and of the API server, inside the hub."""
+    """Who may reach what. ``join``, ``api``: the addresses of the join service and the API server, inside the hub."""
 
     def __init__(self, join: Address, api: Address) -> None:
         self._join, self._api = join, api

@@ -26,8 +26,11 @@ STOP_SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class EntranceSettings:
-    """``listen``: for silos. ``http``: for probes and metrics. ``join``: the operator's address for the entrance.
-    ``tls``: a folder with tls.crt and tls.key; None if an ingress ends the outer TLS. ``proxies``: see the service."""
+    """The options of ``umbel hub entrance``.
+
+    ``listen``: for silos. ``http``: for probes and metrics. ``join``: the operator's address for the entrance.
+    ``tls``: a folder with tls.crt and tls.key; None if an ingress ends the outer TLS. ``proxies``: see the service.
+    """
 
     listen: Address
     http: Address

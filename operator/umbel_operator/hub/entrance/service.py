@@ -23,7 +23,7 @@ from umbel_operator import logs
 from umbel_operator.hub.entrance.directory import Address, Directory
 from umbel_operator.hub.join.rate_limits import RateLimits
 from umbel_operator.tunnel import carry, protocol
-from umbel_operator.tunnel.protocol import Challenge, Request, Verdict
+from umbel_operator.tunnel.protocol import Challenge, TunnelRequest, TunnelVerdict
 
 REQUEST_SECONDS, DIAL_SECONDS = 10.0, 5.0
 JOIN_SECONDS = 60.0  # the longest life of a tunnel to the join service, which anybody may open
@@ -35,7 +35,7 @@ OUTCOMES = (
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class EntranceLimits:
     """The limits of one replica. A stranger is a caller that has not proved to be a silo, and is known by its address.
     Strangers have limits of their own, so they cannot use up those of silos."""
 
@@ -47,11 +47,11 @@ class Limits:
     stranger_per_minute: int = 60
 
 
-class Refused(Exception):
+class TunnelRefused(Exception):
     """Ends the opening of a tunnel. The caller is told the reason and the message."""
 
     def __init__(self, reason: str, message: str) -> None:
-        self.verdict = Verdict(refused=reason, message=message)
+        self.verdict = TunnelVerdict(refused=reason, message=message)
 
 
 class Slots:
@@ -63,9 +63,9 @@ class Slots:
 
     @contextlib.contextmanager
     def take(self, caller: str) -> Iterator[None]:
-        """Raises Refused."""
+        """Raises TunnelRefused."""
         if not self._free or self._taken[caller] >= self._each:
-            raise Refused(protocol.THROTTLED, "the entrance has too many open connections; try again later")
+            raise TunnelRefused(protocol.THROTTLED, "the entrance has too many open connections; try again later")
         self._free -= 1
         self._taken[caller] += 1
         try:
@@ -88,12 +88,12 @@ class Permit:
 
 
 class EntranceService:
-    """``proxies``: how many proxies of the hub, such as its ingress, add an address to X-Forwarded-For."""
+    """Serves the WebSockets. ``proxies``: how many proxies of the hub, such as its ingress, add to X-Forwarded-For."""
 
     def __init__(
-        self, directory: Directory, registry: CollectorRegistry, proxies: int = 0, limits: Limits | None = None
+        self, directory: Directory, registry: CollectorRegistry, proxies: int = 0, limits: EntranceLimits | None = None
     ) -> None:
-        limits, now = limits or Limits(), time.monotonic()
+        limits, now = limits or EntranceLimits(), time.monotonic()
         self._directory, self._proxies = directory, proxies
         self._silos = Slots(limits.silo_connections, limits.connections)
         self._strangers = Slots(limits.stranger_connections, limits.strangers_connections)
@@ -143,7 +143,7 @@ class EntranceService:
                 permit = await self._admit(socket, caller)
             with self._silos.take(permit.silo) if permit.silo else self._strangers.take(caller):
                 await self._serve(socket, permit)
-        except Refused as refused:
+        except TunnelRefused as refused:
             self._asked.labels(refused.verdict.refused).inc()
             if not socket.prepared:
                 raise web.HTTPTooManyRequests from None
@@ -164,27 +164,27 @@ class EntranceService:
         return told[:64] or http.remote or ""
 
     async def _admit(self, socket: web.WebSocketResponse, caller: str) -> Permit:
-        """Raises Refused or OSError. A stranger does not learn which silos or jobs exist."""
+        """Raises TunnelRefused or OSError. A stranger does not learn which silos or jobs exist."""
         challenge = Challenge(nonce=secrets.token_hex(32), time=time.time())
         await socket.send_str(challenge.model_dump_json())
         try:
             async with asyncio.timeout(REQUEST_SECONDS):
-                request = protocol.read(Request, (await socket.receive()).data)
+                request = protocol.read(TunnelRequest, (await socket.receive()).data)
         except (ValueError, TimeoutError):
-            raise Refused(protocol.MALFORMED, "answer the challenge with a request that names a target") from None
+            raise TunnelRefused(protocol.MALFORMED, "answer the challenge with a request that names a target") from None
         key = self._directory.key(request.silo)
         silo = request.silo if key is not None and protocol.is_signed_by(key, request, challenge) else ""
         if not (self._silo_rates if silo else self._stranger_rates).admit(silo or caller, time.monotonic()):
-            raise Refused(protocol.THROTTLED, "too many new connections; wait a minute")
+            raise TunnelRefused(protocol.THROTTLED, "too many new connections; wait a minute")
         if (address := self._directory.find(request.target, silo)) is not None:
             return Permit(silo, key if silo else None, request.target, address)
         if silo:
-            raise Refused(protocol.UNKNOWN_TARGET, "no job of this silo has a server of that name")
+            raise TunnelRefused(protocol.UNKNOWN_TARGET, "no job of this silo has a server of that name")
         words = "the hub knows no silo with this key; if it was removed or invited again, join with a new bundle"
-        raise Refused(protocol.NOT_JOINED, words)
+        raise TunnelRefused(protocol.NOT_JOINED, words)
 
     async def _serve(self, socket: web.WebSocketResponse, permit: Permit) -> None:
-        """Raises Refused or OSError."""
+        """Raises TunnelRefused or OSError."""
         task = asyncio.create_task(self._connect(socket, permit))
         tunnels = self._open.setdefault(permit.silo, {})
         tunnels[task] = permit
@@ -208,9 +208,11 @@ class EntranceService:
             if kind != SERVER:  # clients try again and again while their server starts
                 logs.warning("a target is not reached", name=kind, error=str(error) or "no answer")
             what = {protocol.JOIN: "the join service", protocol.API: "the API server", SERVER: "the job's server"}[kind]
-            raise Refused(protocol.UNREACHABLE, f"the entrance does not reach {what}, which may be starting") from None
+            raise TunnelRefused(
+                protocol.UNREACHABLE, f"the entrance does not reach {what}, which may be starting"
+            ) from None
         try:
-            await socket.send_str(Verdict(refused="").model_dump_json())
+            await socket.send_str(TunnelVerdict(refused="").model_dump_json())
             self._asked.labels(OPENED).inc()
             with self._tunnels.labels(kind).track_inprogress():
                 await carry.carry(socket, streams, self._bytes.labels(kind).inc)

@@ -14,6 +14,8 @@ from umbel_operator.hub.manifests.common import JobIdentity
 from umbel_operator.hub.planning.endpoint import endpoint
 from umbel_operator.hub.planning.nodes import addresses
 from umbel_operator.hub.planning.observed import Observed
+from umbel_operator.hub.settings import HubSettings
+from umbel_operator.names import SERVER_ADDRESS
 
 GATEWAY: dict[str, Any] = {"type": "Gateway", "gatewayRef": {"name": "edge"}}
 LISTENERS = [
@@ -204,3 +206,16 @@ def test_the_balancer_is_given_back_once_the_silos_have_the_model() -> None:
     world.ends()
     world.settle()
     assert world.one("Service")["spec"]["type"] == "ClusterIP"
+
+
+def test_the_entrance_is_told_the_servers_own_address_whatever_the_author_exposes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def told(world: World) -> set[str | None]:
+        return {client["metadata"].get("annotations", {}).get(SERVER_ADDRESS) for client in world.clients.values()}
+
+    exposed = {"expose": {"type": "LoadBalancer", "host": "elsewhere.example.org"}}
+    assert told(started(server=exposed)) == {None}
+    monkeypatch.setattr("unit.operator.hub.world.SETTINGS", HubSettings(entrance="wss://hub.example.org"))
+    world = started(server=exposed)
+    assert told(world) == {f"{world.one('Service')['spec']['clusterIP']}:8443"}

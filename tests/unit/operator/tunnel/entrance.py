@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry
 from umbel.wire import pki
 from umbel_operator import joining, names
 from umbel_operator.hub.entrance.directory import Directory
-from umbel_operator.hub.entrance.service import EntranceService, Limits
+from umbel_operator.hub.entrance.service import EntranceLimits, EntranceService
 from umbel_operator.hub.join.decisions import JoinInvitation
 from umbel_operator.tunnel.dial import Entrance
 
@@ -29,7 +29,7 @@ SERVER = pki.server_name("digits", "default")
 class Hub:
     """``ports``: of the targets, each of which says its name and then returns what it gets."""
 
-    def __init__(self, ports: dict[str, int], limits: Limits | None, proxies: int) -> None:
+    def __init__(self, ports: dict[str, int], limits: EntranceLimits | None, proxies: int) -> None:
         self.ports, self.port, self.url = ports, 0, ""
         self.registry = CollectorRegistry()
         self.directory = Directory((LOCAL, ports["join"]), (LOCAL, ports["api"]))
@@ -82,7 +82,7 @@ async def echo(name: str) -> AsyncIterator[int]:
 
 @contextlib.asynccontextmanager
 async def serving(
-    limits: Limits | None = None, proxies: int = 0, context: ssl.SSLContext | None = None
+    limits: EntranceLimits | None = None, proxies: int = 0, context: ssl.SSLContext | None = None
 ) -> AsyncIterator[Hub]:
     async with contextlib.AsyncExitStack() as stack, asyncio.timeout(PATIENCE):
         ports = {name: await stack.enter_async_context(echo(name)) for name in ("join", "api", SERVER)}

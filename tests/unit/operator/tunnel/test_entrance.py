@@ -13,10 +13,10 @@ import aiohttp
 import pytest
 from unit.operator.tunnel.entrance import LOCAL, SERVER, Hub, serving
 
-from umbel_operator.hub.entrance.service import Limits
+from umbel_operator.hub.entrance.service import EntranceLimits
 from umbel_operator.tunnel import carry, protocol
 from umbel_operator.tunnel.dial import Entrance, TunnelError, dial
-from umbel_operator.tunnel.protocol import Challenge, Request, Verdict
+from umbel_operator.tunnel.protocol import Challenge, TunnelRequest, TunnelVerdict
 
 
 async def reached(entrance: Entrance, target: str) -> str:
@@ -40,7 +40,7 @@ async def challenged(hub: Hub, forwarded: str = "") -> AsyncIterator[tuple[aioht
 async def refusal(hub: Hub, request: str | bytes, forwarded: str = "") -> str:
     async with challenged(hub, forwarded) as (websocket, _):
         await (websocket.send_str(request) if isinstance(request, str) else websocket.send_bytes(request))
-        return protocol.read(Verdict, await websocket.receive_str()).refused
+        return protocol.read(TunnelVerdict, await websocket.receive_str()).refused
 
 
 @contextlib.asynccontextmanager
@@ -84,13 +84,13 @@ async def test_a_signature_holds_for_one_challenge_and_one_target() -> None:
         async with challenged(hub) as (websocket, challenge):
             seen = protocol.signed(challenge, "api", "a", key).model_dump_json()
             await websocket.send_str(seen)
-            assert protocol.read(Verdict, await websocket.receive_str()).refused == ""
+            assert protocol.read(TunnelVerdict, await websocket.receive_str()).refused == ""
         assert await refusal(hub, seen) == protocol.NOT_JOINED
         async with challenged(hub) as (websocket, challenge):
             await websocket.send_str(
                 protocol.signed(challenge, "join", "a", key).model_dump_json().replace("join", "api")
             )
-            assert protocol.read(Verdict, await websocket.receive_str()).refused == protocol.NOT_JOINED
+            assert protocol.read(TunnelVerdict, await websocket.receive_str()).refused == protocol.NOT_JOINED
 
 
 async def test_malformed_requests_are_refused() -> None:
@@ -163,7 +163,7 @@ async def test_tunnels_end_with_their_permission(change: str) -> None:
 
 
 async def test_a_silo_has_a_limit_of_connections_of_its_own() -> None:
-    async with serving(Limits(silo_connections=1)) as hub:
+    async with serving(EntranceLimits(silo_connections=1)) as hub:
         silo = hub.admit("a")
         async with dial(silo, "api"):
             with pytest.raises(TunnelError, match="too many open connections"):
@@ -172,17 +172,17 @@ async def test_a_silo_has_a_limit_of_connections_of_its_own() -> None:
 
 
 async def test_strangers_are_counted_by_the_address_that_the_ingress_has_seen() -> None:
-    join = Request(target="join").model_dump_json()
-    async with serving(Limits(stranger_per_minute=1), proxies=1) as hub:
+    join = TunnelRequest(target="join").model_dump_json()
+    async with serving(EntranceLimits(stranger_per_minute=1), proxies=1) as hub:
         said = [await refusal(hub, join, told) for told in ("192.0.2.1", "192.0.2.7, 192.0.2.1", "192.0.2.2", "", "")]
         assert said == ["", protocol.THROTTLED, "", "", protocol.THROTTLED]
         assert await reached(hub.admit("a"), "join") == "join", "a silo at a stranger's address"
-    async with serving(Limits(stranger_per_minute=1)) as hub:
+    async with serving(EntranceLimits(stranger_per_minute=1)) as hub:
         assert [await refusal(hub, join, told) for told in ("192.0.2.1", "192.0.2.2")] == ["", protocol.THROTTLED]
 
 
 async def test_a_stranger_that_says_nothing_holds_only_its_own_connections() -> None:
-    async with serving(Limits(stranger_connections=1), proxies=1) as hub, challenged(hub, "192.0.2.1"):
+    async with serving(EntranceLimits(stranger_connections=1), proxies=1) as hub, challenged(hub, "192.0.2.1"):
         with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
             await challenged(hub, "192.0.2.1").__aenter__()
         assert await reached(hub.admit("a"), "api") == "api"
