@@ -28,10 +28,9 @@ _YEAR_FIRST = re.compile(rf"(\d{{4}})([-/.])(\d\d?)\2(\d\d?){_TIME}", re.ASCII)
 # As registries write it. With the year last, the "month" would be 18 or more, so such a date is not taken for this.
 _DIGITS = re.compile(r"(1[89]\d\d|20\d\d|9999)()(\d\d)(\d\d)", re.ASCII)
 _YEAR_LAST = re.compile(rf"(\d\d?)([-/.])(\d\d?)\2(\d{{4}}){_TIME}", re.ASCII)
-_WITH_NAME = (  # as SAS, Stata and Oracle export it, and as SQL Server does
-    re.compile(rf"(?P<day>\d\d?)([-/ ]?)(?P<month>[A-Za-z]+)\2(?P<year>\d{{4}}){_TIME}", re.ASCII),
-    re.compile(rf"(?P<month>[A-Za-z]+) (?P<day>\d\d?),? (?P<year>\d{{4}}){_TIME}", re.ASCII),
-)
+# SAS, Stata and Oracle export the day before the month's name, and SQL Server after it.
+_DAY_NAME = re.compile(rf"(?P<day>\d\d?)([-/ ]?)(?P<month>[A-Za-z]+)\2(?P<year>\d{{4}}){_TIME}", re.ASCII)
+_NAME_DAY = re.compile(rf"(?P<month>[A-Za-z]+) (?P<day>\d\d?),? (?P<year>\d{{4}}){_TIME}", re.ASCII)
 _NAMES = "january february march april may june july august september october november december"
 _MONTHS = {name[:length]: str(number) for number, name in enumerate(_NAMES.split(), 1) for length in (3, None)}
 
@@ -63,9 +62,7 @@ def date_readings(text: str) -> dict[str, datetime.date]:
         parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), match.group(1, 3, 4))
     elif match := _YEAR_LAST.fullmatch(text):
         parts = {DAY_FIRST: match.group(4, 3, 1), MONTH_FIRST: match.group(4, 1, 3)}
-    elif (match := _WITH_NAME[0].fullmatch(text) or _WITH_NAME[1].fullmatch(text)) and match[
-        "month"
-    ].lower() in _MONTHS:
+    elif (match := _DAY_NAME.fullmatch(text) or _NAME_DAY.fullmatch(text)) and match["month"].lower() in _MONTHS:
         parts = dict.fromkeys((DAY_FIRST, MONTH_FIRST), (match["year"], _MONTHS[match["month"].lower()], match["day"]))
     else:
         return {}

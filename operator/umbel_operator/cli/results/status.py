@@ -60,6 +60,6 @@ async def _follow(kube: Kube, job: Object) -> Object:
                 raise
             continue  # a job of days outlasts a restart of the API server
         if found is None or found["metadata"]["uid"] != meta["uid"]:
-            raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model ls` shows what is left")
+            raise CliError(f"{meta['name']}: was deleted before its end was seen; `umbel model list` shows the rest")
         job = found
     return job
