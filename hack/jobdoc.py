@@ -281,8 +281,10 @@ def words(found: Mapping[str, Any], schema: Mapping[str, Any]) -> tuple[str, tup
 
 def _plural(value: str) -> str:
     kind, _, bounds = value.partition(", ")
-    if kind in ("string", "integer"):
+    if kind in ("string", "integer", "number"):
         return f"{kind}s{', each ' + bounds if bounds else ''}"
+    if kind == "integer or number or string":
+        return "numbers or strings"
     return f"strings, each {value}"
 
 
@@ -298,6 +300,7 @@ def _scalar(one: Mapping[str, Any]) -> str:
         return kind + _range(one)
     if kind == "string":
         pattern = PATTERN_WORDS.get(one.get("pattern", ""), ("is not a string", ""))[0].removeprefix("is not ")
+        pattern = pattern.replace("has a ", "string, without a ")  # the words of an error name the fault
         return pattern.removeprefix("a ") + (f", at most {one['maxLength']} characters" if "maxLength" in one else "")
     return "any"
 

@@ -24,6 +24,12 @@ def first(language: str, page: str) -> str:
     return next(block.text for block in blocks(language) if block.page == ROOT / "docs" / page)
 
 
+def test_the_first_client_is_the_example_for_pytorch() -> None:
+    """tests/examples/test_frameworks.py runs that example."""
+    example = (ROOT / "examples/frameworks/torch/client.py").read_text("utf-8")
+    assert first("python", "train/writing-a-client.md") == example.partition("\n\n")[2]
+
+
 def test_the_strategy_limits_each_step(tmp_path: Path) -> None:
     for module in SYNTHETIC.glob("*.py"):
         shutil.copy(module, tmp_path)

@@ -66,6 +66,11 @@ def test_no_line_is_too_wide(page: Path) -> None:
     assert [line for line in lines if len(line) > WIDTH and not line.startswith("|")] == []
 
 
+def test_no_table_was_wrapped_like_a_paragraph() -> None:
+    lines = (line for page in pages() for line in page.read_text("utf-8").splitlines())
+    assert [line for line in lines if "---|---" in line and line.strip("|-")] == []
+
+
 @pytest.mark.parametrize("block", blocks("python"), ids=str)
 def test_python_compiles(block: Block) -> None:
     compile(block.text, str(block.page), "exec")

@@ -168,7 +168,7 @@ class Describe(_Rows):
 
 
 class Glm(_Rows):
-    """A generalised linear model."""
+    """A generalized linear model."""
 
     name: ShortKey | None = Field(
         default=None, description="Lets `compute` use this model's prediction, as predict(name)."
