@@ -16,6 +16,8 @@ pytestmark = pytest.mark.process
 
 LINEAR = ("linear.py", "--data", "{data}")
 STOPPING = (*LINEAR, "--epochs=30", "--rate=0.6", "--patience=1", "--best", "--closing")
+ONCE, AT_ONCE = {"maxConsecutiveAbandoned": 1}, {"stopWhen": {"metric": "loss", "atMost": 1000}}
+TESTS = {"name": "silo-2", "dataset": "silo-2", "role": "Evaluate"}
 
 
 def reference(study: Study, epochs: int, rate: float, patience: int) -> tuple[np.ndarray, list[float]]:
@@ -122,7 +124,8 @@ def test_the_cap_ends_a_job_with_masks_and_one_whose_silos_drop_out(tmp_path: Pa
 
 
 def test_an_error_after_the_cap_fails_a_simulation(tmp_path: Path, capsys) -> None:
-    run = Study(tmp_path, [0]).simulate(*LINEAR, "--slip=late error", rounds=2)
+    (study := Study(tmp_path, [0])).mark("silo-1", "late error")
+    run = study.simulate(*LINEAR, rounds=2)
     assert (run.outcome, outcomes(run).count("Committed")) == ("Failed", 2)
     assert "linear.py raised KeyError: 'no such file' (linear.py," in " ".join("".join(capsys.readouterr()).split())
 
@@ -152,8 +155,31 @@ def test_several_ranks_are_refused_before_round_1(tmp_path: Path) -> None:
     assert "a script cannot run as several ranks" in said
 
 
-@pytest.mark.parametrize("rounds", [1, 2], ids=["at the cap", "before the cap"])
-def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys, rounds: int) -> None:
-    run = Study(tmp_path, [0]).run(*LINEAR, "--epochs=1", "--slip=late error", rounds=rounds)
-    assert run.outcome == "Failed"
+@pytest.mark.parametrize(
+    ("epochs", "spec"),
+    [(1, {"rounds": ONCE}), (4, {"rounds": ONCE | AT_ONCE}), (1, {"rounds": ONCE, "silos": ["silo-1", TESTS]})],
+    ids=["before the cap", "after stopWhen", "in a test silo"],
+)
+def test_an_error_after_the_loop_fails_a_real_job(tmp_path: Path, capsys, epochs: int, spec: dict) -> None:
+    study = Study(tmp_path, range(len(spec.get("silos", "1"))))
+    study.mark([*study.data][-1], "late error")
+    run = study.run(*LINEAR, f"--epochs={epochs}", **spec)
+    assert (run.outcome, outcomes(run)) == ("Failed", ["Committed", "Abandoned"])
     assert "linear.py raised KeyError: 'no such file' (linear.py," in " ".join("".join(capsys.readouterr()).split())
+
+
+@pytest.mark.parametrize(
+    ("spec", "reason"),
+    [
+        ({"rounds": AT_ONCE, "silos": ["silo-1", TESTS]}, "StopConditionMet"),
+        ({"rounds": 0, "silos": [TESTS | {"name": "silo-1", "dataset": "silo-1"}, TESTS]}, "AllRoundsCommitted"),
+    ],
+    ids=["after stopWhen", "without rounds"],
+)
+def test_all_scripts_end_before_the_job_does(tmp_path: Path, spec: dict, reason: str) -> None:
+    study = Study(tmp_path, [0, 1])
+    run = study.simulate(*LINEAR, **spec)
+    assert (run.outcome, run.reason) == ("Complete", reason)
+    assert result(run.path / "silos/silo-2")["w"].tolist() == run.model["w"].tolist()
+    study.mark("silo-2", "late error")
+    assert study.simulate(*LINEAR, **spec).outcome == "Failed"

@@ -37,6 +37,8 @@ class SendTask:
 
     ``exact``: send the model without ``compression.model``. It may become a result of the job, and the metrics have to
     be those of its file. The next round trains on the same bytes, which saves a second download.
+
+    ``ending``: in place of a training, the member's script has to run to its end.
     """
 
     silo: str
@@ -47,6 +49,7 @@ class SendTask:
     seconds_left: float
     grace_seconds: float
     exact: bool = False
+    ending: bool = False
 
 
 @value

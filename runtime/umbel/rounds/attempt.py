@@ -111,7 +111,7 @@ class Attempt(TrainingTask):
     closed_at: float = 0.0
     continues: bool = False
     ended: int = 0  # members whose script has ended
-    after_cap: bool = False  # it follows the last round, only so that the scripts run to their ends
+    is_ending: bool = False  # it follows the last round, only so that the scripts run to their ends
 
     def __post_init__(self) -> None:
         self.training = dict(self.cohort)
@@ -215,8 +215,8 @@ class Attempt(TrainingTask):
         return spent > 0 and len(self.cohort) - spent < self.quorum
 
     def failed_by_ended_scripts(self) -> bool:
-        """Whether some scripts have ended, and nothing else has gone wrong. After the cap, a silo may be absent."""
-        if self.after_cap:
+        """Whether some scripts have ended, and nothing else has gone wrong. At the end, a silo may be absent."""
+        if self.is_ending:
             declined = {member.reason for member in self.cohort.values() if member.progress is MemberProgress.DECLINED}
             return self.ended + self.accepted > 0 and declined <= {DONE, NOT_ELIGIBLE}
         return self.ended > 0 and self.ended + self.accepted == len(self.cohort)

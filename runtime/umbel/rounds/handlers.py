@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from umbel.rounds import actions as do
 from umbel.rounds import events as ev
-from umbel.rounds import judging, reasons, transitions
+from umbel.rounds import judging, reasons, scripts, transitions
 from umbel.rounds.attempt import NO_MASKS, NOT_ELIGIBLE, MemberProgress, scale_of_update
 from umbel.rounds.state import Phase, State
 
@@ -235,6 +235,6 @@ def _evaluated(state: State, event: ev.Evaluated) -> None:
     if state.phase is not Phase.RELEASING or evaluation is None or event.round != evaluation.round:
         return
     state.saved.evaluated = evaluation.round
-    end = judging.conclude(state, evaluation, event)
+    end = scripts.once_ended(state, judging.conclude(state, evaluation, event))
     transitions.release(state)
     state.end = state.end or end

@@ -38,6 +38,7 @@ class SavedState:
     evaluations: int = 0
     unchanged: int = 0  # committed rounds whose updates did not change the model
     some_ended: int = 0  # committed rounds without the silos whose scripts had ended
+    ending: tuple[str, ...] = ()  # the reason and the message of Complete, which waits for the ends of the scripts
     returns: ReturnRate = field(default_factory=ReturnRate)
     stopping: EarlyStopping = field(default_factory=EarlyStopping)
     references: dict[str, SiloSet] = field(default_factory=dict)  # by metric: the largest set that has reported it
@@ -78,7 +79,7 @@ class SavedState:
     def reopen(self) -> None:
         """Removes the job's end. The limits that may have ended it count from zero again."""
         self.outcome = self.reason = self.message = ""
-        self.abandoned, self.active_seconds = 0, 0.0
+        self.abandoned, self.active_seconds, self.ending = 0, 0.0, ()
         self.stopping.stale = self.stopping.far = 0
 
     def to_json(self) -> dict[str, Any]:
@@ -87,6 +88,7 @@ class SavedState:
             **({"charged": [self.trainings, self.evaluations]} if self.trainings or self.evaluations else {}),
             **({"unchanged": self.unchanged} if self.unchanged else {}),
             **({"some_ended": self.some_ended} if self.some_ended else {}),
+            **({"ending": list(self.ending)} if self.ending else {}),
             "returns": self.returns.to_json(),
             "stopping": self.stopping.to_json(),
             "references": {name: [silo_set.digest, silo_set.size] for name, silo_set in self.references.items()},
@@ -102,6 +104,7 @@ class SavedState:
             evaluations=evaluations,
             unchanged=data.get("unchanged", 0),
             some_ended=data.get("some_ended", 0),
+            ending=tuple(data.get("ending", ())),
             returns=ReturnRate.from_json(data["returns"]),
             stopping=EarlyStopping.from_json(data["stopping"]),
             references={name: SiloSet(*pair) for name, pair in data.get("references", {}).items()},

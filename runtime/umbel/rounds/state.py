@@ -124,8 +124,9 @@ class State:
         """Send the task of an attempt that opens now. Its terms are found once, since there may be thousands."""
         round, number, sessions = attempt.round, attempt.number, self.membership.sessions
         left, grace, exact = max(0.0, attempt.deadline - self.now), self.terms.grace, self.terms.is_candidate(round - 1)
+        ending = attempt.is_ending
         self.actions += [
-            do.SendTask(silo, sessions[silo].number, round, number, False, left, grace, exact)
+            do.SendTask(silo, sessions[silo].number, round, number, False, left, grace, exact or ending, ending)
             for silo in silos
             if silo in sessions
         ]
@@ -139,7 +140,9 @@ class State:
             grace = 0.0 if evaluation else self.terms.grace
             left = max(0.0, deadline - self.now)
             exact = self.terms.is_result(round) if evaluation else self.terms.is_candidate(round - 1)
-            self.actions.append(do.SendTask(silo, session, round, attempt, evaluation, left, grace, exact))
+            ending = bool(self.saved.ending) and not evaluation
+            task = do.SendTask(silo, session, round, attempt, evaluation, left, grace, exact or ending, ending)
+            self.actions.append(task)
 
     def send_wrap_up(self, silo: str, task: TrainingTask) -> None:
         session = self.membership.session_number(silo)

@@ -9,13 +9,13 @@ released.
 from __future__ import annotations
 
 from umbel.rounds import actions as do
-from umbel.rounds import judging, preflight, reasons
+from umbel.rounds import judging, preflight, reasons, scripts
 from umbel.rounds.attempt import Attempt, MemberProgress, Verdict, new_attempt
 from umbel.rounds.cohort import BUFFERED_SHARE, replace_finished, select_cohort
 from umbel.rounds.evaluation import EvaluationAttempt
 from umbel.rounds.failure_causes import failure_causes
 from umbel.rounds.members.membership import GONE_AFTER
-from umbel.rounds.saved_state import SOME_ENDED, TOO_FEW, UNCHANGED
+from umbel.rounds.saved_state import SOME_ENDED, UNCHANGED
 from umbel.rounds.state import Phase, State
 
 CLOCK_ROUNDING = 1e-6  # seconds; sums of durations may miss their target by this much
@@ -81,6 +81,8 @@ def _while_gathering(state: State) -> bool:
         return False
     if state.terms.suspended:
         return False
+    if state.saved.ending:
+        return _open_round(state)
     committed = state.saved.committed
     if committed < state.terms.total:
         if not state.terms.may_train:
@@ -88,14 +90,11 @@ def _while_gathering(state: State) -> bool:
         return state.end is not None or _open_round(state)
     if state.terms.may_evaluate and state.saved.evaluated < committed:
         return _has_gathered(state, wanted=state.membership.member_count()) and _open_evaluation(state)
-    if state.terms.has_script and committed:  # a script may still fail after its loop
-        return _open_round(state)
-    _finish_job(state, _all_committed(state))
+    end = do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{committed} rounds committed")
+    if (committed or state.membership.test_silos) and not scripts.once_ended(state, end):
+        return True
+    _finish_job(state, end)
     return False
-
-
-def _all_committed(state: State) -> do.Finish:
-    return do.Finish("Complete", reasons.ALL_ROUNDS_COMMITTED, f"{state.saved.committed} rounds committed")
 
 
 def _small_test_silos(state: State) -> do.Finish | None:
@@ -112,16 +111,6 @@ def _budget_spent(state: State) -> do.Finish:
     done = state.saved.committed
     message = f"repeated attempts have used up the privacy budget after {done} of {state.terms.total} rounds"
     return do.Finish("Complete" if done else "Failed", reasons.BUDGET_SPENT, message)
-
-
-def _scripts_ended(state: State, attempt: Attempt) -> do.Finish:
-    done, ended, silos = state.saved.committed, attempt.ended, len(attempt.cohort)
-    if ended == silos:
-        message = f"the scripts have ended after {done} rounds"
-    else:
-        message = f"{ended} of {silos} scripts have ended after {done} rounds, and the others are {TOO_FEW}"
-    reason = reasons.SCRIPTS_ENDED if ended == silos and not state.saved.some_ended else reasons.SOME_SCRIPTS_ENDED
-    return do.Finish("Complete" if done else "Failed", reason, message)
 
 
 def _has_gathered(state: State, *, wanted: int) -> bool:
@@ -163,14 +152,16 @@ def _open_round(state: State) -> bool:
     state.saved.trainings += state.terms.noise is not None
     state.unsaved = True
     before = state.attempt if state.going_on() else None
-    state.attempt = new_attempt(state.terms, round, number, goal, invited, state.now, before)
-    state.attempt.standby, state.attempt.after_cap = standby, round > state.terms.total
+    tests = state.membership.select_test_silos() if state.saved.ending else {}
+    state.attempt = new_attempt(state.terms, round, number, goal, invited | tests, state.now, before)
+    state.attempt.standby, state.attempt.is_ending = standby, bool(state.saved.ending)
     if state.bound:
         state.attempt.quorum = state.attempt.goal = len(state.bound)
     state.phase = Phase.TRAINING
-    cohort = {silo: member.examples for silo, member in state.attempt.cohort.items()} | standby
+    unsummed = tests.keys() - invited.keys()
+    cohort = {silo: member.examples for silo, member in state.attempt.cohort.items() if silo not in unsummed} | standby
     state.actions.append(do.OpenRound(round, number, cohort, state.saved.mean_planned_steps))
-    state.send_first_tasks(invited, state.attempt)
+    state.send_first_tasks(invited | tests, state.attempt)
     return True
 
 
@@ -240,7 +231,7 @@ def _interruption(state: State, attempt: Attempt) -> str | None:
         return reasons.SUSPENDED
     if state.bound and not state.bound <= attempt.cohort.keys():
         return reasons.COHORT_BOUND
-    return reasons.TOTAL_LOWERED if attempt.round > state.terms.total and not attempt.after_cap else None
+    return reasons.TOTAL_LOWERED if attempt.round > state.terms.total and not attempt.is_ending else None
 
 
 def _cancel_training(state: State, attempt: Attempt) -> None:
@@ -255,7 +246,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
     outcomes = _outcomes(state, attempt, deadline=verdict.deadline and not attempt.continues)
     if not attempt.continues:
         _cancel_training(state, attempt)
-    if verdict.commit and not attempt.after_cap:
+    if verdict.commit and not attempt.is_ending:
         state.saved.some_ended += attempt.ended > 0
         state.phase = Phase.CLOSING
         state.outcomes = outcomes
@@ -266,7 +257,7 @@ def _close_attempt(state: State, attempt: Attempt, verdict: Verdict) -> None:
             state.actions.append(do.Commit(attempt.round, attempt.number, outcomes))
         return
     if state.end is None and attempt.failed_by_ended_scripts():
-        state.end = _all_committed(state) if attempt.after_cap else _scripts_ended(state, attempt)
+        state.end = scripts.end_after(state, attempt)
         return abandon(state, attempt, reasons.SCRIPTS_ENDED, outcomes, counted=False)
     if state.end is None and state.terms.noise is not None and attempt.failed_by_budgets():
         state.end = _budget_spent(state)

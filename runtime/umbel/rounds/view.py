@@ -68,10 +68,10 @@ def _deadline(state: State) -> float | None:
 def _current_round(state: State) -> tuple[int, int, int]:
     """Returns round, attempt and the number of invited members."""
     if state.phase in (Phase.TRAINING, Phase.CLOSING) and state.attempt is not None:
-        return state.attempt.round - state.attempt.after_cap, state.attempt.number, len(state.attempt.cohort)
+        return state.attempt.round - state.attempt.is_ending, state.attempt.number, len(state.attempt.cohort)
     if state.phase in (Phase.EVALUATING, Phase.RELEASING) and state.evaluation is not None:
         return state.evaluation.round, state.evaluation.attempt, state.evaluation.invited
-    if state.saved.awaiting or state.saved.outcome or state.saved.committed >= state.terms.total:
+    if state.saved.awaiting or state.saved.outcome or state.saved.ending or state.saved.committed >= state.terms.total:
         return state.saved.committed, state.saved.committed_attempt, 0
     return state.saved.committed + 1, state.saved.attempt, 0
 

@@ -218,7 +218,7 @@ class EngineDriver:
         message = messages.task(action, self._job, self.engine.epoch, self.strategy, digest, codec)
         if (difference := self.model.difference_to(version)) is not None:
             message.task.model_difference.CopyFrom(difference)
-        message.task.rounds = self.engine.total
+        message.task.rounds = action.round - 1 if action.ending else self.engine.total
         message.task.committed.CopyFrom(messages.committed(self.coordinator, action.silo))
         return message
 

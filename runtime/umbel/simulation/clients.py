@@ -30,6 +30,7 @@ class Clients(ABC):
 
     Attributes:
         batch: How many clients are trained in one call.
+        rounds: What the clients get as ``ctx.rounds``.
         partitions: The digests of the data's partitions, which the dry run has returned.
     """
 
@@ -39,6 +40,7 @@ class Clients(ABC):
 
     def __init__(self, plan: SimulationPlan, job: JoinedJob) -> None:
         self.plan = plan
+        self.rounds = plan.job.spec.rounds.total
         self.job: JoinedJob = job
 
     def examples(self, silos: Sequence[str]) -> list[int]:

@@ -58,7 +58,6 @@ class OneByOne(Clients, UserCodeCaller):
         self.batch = self._batch_size(MOST)
         self._told: set[str] = set()
         self._remarks: list[str] = []
-        self._rounds = plan.job.spec.rounds.total
         self._common = Context(config=plan.config.of(""), seed=self.job.seed, strategy=plan.job.spec.strategy.name)
         self._copies: dict[str, Client] = {}
         self._shares: Callable[[Any], None] | None = app.share_with if isinstance(app, Adapter) else None
@@ -164,7 +163,7 @@ class OneByOne(Clients, UserCodeCaller):
         return DONE if isinstance(error, Done) else fault_of(method, error)
 
     def context(self, silo: str, fields: dict[str, Any]) -> Context:
-        own = {"silo": silo, "dataset": self.plan.dataset_for(silo), "rounds": self._rounds, **fields}
+        own = {"silo": silo, "dataset": self.plan.dataset_for(silo), "rounds": self.rounds, **fields}
         if self.plan.silos:
             own["config"] = self.plan.config.of(silo)
         if self.plan.folder is not None:

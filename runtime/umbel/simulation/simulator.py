@@ -173,6 +173,8 @@ class Simulator:
     def _train(self, tasks: list[do.SendTask]) -> None:
         """Train the clients in batches, in the order of their answers, until the engine closes the round."""
         task = SimulatedTask(tasks[0].round, tasks[0].attempt, self._received, self.version)
+        if tasks[0].ending:
+            self.clients.rounds = self.version
         visits = self._devices.visits(tasks, self.now)
         batches = [visits[start : start + self.clients.batch] for start in range(0, len(visits), self.clients.batch)]
         staying = ([visit for visit in batch if visit.share > 0.0] for batch in batches)

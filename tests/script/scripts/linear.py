@@ -61,6 +61,6 @@ for epoch in script.rounds(epochs, model, examples=len(train), keep=keep, every=
 if args.best:
     model["w"] = schedule["w"]
     script.exchange()
-if args.slip == "late error":
+if "late error" in own:
     raise KeyError("no such file")
 np.savez("result.npz", w=model["w"], seen=schedule["seen"])

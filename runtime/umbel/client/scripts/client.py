@@ -92,7 +92,7 @@ class ScriptClient(Client):
         terms, progress = ctx._terms, ctx._progress
         task = ScriptTask("train", share=progress.share, most_steps=progress.most_steps, watched=_is_watched(ctx))
         task = replace(task, strategy=ctx.strategy, parameters=dict(ctx.strategy_parameters))
-        if 0 < ctx.rounds < ctx.round:  # the attempt after the cap
+        if 0 < ctx.rounds < ctx.round or ctx.role == "Evaluate":  # the attempt after the last round
             task, ctx = ScriptTask("finish"), changed(ctx, {"round": ctx.round - 1})
         trained = self._ask(replace(task, plain_rate=terms.plain_rate), parameters, ctx)
         if not isinstance(trained, Trained):
@@ -114,7 +114,7 @@ class ScriptClient(Client):
         return Evaluation(*evaluated)
 
     def finished(self, parameters: dict[str, Any], ctx: Context) -> None:
-        """Lets a script that still waits, as in a test silo, leave its loop and run to its end."""
+        """Lets a script that still waits, as one that was absent at the end, leave its loop and run to its end."""
         self._ask(ScriptTask("finish"), parameters, ctx)
 
     def _ask(self, task: ScriptTask, parameters: dict[str, Any], ctx: Context) -> Answer:

@@ -168,6 +168,10 @@ class Membership:
         idle = {silo: examples for silo, examples in self.available().items() if silo not in busy}
         return select(idle, count, by_examples=by_examples, seed=seed, round=round, attempt=attempt)
 
+    def select_test_silos(self) -> dict[str, int]:
+        """Returns the connected test silos, with the numbers of their examples, to add them to a cohort."""
+        return {silo: examples for silo, examples in self.connected().items() if silo in self.test_silos}
+
     def evaluators(self, busy: Collection[str] = ()) -> Collection[str]:
         """Returns the members that evaluate a model."""
         return {silo for silo in self.connected() if self.sessions[silo].eligible} - set(busy)

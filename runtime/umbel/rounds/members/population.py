@@ -96,6 +96,12 @@ class Population(Membership):
                 return cohort
             busy, stream = {*busy, *names}, f"{stream}+"
 
+    def select_test_silos(self) -> dict[str, int]:
+        names = sorted(self.test_silos)
+        found = dict(zip(names, self._examples(names), strict=True))
+        self._connect_only(found, set(self.sessions))
+        return found
+
     def evaluators(self, busy: Collection[str] = ()) -> list[str]:
         """Returns the panel. A virtual client can evaluate while it trains."""
         self._connect_only(dict.fromkeys(self._evaluators, 0), busy)
