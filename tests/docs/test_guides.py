@@ -61,3 +61,12 @@ def test_the_metrics_are_those_of_the_pooled_data(tmp_path: Path) -> None:
     labels, scores = map(np.concatenate, zip(*map(patients, ("1", "10", "40")), strict=True))
     assert row["auc"] == pytest.approx(roc_auc_score(labels, scores), abs=0.001)
     assert row["precision"] == pytest.approx(precision_score(labels, scores > 1))
+
+
+def test_the_program_gives_the_mean_and_the_deviation(tmp_path: Path) -> None:
+    (tmp_path / "ages.py").write_text(first("python", "analyze/programs.md"))
+    (tmp_path / "job.yaml").write_text(first("yaml", "analyze/programs.md"))
+    np.savetxt(tmp_path / "ages.txt", ages := np.arange(20, 60))
+    run = api.simulate(tmp_path, data={"ages": tmp_path / "ages.txt"}, out=tmp_path / "run", quiet=True)
+    pooled = np.tile(ages, 3)  # all three silos read the same file
+    assert run.result == pytest.approx({"rows": 120, "mean": pooled.mean(), "deviation": pooled.std(ddof=1)})
